@@ -1,10 +1,14 @@
 //! The `trellis-model` binary, which lists, checks and explores the claims about the protocols.
+//!
+//! A *claim* is a property that the checker verifies, a *size* is a bounded configuration in which it is checked, and a
+//! *mutant* is the protocol without one of its guards. See `docs/development/verification/model.md`.
 
 use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+
 use trellis_model::claim::{self, Claim, Effort, Size};
 use trellis_model::program::{self, Outcome};
 use trellis_model::proof::{prover, refinement};
@@ -139,29 +143,29 @@ fn run(command: Command) -> io::Result<Outcome> {
             engine,
             save,
         } => {
-            let claims = claims(&claim)?;
+            let claims = find_claims(&claim)?;
             let is_title = claims
                 .iter()
                 .flat_map(|claim| &claim.sizes)
-                .any(|of| of.title() == size);
-            let chosen = |of: &Size| {
+                .any(|candidate| candidate.title() == size);
+            let is_selected = |candidate: &Size| {
                 if is_title {
-                    of.title() == size
+                    candidate.title() == size
                 } else {
-                    matches_size(of, &size)
+                    matches_size(candidate, &size)
                 }
             };
-            first_selected_size(&claims, chosen)?;
+            first_selected_size(&claims, is_selected)?;
             let mut outcome = Outcome::AsClaimed;
-            for claim in claims.iter().filter(|claim| claim.sizes.iter().any(chosen)) {
-                outcome = outcome.and(program::check(out, claim, chosen, engine, save.as_deref())?);
+            for claim in claims.iter().filter(|claim| claim.sizes.iter().any(is_selected)) {
+                outcome = outcome.and(program::check(out, claim, is_selected, engine, save.as_deref())?);
             }
             Ok(outcome)
         }
         Command::Sweep(options) => sweep::run(out, &options),
         Command::Explore { claim, size, address } => {
-            let claims = claims(&claim)?;
-            let size = first_selected_size(&claims, |of| size.is_empty() || matches_size(of, &size))?;
+            let claims = find_claims(&claim)?;
+            let size = first_selected_size(&claims, |candidate| size.is_empty() || matches_size(candidate, &size))?;
             program::explore(out, size, &address).map(|()| Outcome::AsClaimed)
         }
         Command::Replay { path, mermaid, svg } if path.is_dir() => match (mermaid, svg) {
@@ -181,7 +185,7 @@ fn run(command: Command) -> io::Result<Outcome> {
     }
 }
 
-fn claims(name: &str) -> io::Result<Vec<Claim>> {
+fn find_claims(name: &str) -> io::Result<Vec<Claim>> {
     if name == "all" {
         return Ok(claim::all());
     }
@@ -192,15 +196,15 @@ fn claims(name: &str) -> io::Result<Vec<Claim>> {
             .collect::<Vec<_>>()
             .join(", ")
     };
-    let found = claim::find(name)
+    let claim = claim::find(name)
         .ok_or_else(|| io::Error::other(format!("unknown claim {name}; expected one of {}, or all", names())))?;
-    Ok(vec![found])
+    Ok(vec![claim])
 }
 
 /// Returns the first selected size. Selecting none is an error, because a run that checks nothing must not succeed.
-fn first_selected_size(claims: &[Claim], chosen: impl Fn(&Size) -> bool) -> io::Result<&Size> {
+fn first_selected_size(claims: &[Claim], is_selected: impl Fn(&Size) -> bool) -> io::Result<&Size> {
     let sizes = || claims.iter().flat_map(|claim| &claim.sizes);
-    sizes().find(|size| chosen(size)).ok_or_else(|| {
+    sizes().find(|size| is_selected(size)).ok_or_else(|| {
         let titles: Vec<String> = sizes().map(|size| format!("\n    {}", size.title())).collect();
         let titles = titles.concat();
         io::Error::other(format!(
@@ -209,8 +213,8 @@ fn first_selected_size(claims: &[Claim], chosen: impl Fn(&Size) -> bool) -> io::
     })
 }
 
-fn matches_size(size: &Size, wanted: &str) -> bool {
-    match (wanted, size.effort) {
+fn matches_size(size: &Size, selector: &str) -> bool {
+    match (selector, size.effort) {
         ("small", effort) => effort == Effort::Small,
         ("large", effort) => effort == Effort::Large,
         (part, _) => size.title().contains(part),

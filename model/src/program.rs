@@ -1,4 +1,6 @@
 //! The commands of the `trellis-model` binary, without the argument parsing.
+//!
+//! [`crate::parts`] describes claims, sizes and mutants.
 
 use std::fs;
 use std::io::{self, Write};
@@ -41,9 +43,9 @@ pub fn list(out: &mut impl Write) -> io::Result<()> {
             writeln!(
                 out,
                 "    {:<6} {:<62} {}",
-                effort(size.effort),
+                effort_label(size.effort),
                 size.title(),
-                extent(size)
+                describe_size(size)
             )?;
         }
         let mutants: Vec<&str> = claim.mutants.iter().map(|mutant| mutant.name).collect();
@@ -52,36 +54,41 @@ pub fn list(out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Checks the sizes of `claim` that `chosen` selects, and prints the results. Writes the first counterexample to
+/// Checks the sizes of `claim` that `is_selected` selects, and prints the results. Writes the first counterexample to
 /// `save`.
 pub fn check(
     out: &mut impl Write,
     claim: &Claim,
-    chosen: impl Fn(&Size) -> bool,
+    is_selected: impl Fn(&Size) -> bool,
     engine: Engine,
     mut save: Option<&Path>,
 ) -> io::Result<Outcome> {
     let mut outcome = Outcome::AsClaimed;
     writeln!(out, "{}: {}", claim.name, claim.sentence)?;
-    for size in claim.sizes.iter().filter(|size| chosen(size)) {
-        let (report, took) = timed(|| size.search_as(engine.of(size.search)));
+    for size in claim.sizes.iter().filter(|size| is_selected(size)) {
+        let (report, duration) = timed(|| size.search_as(engine.equivalent(size.search)));
         let as_recorded = is_as_recorded(size, &report);
-        let word = match (as_recorded, size.verdict()) {
+        let status = match (as_recorded, size.verdict()) {
             (true, Verdict::Kept) if report.complete => "holds",
-            (true, Verdict::Kept) => "nothing found",
-            (true, Verdict::Broken) => "violated, as known:",
+            (true, Verdict::Kept) => "no violation found",
+            (true, Verdict::Broken) => "violated, as expected:",
             (false, _) => "FAILS",
         };
-        writeln!(out, "    {word}  {:<62} {}", size.title(), measured(&report, took))?;
-        if let Some(why) = explain_difference(size, &report) {
-            writeln!(out, "    {why}")?;
+        writeln!(
+            out,
+            "    {status}  {:<62} {}",
+            size.title(),
+            describe_search(&report, duration)
+        )?;
+        if let Some(explanation) = explain_difference(size, &report) {
+            writeln!(out, "    {explanation}")?;
         }
         if let Some(failure) = report.failure {
             let failure = shortest_failure(size, engine).unwrap_or(failure);
             // Only the first counterexample is saved, because a later one would overwrite it.
             print_failure(out, (claim.name, &size.title()), failure, save.take())?;
         } else if !report.never.is_empty() {
-            writeln!(out, "    never happened: {}", report.never.join(", "))?;
+            writeln!(out, "    never reached: {}", report.never.join(", "))?;
         }
         outcome = outcome.and(if as_recorded {
             Outcome::AsClaimed
@@ -97,7 +104,7 @@ pub fn check(
 /// Returns `None` if the size is not searched depth first, or if no violation is found within the state limit.
 fn shortest_failure(size: &Size, engine: Engine) -> Option<Failure<Counterexample>> {
     const MAX_STATES: usize = 1_000_000;
-    match engine.of(size.search) {
+    match engine.equivalent(size.search) {
         Search::Exhaustive => size.search_as(Search::Nearest(MAX_STATES)).failure,
         Search::Nearest(_) | Search::Plain(_) | Search::Strides | Search::Walks { .. } | Search::Biased { .. } => None,
     }
@@ -105,9 +112,9 @@ fn shortest_failure(size: &Size, engine: Engine) -> Option<Failure<Counterexampl
 
 /// Returns whether a report has the verdict and the state count that are recorded for the size.
 pub fn is_as_recorded(size: &Size, report: &Report) -> bool {
-    let counted = size.unique.is_none_or(|unique| unique == report.unique);
+    let count_matches = size.unique.is_none_or(|unique| unique == report.unique);
     match size.verdict() {
-        Verdict::Kept => report.failure.is_none() && counted && (report.never.is_empty() || !report.complete),
+        Verdict::Kept => report.failure.is_none() && count_matches && (report.never.is_empty() || !report.complete),
         Verdict::Broken => report.failure.is_some(),
     }
 }
@@ -125,38 +132,38 @@ fn explain_difference(size: &Size, report: &Report) -> Option<String> {
     }
 }
 
-/// Checks that each mutant, or only the one named `wanted`, violates its claim.
-pub fn mutants(out: &mut impl Write, wanted: Option<&str>, save: Option<&Path>) -> io::Result<Outcome> {
-    let (mut caught, mut all) = (0, 0);
+/// Checks that each mutant, or only the one named `only_name`, violates its claim.
+pub fn mutants(out: &mut impl Write, only_name: Option<&str>, save: Option<&Path>) -> io::Result<Outcome> {
+    let (mut caught, mut total) = (0, 0);
     let claims = claim::all();
     let names = || claims.iter().flat_map(|claim| &claim.mutants).map(|mutant| mutant.name);
-    if let Some(wanted) = wanted.filter(|wanted| !names().any(|name| name == *wanted)) {
+    if let Some(only_name) = only_name.filter(|only_name| !names().any(|name| name == *only_name)) {
         let names = names().collect::<Vec<_>>().join(", ");
         return Err(io::Error::other(format!(
-            "unknown mutant {wanted}; expected one of {names}"
+            "unknown mutant {only_name}; expected one of {names}"
         )));
     }
     for claim in &claims {
-        let chosen = |mutant: &&Mutant| wanted.is_none_or(|wanted| mutant.name == wanted);
-        for mutant in claim.mutants.iter().filter(chosen) {
-            let (report, took) = timed(|| mutant.search());
-            let word = if report.failure.is_some() { "caught" } else { "SURVIVED" };
-            let about = format!("{} | {} | {}", mutant.name, mutant.guard, claim.name);
+        let is_selected = |mutant: &&Mutant| only_name.is_none_or(|only_name| mutant.name == only_name);
+        for mutant in claim.mutants.iter().filter(is_selected) {
+            let (report, duration) = timed(|| mutant.search());
+            let status = if report.failure.is_some() { "caught" } else { "SURVIVED" };
+            let heading = format!("{} | {} | {}", mutant.name, mutant.guard, claim.name);
             writeln!(
                 out,
-                "{about} | {} | {} | {word}",
+                "{heading} | {} | {} | {status}",
                 mutant.size.title(),
-                measured(&report, took)
+                describe_search(&report, duration)
             )?;
-            all += 1;
+            total += 1;
             caught += usize::from(report.failure.is_some());
-            if let (Some(_), Some(failure)) = (wanted, report.failure) {
+            if let (Some(_), Some(failure)) = (only_name, report.failure) {
                 print_failure(out, (claim.name, mutant.name), failure, save)?;
             }
         }
     }
-    writeln!(out, "{caught} of {all} caught")?;
-    Ok(if caught == all {
+    writeln!(out, "{caught} of {total} caught")?;
+    Ok(if caught == total {
         Outcome::AsClaimed
     } else {
         Outcome::Otherwise
@@ -165,15 +172,15 @@ pub fn mutants(out: &mut impl Write, wanted: Option<&str>, save: Option<&Path>) 
 
 /// Replays a saved scenario, and optionally writes it as a Mermaid diagram and as an SVG image.
 pub fn replay(out: &mut impl Write, file: &Path, mermaid: Option<&Path>, svg: Option<&Path>) -> io::Result<Outcome> {
-    let saved = fs::read(file).map_err(|error| with_path(file, &error))?;
-    let named: Scenario<IgnoredAny> = serde_json::from_slice(&saved).map_err(|error| {
+    let json = fs::read(file).map_err(|error| with_path(file, &error))?;
+    let header: Scenario<IgnoredAny> = serde_json::from_slice(&json).map_err(|error| {
         let error = format!("not a scenario written by `--save` ({error}); to replay traces, specify their directory");
         with_path(file, &io::Error::other(error))
     })?;
-    let drawings = Drawings { mermaid, svg };
-    match named.subject() {
-        Ok(Subject::Rows(world)) => replay_by(out, &saved, drawings, |scenario| scenario.replay_in(&*world)),
-        Ok(Subject::Blocks(world)) => replay_by(out, &saved, drawings, |scenario| scenario.replay_in(&world)),
+    let diagram_paths = DiagramPaths { mermaid, svg };
+    match header.subject() {
+        Ok(Subject::Rows(world)) => replay_with(out, &json, diagram_paths, |scenario| scenario.replay_in(&*world)),
+        Ok(Subject::Blocks(world)) => replay_with(out, &json, diagram_paths, |scenario| scenario.replay_in(&world)),
         Ok(
             Subject::Events(_)
             | Subject::Usage(_)
@@ -192,7 +199,7 @@ pub fn replay(out: &mut impl Write, file: &Path, mermaid: Option<&Path>, svg: Op
             | Subject::Recovery(_)
             | Subject::Shards(_),
         ) => Err(io::Error::other("this claim does not support saved scenarios")),
-        Ok(Subject::Bench(case)) => replay_by(out, &saved, drawings, |scenario| case.replay(scenario)),
+        Ok(Subject::Bench(case)) => replay_with(out, &json, diagram_paths, |scenario| case.replay(scenario)),
         Err(error) => {
             writeln!(out, "{error}")?;
             Ok(Outcome::Otherwise)
@@ -210,18 +217,18 @@ fn write_file(file: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// The files to which the diagrams of a scenario are written.
-struct Drawings<'a> {
+struct DiagramPaths<'a> {
     mermaid: Option<&'a Path>,
     svg: Option<&'a Path>,
 }
 
-fn replay_by<A: DeserializeOwned, V>(
+fn replay_with<A: DeserializeOwned, V>(
     out: &mut impl Write,
-    saved: &[u8],
-    Drawings { mermaid, svg }: Drawings<'_>,
+    json: &[u8],
+    DiagramPaths { mermaid, svg }: DiagramPaths<'_>,
     replay: impl FnOnce(&Scenario<A>) -> Result<Walk<V>, ReplayError>,
 ) -> io::Result<Outcome> {
-    let scenario: Scenario<A> = serde_json::from_slice(saved)?;
+    let scenario: Scenario<A> = serde_json::from_slice(json)?;
     match replay(&scenario) {
         Ok(walk) => {
             writeln!(out, "{} | {}\n{}", scenario.claim, scenario.world, walk.text)?;
@@ -246,12 +253,12 @@ fn replay_by<A: DeserializeOwned, V>(
 pub fn replay_traces(out: &mut impl Write, directory: &Path) -> io::Result<Outcome> {
     let mut failure = None;
     let parts = trace::read_directory(directory)?.map_while(|part| part.map_err(|error| failure = Some(error)).ok());
-    let replayed = trace::replay(parts);
+    let report = trace::replay(parts);
     if let Some(error) = failure {
         return Err(error);
     }
-    writeln!(out, "{replayed}")?;
-    Ok(if replayed.is_good() {
+    writeln!(out, "{report}")?;
+    Ok(if report.is_good() {
         Outcome::AsClaimed
     } else {
         Outcome::Otherwise
@@ -332,10 +339,10 @@ fn print_failure(
 pub(crate) fn print_scenario<A: Serialize, V>(
     out: &mut impl Write,
     scenario: &Scenario<A>,
-    walked: Result<Walk<V>, ReplayError>,
+    replay_result: Result<Walk<V>, ReplayError>,
     save: Option<&Path>,
 ) -> io::Result<()> {
-    match walked {
+    match replay_result {
         Ok(walk) => writeln!(out, "{}", walk.text)?,
         Err(error) => writeln!(out, "failed to replay the counterexample: {error}")?,
     }
@@ -348,7 +355,7 @@ pub(crate) fn print_scenario<A: Serialize, V>(
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "the time that a search takes is for people; no state depends on it"
+    reason = "the duration of a search is only reported; no state depends on it"
 )]
 fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     let start = Instant::now();
@@ -356,44 +363,44 @@ fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     (result, start.elapsed())
 }
 
-fn measured(report: &Report, took: Duration) -> String {
+fn describe_search(report: &Report, duration: Duration) -> String {
     let extent = if report.complete { "all" } else { "up to" };
     format!(
         "{extent} {} states, depth {}, {:.1} s",
         report.unique,
         report.depth,
-        took.as_secs_f64()
+        duration.as_secs_f64()
     )
 }
 
-fn effort(effort: Effort) -> &'static str {
+fn effort_label(effort: Effort) -> &'static str {
     match effort {
         Effort::Small => "small",
         Effort::Large => "large",
     }
 }
 
-fn extent(size: &Size) -> String {
+fn describe_size(size: &Size) -> String {
     if size.verdict() == Verdict::Broken {
         return "known to be violated".to_owned();
     }
-    let took = match size.took_s {
+    let duration = match size.took_s {
         Some(0) => ", less than 1 s".to_owned(),
         Some(seconds) => format!(", {seconds} s"),
         None => String::new(),
     };
-    searched(size) + &took
+    describe_strategy(size) + &duration
 }
 
-fn searched(size: &Size) -> String {
+fn describe_strategy(size: &Size) -> String {
     match (size.search, size.unique) {
         (Search::Exhaustive, Some(unique)) => format!("exhaustive, {unique} states"),
         (Search::Exhaustive, None) => "exhaustive, not yet completed".to_owned(),
         (Search::Strides, Some(unique)) => format!("exhaustive in strides, {unique} states"),
         (Search::Strides, None) => "exhaustive in strides, not yet completed".to_owned(),
-        (Search::Nearest(most) | Search::Plain(most), _) => format!("nearest {most} states"),
+        (Search::Nearest(max_states) | Search::Plain(max_states), _) => format!("nearest {max_states} states"),
         (Search::Walks { states, .. }, _) => format!("random walks over {states} states"),
-        (Search::Biased { walks, .. }, Some(met)) => format!("{walks} biased random walks, {met} states"),
+        (Search::Biased { walks, .. }, Some(visits)) => format!("{walks} biased random walks, {visits} states"),
         (Search::Biased { walks, .. }, None) => format!("{walks} biased random walks"),
     }
 }

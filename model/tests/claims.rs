@@ -1,4 +1,7 @@
 //! Checks every claim at its small sizes, and every mutant.
+//!
+//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `way` is its
+//! counterexample. A size's `particulars` are the configuration of its world.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -28,8 +31,8 @@ fn check_claim(name: &str) {
     for size in small {
         let report = size.search();
         if size.verdict() == Verdict::Kept {
-            let walked = matches!(size.search, Search::Biased { .. });
-            let complete = report.complete || walked;
+            let is_random_walk = matches!(size.search, Search::Biased { .. });
+            let complete = report.complete || is_random_walk;
             assert!(complete, "{name} {}: {:?}", size.title(), report.failure);
             assert_eq!(Some(report.unique), size.unique, "{name} {}", size.title());
         }
@@ -232,7 +235,8 @@ fn a2_content_addressed_reads() {
     check_claim("A2");
 }
 
-/// Defines a test for each supporting claim and workbench protocol. The claim has the name of the test, with hyphens for underscores.
+/// Defines a test for each supporting claim and workbench protocol. The claim has the name of the test, with hyphens
+/// for underscores.
 macro_rules! claim_tests {
     ($($test:ident,)+) => {
         $(
@@ -279,24 +283,25 @@ claim_tests! {
     k2v,
 }
 
-/// The mutant's world has a second guard removed. Its counterexample must not be a violation without only that guard.
+/// This mutant's world has a second guard removed. With only that second guard removed, the mutant's counterexample
+/// must not be a violation.
 #[test]
 fn counterexample_of_proposal_kept_across_views_needs_its_flaw() {
     let claim = claim::find("C6").expect("the claim exists");
     let mut mutants = claim.mutants.iter();
-    let kept = mutants.find(|mutant| mutant.name == "proposal-kept-across-views");
-    let kept = kept.expect("the claim or mutant exists");
-    let Counterexample::Walked(trace) = kept.search().failure.expect("the mutant is detected").way else {
+    let mutant = mutants.find(|mutant| mutant.name == "proposal-kept-across-views");
+    let mutant = mutant.expect("the claim or mutant exists");
+    let Counterexample::Walked(trace) = mutant.search().failure.expect("the mutant is detected").way else {
         panic!("a counterexample in the world of rows has a trace")
     };
     let scenario = Scenario::of(
         claim.name,
-        kept.name,
-        &kept.world().expect("the world is a world of rows"),
+        mutant.name,
+        &mutant.world().expect("the world is a world of rows"),
         trace,
     );
-    let walked = scenario.replay_in(&kept.size.world().expect("the world is a world of rows"));
-    assert!(walked.is_err() || walked.is_ok_and(|walk| walk.verdict == rows::Verdict::AnswersRight));
+    let replayed = scenario.replay_in(&mutant.size.world().expect("the world is a world of rows"));
+    assert!(replayed.is_err() || replayed.is_ok_and(|walk| walk.verdict == rows::Verdict::AnswersRight));
 }
 
 /// No size uses the worlds of these mutants, so a violation there could have a cause other than the flaw.
@@ -356,7 +361,7 @@ fn flaws_are_detected_in_available_mode_during_transitions() {
         let claim = claim::find(claim).expect("the claim exists");
         let size = claim.sizes.iter().find(|size| size.title() == title);
         let size = size.expect("a size with that title");
-        // Some appear only after thousands of walks. A search ends at its first violation.
+        // Some violations appear only after thousands of walks. A search ends at its first violation.
         let mut longer = size.search;
         if let Search::Biased { walks, .. } = &mut longer {
             *walks *= 20;
@@ -380,11 +385,11 @@ fn layout_checks_page_lists_every_mutant_once() {
     let mut listed: Vec<&str> = table.split('`').skip(1).step_by(2).collect();
     let claims = claim::all();
     let mutants = claims.iter().flat_map(|claim| &claim.mutants);
-    let ours = mutants.filter(|mutant| !matches!(mutant.size.particulars, WorldConfig::Bench(_)));
-    let mut known: Vec<&str> = ours.map(|mutant| mutant.name).collect();
+    let trellis_mutants = mutants.filter(|mutant| !matches!(mutant.size.particulars, WorldConfig::Bench(_)));
+    let mut defined: Vec<&str> = trellis_mutants.map(|mutant| mutant.name).collect();
     listed.sort_unstable();
-    known.sort_unstable();
-    assert_eq!(listed, known);
+    defined.sort_unstable();
+    assert_eq!(listed, defined);
 }
 
 #[test]
@@ -471,12 +476,12 @@ fn every_flaw_of_the_specification_is_a_mutant_of_some_claim() {
     let listed: Vec<usize> = FLAWS.iter().copied().map(number).collect();
     assert_eq!(listed, (0..FLAWS.len()).collect::<Vec<_>>());
     let claims = claim::all();
-    let hunted = claims
+    let covered = claims
         .iter()
         .flat_map(|claim| &claim.mutants)
         .filter_map(|mutant| mutant.flaw);
     assert_eq!(
-        hunted.map(number).collect::<BTreeSet<_>>(),
+        covered.map(number).collect::<BTreeSet<_>>(),
         listed.into_iter().collect()
     );
 }

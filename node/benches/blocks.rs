@@ -20,6 +20,7 @@ use std::time::Instant;
 
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
+
 use trellis_node::env::Random;
 use trellis_node::storage::{Block, BlockFiles, BlockSetup, Blocks, BlocksConfig, Compression, DataFolder};
 
@@ -40,13 +41,13 @@ fn main() {
     println!("| blocks | encoding | PUT/s | CPU ms | GET/s | CPU ms | bytes on disk per byte |");
     println!("|---|---|---|---|---|---|---|");
     for round in 0..ROUNDS {
-        for (what, blocks) in [("log lines", log_lines()), ("random", noise())] {
+        for (label, blocks) in [("log lines", log_lines()), ("random", noise())] {
             for level in [None, Some(1), Some(3)] {
                 measure(
                     &runtime,
-                    &home.join(format!("{round}-{what}-{level:?}")),
+                    &home.join(format!("{round}-{label}-{level:?}")),
                     level,
-                    what,
+                    label,
                     &blocks,
                 );
             }
@@ -80,7 +81,7 @@ fn log_lines() -> Vec<Block> {
         })
         .for_each(drop);
     text.chunks_exact(BLOCK_BYTES)
-        .map(|data| Block::named(data.to_vec().into()))
+        .map(|data| Block::from_data(data.to_vec().into()))
         .collect()
 }
 
@@ -89,12 +90,12 @@ fn noise() -> Vec<Block> {
     let mut block = |_| {
         let mut data = vec![0; BLOCK_BYTES];
         random.fill(&mut data);
-        Block::named(data.into())
+        Block::from_data(data.into())
     };
     (0..BLOCKS).map(&mut block).collect()
 }
 
-fn measure(runtime: &Runtime, home: &Path, level: Option<u64>, what: &str, input: &[Block]) {
+fn measure(runtime: &Runtime, home: &Path, level: Option<u64>, label: &str, input: &[Block]) {
     let dir = DataFolder::open(home).unwrap();
     let config = match level {
         None => BlocksConfig::default(),
@@ -122,9 +123,9 @@ fn measure(runtime: &Runtime, home: &Path, level: Option<u64>, what: &str, input
             }
         });
     });
-    let kept = level.map_or("uncompressed".to_owned(), |level| format!("zstd, level {level}"));
+    let encoding = level.map_or("uncompressed".to_owned(), |level| format!("zstd, level {level}"));
     let on_disk = bytes_in(home) as f64 / (input.len() * BLOCK_BYTES) as f64;
-    println!("| {what} | {kept} | {puts} | {gets} | {on_disk:.2} |");
+    println!("| {label} | {encoding} | {puts} | {gets} | {on_disk:.2} |");
     drop(blocks);
     fs::remove_dir_all(home).unwrap();
 }

@@ -1,6 +1,9 @@
 //! Measures peer connections on loopback, compared with a plain TCP echo of the same sizes.
 //!
 //! Absolute numbers depend on the machine, so evaluate a change by the ratio to the plain echo.
+//!
+//! A [`Mesh`] is a node's set of peer connections. Each peer has a control [`Lane`] for small messages and a bulk lane
+//! for blocks.
 #![expect(clippy::print_stdout, reason = "a benchmark prints what it measured")]
 #![expect(
     clippy::disallowed_methods,
@@ -15,19 +18,20 @@ use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
+
 use trellis_node::env::{Boxed, Env};
 use trellis_node::link::{
     ClusterSecret, Identity, Lane, Mesh, MeshConfig, Message, Network, PeerId, PeerStatus, Service, Timing,
 };
 
 /// How long each figure is measured.
-const MEASURE: Duration = Duration::from_secs(2);
+const MEASURE_TIME: Duration = Duration::from_secs(2);
 const ROW_BYTES: usize = 1 << 10;
 const BLOCK_BYTES: usize = 1 << 20;
 
 #[tokio::main(flavor = "multi_thread")]
 async fn main() {
-    let meshes = pair().await;
+    let meshes = connected_meshes().await;
     let (mesh, peer) = (&meshes[0], meshes[1].me());
     println!(
         "{:<52} {:>12} {:>12}",
@@ -35,17 +39,17 @@ async fn main() {
     );
     for callers in [1, 64] {
         let bare = calls_per_second(bare_callers(callers, ROW_BYTES, ROW_BYTES).await).await;
-        let linked = calls_per_second(link_callers(callers, mesh, peer, Lane::Control, &row())).await;
+        let over_mesh = calls_per_second(link_callers(callers, mesh, peer, Lane::Control, &row())).await;
         println!(
-            "{:<52} {bare:>12.0} {linked:>12.0}",
+            "{:<52} {bare:>12.0} {over_mesh:>12.0}",
             format!("rows of 1 KiB and back, c={callers}, calls/s")
         );
     }
     for callers in [1, 8] {
         let bare = calls_per_second(bare_callers(callers, BLOCK_BYTES, 1).await).await;
-        let linked = calls_per_second(link_callers(callers, mesh, peer, Lane::Bulk, &block())).await;
+        let over_mesh = calls_per_second(link_callers(callers, mesh, peer, Lane::Bulk, &block())).await;
         println!(
-            "{:<52} {bare:>12.0} {linked:>12.0}",
+            "{:<52} {bare:>12.0} {over_mesh:>12.0}",
             format!("blocks of 1 MiB one way, c={callers}, MiB/s")
         );
     }
@@ -69,10 +73,10 @@ fn block() -> Message {
     }
 }
 
-/// Echoes the head of each message, and discards its body.
-struct Store;
+/// Echoes the header of each message, and discards its body.
+struct EchoService;
 
-impl Service for Store {
+impl Service for EchoService {
     fn serve(&self, _from: PeerId, message: Message) -> Boxed<'static, Message> {
         Box::pin(async move {
             Message {
@@ -83,7 +87,7 @@ impl Service for Store {
     }
 }
 
-async fn pair() -> Vec<Arc<Mesh>> {
+async fn connected_meshes() -> Vec<Arc<Mesh>> {
     let identities = [Identity::generate(), Identity::generate()];
     let listeners = [listener().await, listener().await];
     let address = |listener: &TcpListener| listener.local_addr().expect("the listener is bound").to_string();
@@ -103,7 +107,7 @@ async fn pair() -> Vec<Arc<Mesh>> {
                 cluster: [2; 32],
                 listener,
                 peers: peers.clone(),
-                service: Arc::new(Store),
+                service: Arc::new(EchoService),
                 host: None,
                 timing: Timing::default(),
             })
@@ -130,7 +134,7 @@ async fn calls_per_second<C: Caller>(callers: Vec<C>) -> f64 {
     for mut caller in callers {
         tasks.spawn(async move {
             let mut calls = 0_u32;
-            while start.elapsed() < MEASURE {
+            while start.elapsed() < MEASURE_TIME {
                 caller.call().await;
                 calls += 1;
             }

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::task::JoinSet;
+
 use trellis_node::env::Random;
 use trellis_node::storage::{Change, DataFolder, DiskRows, OpenReport, Rows, RowsConfig};
 
@@ -34,18 +35,18 @@ fn main() {
         .map_or_else(std::env::temp_dir, PathBuf::from)
         .join(format!("bench-{}", std::process::id()));
     let dir = DataFolder::open(&home).unwrap();
-    bare(&home);
+    measure_raw_sync(&home);
     let rows = Arc::new(open(&dir).0);
     println!("empty: {}", memory());
     let mut written = 0;
     for writers in [1, 16, 64] {
-        written += writes(&rows, writers, written);
+        written += measure_writes(&rows, writers, written);
     }
-    reads(&rows, written);
+    measure_reads(&rows, written);
     for tasks in [1, 32] {
-        reads_by_tasks(&rows, written, tasks, look_up, "on the network's threads");
+        measure_concurrent_reads(&rows, written, tasks, look_up, "on the network's threads");
         let blocking = |rows: &DiskRows, number| tokio::task::block_in_place(|| look_up(rows, number));
-        reads_by_tasks(&rows, written, tasks, blocking, "in blocking sections");
+        measure_concurrent_reads(&rows, written, tasks, blocking, "in blocking sections");
     }
     rows.close().unwrap();
     drop(rows);
@@ -75,7 +76,7 @@ fn open(dir: &DataFolder) -> (DiskRows, OpenReport) {
     DiskRows::open(dir, config, Arc::new(Counter(Default::default()))).unwrap()
 }
 
-fn bare(home: &Path) {
+fn measure_raw_sync(home: &Path) {
     let mut file = File::create(home.join("bare")).unwrap();
     let rounds = 200;
     let start = Instant::now();
@@ -104,28 +105,28 @@ fn key(number: u64) -> Bytes {
 }
 
 /// Writes rows for a fixed time, and returns their number. Each writer waits until its row is durable.
-fn writes(rows: &Arc<DiskRows>, writers: usize, first: u64) -> u64 {
+fn measure_writes(rows: &Arc<DiskRows>, writers: usize, first: u64) -> u64 {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .build()
         .unwrap();
     let next = Arc::new(AtomicU64::new(first));
-    let disk = written_to_disk();
+    let disk_bytes_before = written_to_disk();
     let start = Instant::now();
-    let one = |rows: Arc<DiskRows>, next: Arc<AtomicU64>| async move {
+    let writer = |rows: Arc<DiskRows>, next: Arc<AtomicU64>| async move {
         let mut times = Vec::new();
         while start.elapsed() < WRITE_TIME {
             let number = next.fetch_add(1, Ordering::Relaxed);
-            let begun = Instant::now();
+            let started = Instant::now();
             let value = Change::Put(Bytes::from(vec![number as u8; ROW_BYTES]));
             let position = rows.apply(vec![(key(number), value)]).unwrap();
             rows.durable(position).await.unwrap();
-            times.push(begun.elapsed());
+            times.push(started.elapsed());
         }
         times
     };
     let mut times = runtime.block_on(async {
-        let tasks: JoinSet<_> = (0..writers).map(|_| one(rows.clone(), next.clone())).collect();
+        let tasks: JoinSet<_> = (0..writers).map(|_| writer(rows.clone(), next.clone())).collect();
         tasks.join_all().await.concat()
     });
     times.sort();
@@ -135,31 +136,31 @@ fn writes(rows: &Arc<DiskRows>, writers: usize, first: u64) -> u64 {
         count as f64 / start.elapsed().as_secs_f64(),
         times[times.len() / 2],
         times[times.len() * 99 / 100],
-        (written_to_disk() - disk) as f64 / (count as usize * ROW_BYTES) as f64,
+        (written_to_disk() - disk_bytes_before) as f64 / (count as usize * ROW_BYTES) as f64,
     );
     count
 }
 
-/// Reads from concurrent tasks. `how` reads either directly on the runtime's threads, as replicas do, or in a blocking
+/// Reads from concurrent tasks. `read` reads either directly on the runtime's threads, as replicas do, or in a blocking
 /// section.
-fn reads_by_tasks(rows: &Arc<DiskRows>, written: u64, tasks: u64, how: fn(&DiskRows, u64), what: &str) {
+fn measure_concurrent_reads(rows: &Arc<DiskRows>, written: u64, tasks: u64, read: fn(&DiskRows, u64), label: &str) {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .build()
         .unwrap();
     let start = Instant::now();
-    let one = |rows: Arc<DiskRows>, task: u64| async move {
+    let reader = |rows: Arc<DiskRows>, task: u64| async move {
         for number in (task..READS).step_by(usize::try_from(tasks).unwrap()) {
-            how(&rows, number.wrapping_mul(7919) % written);
+            read(&rows, number.wrapping_mul(7919) % written);
             tokio::task::yield_now().await;
         }
     };
     runtime.block_on(async {
-        let all: JoinSet<_> = (0..tasks).map(|task| one(rows.clone(), task)).collect();
-        all.join_all().await;
+        let readers: JoinSet<_> = (0..tasks).map(|task| reader(rows.clone(), task)).collect();
+        readers.join_all().await;
     });
     println!(
-        "get by {tasks} tasks, {what}: {:.0} per s",
+        "get by {tasks} tasks, {label}: {:.0} per s",
         READS as f64 / start.elapsed().as_secs_f64()
     );
 }
@@ -169,7 +170,7 @@ fn look_up(rows: &DiskRows, number: u64) {
     assert_eq!(found.value.unwrap().len(), ROW_BYTES);
 }
 
-fn reads(rows: &DiskRows, written: u64) {
+fn measure_reads(rows: &DiskRows, written: u64) {
     let start = Instant::now();
     for number in 0..READS {
         let found = rows.get(&key(number.wrapping_mul(7919) % written)).unwrap();
@@ -181,13 +182,13 @@ fn reads(rows: &DiskRows, written: u64) {
     println!("scan of {found} rows of {ROW_BYTES} bytes: {:.1?}", start.elapsed());
 }
 
-fn reopen(dir: &DataFolder, what: &str) -> DiskRows {
+fn reopen(dir: &DataFolder, label: &str) -> DiskRows {
     let start = Instant::now();
-    let (rows, opened) = open(dir);
+    let (rows, report) = open(dir);
     println!(
-        "open {what}: {:.0?} ({:?}); {}",
+        "open {label}: {:.0?} ({:?}); {}",
         start.elapsed(),
-        opened.index,
+        report.index,
         memory()
     );
     rows

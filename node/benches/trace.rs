@@ -3,6 +3,8 @@
 //! Three simulated nodes sequentially store and read 1 KiB objects, so every run does the same work. Valgrind counts
 //! the instructions without tracing, with the default of 3% of rows, and with all rows. The S3 server, TLS and the
 //! kernel are excluded, so the relative cost in a real node is lower.
+//!
+//! A *trace* records the inputs and outputs of a node's protocol code; see `docs/development/verification/traces.md`.
 
 #![expect(
     clippy::print_stdout,
@@ -15,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+
 use trellis_node::cluster::{Coordinator, Limits, Replica, ReplicaService};
 use trellis_node::link::PeerId;
 use trellis_node::storage::{Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows};
@@ -37,20 +40,20 @@ const WAITING_MAX_BYTES: usize = 1 << 20;
 fn main() {
     let arguments: Vec<String> = std::env::args().collect();
     if let [_, operation, percent, objects] = &arguments[..] {
-        return work(
-            Operation::of(operation),
+        return run_workload(
+            Operation::parse(operation),
             percent.parse().unwrap(),
             objects.parse().unwrap(),
         );
     }
     println!("operation | no trace | 3 % of rows | all rows (thousands of instructions)");
     for operation in ["put", "get"] {
-        let [off, some, all] = ["0", "3", "100"].map(|percent| instructions(operation, percent));
-        let more = |with: f64| 100.0 * (with / off - 1.0);
+        let [off, sampled, all] = ["0", "3", "100"].map(|percent| instructions(operation, percent));
+        let overhead_percent = |instructions_traced: f64| 100.0 * (instructions_traced / off - 1.0);
         println!(
-            "{operation} | {off:.1} | {some:.1}, {:+.1} % | {all:.1}, {:+.1} %",
-            more(some),
-            more(all)
+            "{operation} | {off:.1} | {sampled:.1}, {:+.1} % | {all:.1}, {:+.1} %",
+            overhead_percent(sampled),
+            overhead_percent(all)
         );
     }
 }
@@ -61,8 +64,8 @@ fn instructions(operation: &str, percent: &str) -> f64 {
         let program = std::env::current_exe().unwrap();
         let mut valgrind = Command::new("valgrind");
         valgrind.args(["--tool=callgrind", "--callgrind-out-file=/dev/null"]);
-        let ran = valgrind.arg(program).args([operation, percent, &objects.to_string()]);
-        let stderr = String::from_utf8(ran.output().unwrap().stderr).unwrap();
+        let command = valgrind.arg(program).args([operation, percent, &objects.to_string()]);
+        let stderr = String::from_utf8(command.output().unwrap().stderr).unwrap();
         let collected = stderr.split("Collected :").nth(1).unwrap();
         collected.split_whitespace().next().unwrap().parse::<f64>().unwrap()
     });
@@ -77,12 +80,12 @@ enum Operation {
 }
 
 impl Operation {
-    fn of(name: &str) -> Self {
+    fn parse(name: &str) -> Self {
         if name == "get" { Operation::Get } else { Operation::Put }
     }
 }
 
-fn work(operation: Operation, percent: u8, objects: u64) {
+fn run_workload(operation: Operation, percent: u8, objects: u64) {
     Simulation::run(1, |simulation| async move {
         let recorders: Vec<Arc<Recorder>> = match percent {
             0 => Vec::new(),
@@ -137,9 +140,9 @@ fn three_nodes(simulation: &Simulation, recorders: &[Arc<Recorder>]) -> Vec<Clus
     let members: Vec<Member> = (1..=3).map(member).collect();
     let layout = initial(members.clone(), 3, 16).unwrap();
     let nodes = ["one", "two", "three"].map(|name| simulation.node(name));
-    let start = |(at, node): (usize, &SimulatedNode)| {
-        let recorder = recorders.get(at).cloned();
-        start(&network, node, &layout, &members[at], recorder)
+    let start = |(index, node): (usize, &SimulatedNode)| {
+        let recorder = recorders.get(index).cloned();
+        start(&network, node, &layout, &members[index], recorder)
     };
     nodes.iter().enumerate().map(start).collect()
 }

@@ -1,5 +1,5 @@
-//! Measures the cost and benefit of maintaining a partition's digest tree: `cargo bench -p trellis-node --bench trees
-//! [directory]`.
+//! Measures the cost and benefit of maintaining a partition's digest tree (a Merkle tree for anti-entropy repair):
+//! `cargo bench -p trellis-node --bench trees [directory]`.
 //!
 //! It writes rows to a replica in `directory` (by default the temporary directory), alternating between partitions with
 //! a tree and partitions that have none because their digest was never requested. It then requests a root for the first
@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::task::JoinSet;
+
 use trellis_node::cluster::{Limits, Replica, ReplicaService, decode, encode};
 use trellis_node::env::Env;
 use trellis_node::link::{Message, PeerId, Service};
@@ -47,34 +48,34 @@ fn main() {
         .unwrap();
     runtime.block_on(async {
         let node = Arc::new(Node::open(&home));
-        let (mut without, mut with) = (Vec::new(), Vec::new());
+        let (mut times_without, mut times_with) = (Vec::new(), Vec::new());
         for round in 0..ROUNDS {
-            let (bare, kept) = (Partition(2 * round), Partition(2 * round + 1));
-            node.root(kept).await;
-            without.push(write_all(&node, bare).await);
-            with.push(write_all(&node, kept).await);
+            let (without_tree, with_tree) = (Partition(2 * round), Partition(2 * round + 1));
+            node.root(with_tree).await;
+            times_without.push(write_all(&node, without_tree).await);
+            times_with.push(write_all(&node, with_tree).await);
         }
         println!(
             "a write without a tree: {:.1} µs; with one: {:.1} µs",
-            median(without),
-            median(with)
+            median(times_without),
+            median(times_with)
         );
-        let (mut first, mut next) = (Vec::new(), Vec::new());
+        let (mut first_root_times, mut later_root_times) = (Vec::new(), Vec::new());
         for round in 0..ROUNDS {
             let partition = Partition(2 * round);
             let before = cpu_us();
             node.root(partition).await;
-            first.push(cpu_us() - before);
+            first_root_times.push(cpu_us() - before);
             let before = cpu_us();
             for _ in 0..ROOTS {
                 node.root(partition).await;
             }
-            next.push((cpu_us() - before) / f64::from(ROOTS));
+            later_root_times.push((cpu_us() - before) / f64::from(ROOTS));
         }
         println!(
             "a root computed by reading {ROWS} rows: {:.0} µs; from the tree: {:.0} µs",
-            median(first),
-            median(next)
+            median(first_root_times),
+            median(later_root_times)
         );
     });
     fs::remove_dir_all(home).unwrap();
@@ -160,9 +161,9 @@ async fn write_all(node: &Arc<Node>, partition: Partition) -> f64 {
     (cpu_us() - before) / ROWS as f64
 }
 
-fn median(mut all: Vec<f64>) -> f64 {
-    all.sort_by(f64::total_cmp);
-    all[all.len() / 2]
+fn median(mut samples: Vec<f64>) -> f64 {
+    samples.sort_by(f64::total_cmp);
+    samples[samples.len() / 2]
 }
 
 /// The CPU time of all threads of this process.

@@ -1,7 +1,7 @@
 //! The public items of the internal crates, at their released paths.
 //!
-//! Items are listed by name, so that an item which is public only for another internal crate does not become part of the
-//! released API.
+//! Items are listed by name, so that an item which is public only for another internal crate does not become part of
+//! the released API.
 
 /// The admin API and its client, the console, and status reports.
 pub mod admin {
@@ -182,7 +182,9 @@ pub mod config {
     };
 
     pub mod credentials {
-        pub use trellis_config::credentials::{read, write, write_trusting};
+        #[doc(hidden)]
+        pub use trellis_config::credentials::write_with_ca_bundle as write_trusting;
+        pub use trellis_config::credentials::{read, write, write_with_ca_bundle};
     }
 
     pub mod settings {
@@ -199,7 +201,11 @@ pub mod env {
     }
 
     pub mod secret_file {
-        pub use trellis_env::secret_file::{SecretFileError, failed, malformed, read, read_text, write, write_public};
+        #[doc(hidden)]
+        pub use trellis_env::secret_file::io_error as failed;
+        pub use trellis_env::secret_file::{
+            SecretFileError, io_error, malformed, read, read_text, write, write_public,
+        };
     }
 
     #[doc(hidden)]
@@ -309,5 +315,7 @@ pub mod trace {
 pub mod size {
     #[doc(hidden)]
     pub use trellis_env::size::SizeTooSmall as NotMeant;
-    pub use trellis_env::size::{CAPACITY_MIN_BYTES, Capacity, NotASize, SizeTooSmall, parse_bytes, written};
+    #[doc(hidden)]
+    pub use trellis_env::size::format_bytes as written;
+    pub use trellis_env::size::{CAPACITY_MIN_BYTES, Capacity, NotASize, SizeTooSmall, format_bytes, parse_bytes};
 }

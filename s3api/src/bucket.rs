@@ -1,4 +1,7 @@
 //! Bucket names, access keys, and the permissions that keys have in buckets.
+//!
+//! There are no accounts or users: a bucket is owned by an access key, and other keys get access to it through a
+//! [`Grant`].
 
 use std::fmt;
 
@@ -128,7 +131,7 @@ pub fn access(caller: &Caller, bucket: &BucketInfo) -> Access {
         Caller::Key(key) if *key == bucket.owner => Access::Full,
         Caller::Key(key) => {
             let granted = bucket.grants.iter().filter(|grant| grant.key == *key);
-            granted.fold(Access::None, |sum, grant| sum.join(grant.access))
+            granted.fold(Access::None, |combined, grant| combined.join(grant.access))
         }
     }
 }
@@ -155,10 +158,10 @@ impl Access {
 
     /// The union of both sets of permissions.
     #[must_use]
-    pub fn join(self, other: Access) -> Access {
-        match (self, other) {
+    pub fn join(self, second: Access) -> Access {
+        match (self, second) {
             (Access::Full, _) | (_, Access::Full) => Access::Full,
-            (Access::None, some) | (some, Access::None) => some,
+            (Access::None, access) | (access, Access::None) => access,
             (Access::Read, Access::Read) => Access::Read,
             (Access::Write, Access::Write) => Access::Write,
             (Access::Read | Access::Write | Access::ReadWrite, Access::Read | Access::Write | Access::ReadWrite) => {
@@ -169,22 +172,24 @@ impl Access {
 }
 
 impl BucketName {
-    /// Checks a name against the rules: 3 to 63 characters of `a-z`, `0-9`, `.` and `-`; a letter or digit at both ends;
-    /// no two dots in a row; not an IPv4 address; none of the reserved prefixes and suffixes.
+    /// Checks a name against the rules: 3 to 63 characters of `a-z`, `0-9`, `.` and `-`; a letter or digit at both
+    /// ends; no two dots in a row; not an IPv4 address; none of the reserved prefixes and suffixes.
     pub fn parse(name: &str) -> Result<BucketName, InvalidBucketName> {
         const RESERVED_PREFIXES: [&str; 4] = ["xn--", "sthree-", "sthree-configurator", "amzn-s3-demo-"];
         const RESERVED_SUFFIXES: [&str; 4] = ["-s3alias", "--ol-s3", ".mrap", "--x-s3"];
-        let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+        let is_lower_alphanumeric = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
         let bytes = name.as_bytes();
-        let valid = (3..=63).contains(&bytes.len())
-            && bytes.iter().all(|&byte| plain(byte) || byte == b'.' || byte == b'-')
-            && bytes.first().is_some_and(|&byte| plain(byte))
-            && bytes.last().is_some_and(|&byte| plain(byte))
+        let is_valid = (3..=63).contains(&bytes.len())
+            && bytes
+                .iter()
+                .all(|&byte| is_lower_alphanumeric(byte) || byte == b'.' || byte == b'-')
+            && bytes.first().is_some_and(|&byte| is_lower_alphanumeric(byte))
+            && bytes.last().is_some_and(|&byte| is_lower_alphanumeric(byte))
             && !name.contains("..")
             && name.parse::<std::net::Ipv4Addr>().is_err()
             && !RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
             && !RESERVED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
-        if valid {
+        if is_valid {
             Ok(BucketName(name.to_owned()))
         } else {
             Err(InvalidBucketName)
@@ -242,7 +247,8 @@ impl Rate {
 
     /// The effective limits: `default` supplies those that are not set, and a limit of 0 becomes `None`.
     pub(crate) fn or(self, default: Rate) -> Rate {
-        let limit = |own: Option<u64>, default: Option<u64>| own.or(default).filter(|limit| *limit > 0);
+        let limit =
+            |limit_of_key: Option<u64>, default: Option<u64>| limit_of_key.or(default).filter(|limit| *limit > 0);
         Rate {
             requests: limit(self.requests, default.requests),
             bytes: limit(self.bytes, default.bytes),
@@ -263,16 +269,16 @@ mod tests {
             Access::ReadWrite,
             Access::Full,
         ];
-        for one in ALL {
-            assert_eq!(one.join(one), one);
-            for other in ALL {
-                let both = one.join(other);
-                assert_eq!(both, other.join(one));
+        for first in ALL {
+            assert_eq!(first.join(first), first);
+            for second in ALL {
+                let union = first.join(second);
+                assert_eq!(union, second.join(first));
                 for action in [Action::Read, Action::Write, Action::Administer] {
-                    assert_eq!(both.allows(action), one.allows(action) || other.allows(action));
+                    assert_eq!(union.allows(action), first.allows(action) || second.allows(action));
                 }
                 for third in ALL {
-                    assert_eq!(both.join(third), one.join(other.join(third)));
+                    assert_eq!(union.join(third), first.join(second.join(third)));
                 }
             }
         }

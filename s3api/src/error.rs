@@ -107,7 +107,7 @@ pub enum StoreError {
     #[error("no space is left for new data")]
     StorageFull,
 
-    // The operator or the owner has to act.
+    // The operator or the bucket owner has to act.
     /// The write would exceed the bucket's quota. Reads, deletes and writes that do not increase its usage still work.
     #[error("bucket quota exceeded: {0}")]
     QuotaExceeded(#[from] ExceededQuota),

@@ -1,6 +1,6 @@
 //! An S3 server that parses and authenticates requests, executes them on an [`ObjectStore`], and builds the responses.
 //!
-//! It also serves the K2V API ([`front::S3Server::serve_k2v`]) from a [`store::items::ItemStore`].
+//! It also serves K2V, the key-value API of Garage ([`front::S3Server::serve_k2v`]) from a [`store::items::ItemStore`].
 //!
 //! The [`ObjectStore`] trait divides the crate into two parts.
 //!
@@ -9,6 +9,7 @@
 //!   share, as pure functions.
 //! * The *wire side* translates HTTP requests into calls of that trait. It does not depend on clustering, and no other
 //!   code depends on the library that parses the wire format.
+//! In this crate, a *store* is an implementation of that trait: the Trellis cluster, or [`store::memory`] in tests.
 //!
 //! A module imports only those listed before it: `checksum`, `error`, `object`, `bucket`, `encryption`, `body`, `http`,
 //! `tags`, `query`, `access`, `routing`, `auth`, `settings`, `store`, `s3`, `front`.

@@ -7,7 +7,8 @@ use crate::http::xml::schema::{group, text};
 use crate::http::xml::{Element, Schema};
 use crate::object::Metadata;
 
-/// The header that sets the tags of an object, and the entry of [`Metadata::beside`] that stores them.
+/// The header that sets the tags of an object, and the entry of the internal metadata ([`Metadata::beside`]) that
+/// stores them.
 pub const HEADER: &str = "x-amz-tagging";
 /// The maximum number of tags on an object.
 pub const OBJECT_TAGS_MAX: usize = 10;
@@ -17,7 +18,7 @@ pub const BUCKET_TAGS_MAX: usize = 50;
 /// A tag in an XML document.
 pub(crate) const TAG: Schema = group("Tag", &[text("Key").required(), text("Value").required()]);
 
-/// S3 measures lengths in UTF-16 code units, so some characters count twice.
+/// The maximum length of a key. S3 measures lengths in UTF-16 code units, so some characters count twice.
 const KEY_MAX_UNITS: usize = 128;
 const VALUE_MAX_UNITS: usize = 256;
 const RESERVED: &str = "aws:";
@@ -57,9 +58,14 @@ pub enum InvalidTags {
 
 impl Tags {
     /// The tags of an object.
-    pub fn of(metadata: &Metadata) -> Tags {
+    pub fn from_metadata(metadata: &Metadata) -> Tags {
         let text = metadata.beside.get(HEADER);
         text.and_then(|text| Tags::decode(text)).unwrap_or_default()
+    }
+
+    #[doc(hidden)]
+    pub fn of(metadata: &Metadata) -> Tags {
+        Tags::from_metadata(metadata)
     }
 
     /// Parses the format of `x-amz-tagging`, which is that of a URL query. Returns `None` if the tags are not UTF-8.
@@ -146,8 +152,9 @@ fn is_valid_text(text: &str, max_units: usize) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::{any, prop_assert_eq, proptest};
+
+    use super::*;
 
     fn tags(pairs: &[(&str, &str)]) -> Tags {
         let tag = |(key, value): &(&str, &str)| Tag {

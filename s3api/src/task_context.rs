@@ -14,10 +14,10 @@ use crate::settings::events::Cause;
 pub(crate) struct TaskContext {
     /// The request, as its event notifications describe it.
     pub(crate) cause: Option<Cause>,
-    /// Set if a site without a quorum may serve the request.
+    /// The state of a request that may be served [offline](crate::reads::offline), by a site without a quorum.
     pub(crate) offline: Option<Offline>,
     /// The session token of the request's write.
-    pub(crate) written: Option<SessionToken>,
+    pub(crate) write_token: Option<SessionToken>,
 }
 
 tokio::task_local! {

@@ -1,11 +1,11 @@
-//! How long placements take: `cargo bench -p trellis-spec`.
+//! Measures the time to compute and to check a placement: `cargo bench -p trellis-spec`.
 //!
 //! Prints the table of `docs/design/placement.md`. Times are the shortest of a few runs: a busy machine makes them
 //! longer, and nothing makes them shorter.
 
-#![expect(clippy::print_stdout, reason = "a table is what this program is for")]
+#![expect(clippy::print_stdout, reason = "the benchmark prints a table")]
 #![expect(clippy::unwrap_used, reason = "a benchmark fails like a test")]
-#![expect(clippy::disallowed_types, reason = "time is what is measured")]
+#![expect(clippy::disallowed_types, reason = "the benchmark measures wall time")]
 
 use std::time::Instant;
 
@@ -26,7 +26,7 @@ fn main() {
 
 /// Nodes of 1 to 8 TiB in five zones of different size.
 fn cluster(nodes: u64) -> Requirements {
-    demand((1..=nodes).map(node).collect(), 256)
+    requirements((1..=nodes).map(node).collect(), 256)
 }
 
 fn node(id: u64) -> NodeSpec {
@@ -40,7 +40,7 @@ fn node(id: u64) -> NodeSpec {
     }
 }
 
-fn demand(nodes: Vec<NodeSpec>, partitions: u32) -> Requirements {
+fn requirements(nodes: Vec<NodeSpec>, partitions: u32) -> Requirements {
     Requirements {
         nodes,
         partitions,
@@ -49,13 +49,13 @@ fn demand(nodes: Vec<NodeSpec>, partitions: u32) -> Requirements {
     }
 }
 
-/// A cluster, and what happens to it.
+/// The changes to a cluster of `nodes` nodes that are measured: a name, and the requirements after the change.
 fn changes(nodes: u64) -> [(&'static str, Requirements); 5] {
     let all = cluster(nodes).nodes;
     let without = |dropped: u64| {
-        demand(
+        requirements(
             all.iter()
-                .filter(|offer| offer.node != node(dropped).node)
+                .filter(|spec| spec.node != node(dropped).node)
                 .cloned()
                 .collect(),
             256,
@@ -66,14 +66,14 @@ fn changes(nodes: u64) -> [(&'static str, Requirements); 5] {
         zone: node(2).zone,
         ..node(nodes + 1)
     });
-    let in_zones = all.iter().filter(|offer| offer.zone != "b").cloned().collect();
+    let without_zone = all.iter().filter(|spec| spec.zone != "b").cloned().collect();
     let doubled = (1..=2 * nodes).map(node).collect();
     [
         ("one node more", cluster(nodes + 1)),
         ("one node fewer", without(1)),
         ("one node replaced", replaced),
-        ("one zone lost", demand(in_zones, 256)),
-        ("twice the nodes", demand(doubled, 256)),
+        ("one zone lost", requirements(without_zone, 256)),
+        ("twice the nodes", requirements(doubled, 256)),
     ]
 }
 
@@ -83,34 +83,42 @@ fn time_changes(partitions: u32, nodes: u64) {
         ..cluster(nodes)
     };
     let before = time("first", &first, &History::default());
-    let past = History {
+    let history = History {
         previous: before.replicas,
         ..History::default()
     };
-    for (name, demand) in changes(nodes) {
-        time(name, &Requirements { partitions, ..demand }, &past);
+    for (name, requirements) in changes(nodes) {
+        time(
+            name,
+            &Requirements {
+                partitions,
+                ..requirements
+            },
+            &history,
+        );
     }
 }
 
-fn time(name: &str, demand: &Requirements, past: &History) -> Placement {
-    let (place_ms, placement) = shortest(|| assign(demand, past).unwrap());
-    let (check_ms, moves) = shortest(|| check(demand, past, &placement).unwrap().moves());
+/// Measures one placement and its check, and prints a row of the table.
+fn time(name: &str, requirements: &Requirements, history: &History) -> Placement {
+    let (place_ms, placement) = shortest_run(|| assign(requirements, history).unwrap());
+    let (check_ms, moves) = shortest_run(|| check(requirements, history, &placement).unwrap().moves());
     println!(
         "| {} | {} | {name} | {place_ms:.1} | {check_ms:.1} | {:.2} | {moves} |",
-        demand.partitions,
-        demand.nodes.len(),
+        requirements.partitions,
+        requirements.nodes.len(),
         placement.usable_bytes() as f64 / TIB as f64,
     );
     placement
 }
 
-/// Milliseconds, and what came out.
-fn shortest<T>(run: impl Fn() -> T) -> (f64, T) {
+/// Calls `run` several times, and returns the shortest duration in milliseconds with the result of that call.
+fn shortest_run<T>(run: impl Fn() -> T) -> (f64, T) {
     let timed = || {
         let start = Instant::now();
-        let out = run();
-        (start.elapsed().as_secs_f64() * 1e3, out)
+        let result = run();
+        (start.elapsed().as_secs_f64() * 1e3, result)
     };
     let runs = (0..RUNS).map(|_| timed());
-    runs.min_by(|one, other| one.0.total_cmp(&other.0)).unwrap()
+    runs.min_by(|a, b| a.0.total_cmp(&b.0)).unwrap()
 }

@@ -1,14 +1,14 @@
-//! Peers that run an older version (claim `older-peers`).
+//! Peers that run an older version (model-checked as claim `older-peers`).
 //!
-//! A node that cannot read a kind of row also ignores that row when it decides something else. For example, it finds a bucket
-//! empty that has only versions, and finds blocks unreferenced that a restored version shares. A replica cannot know which rows a
-//! peer should have consulted, so it serves only the peers that can read *all* its rows.
+//! A node that cannot read a kind of row also ignores that row when it decides something else. For example, it finds a
+//! bucket empty that has only versions, and finds blocks unreferenced that a restored version shares. A replica cannot
+//! know which rows a peer should have consulted, so it serves only the peers that can read *all* its rows.
 //!
-//! A replica raises its *data format*, durably, before it stores the first row that needs it. Every acknowledged row is on a
-//! majority, so a peer that cannot read the row finds no quorum in that partition.
+//! A replica raises its *data format*, durably, before it stores the first row that needs it. Every acknowledged row is
+//! on a majority, so a peer that cannot read the row finds no quorum in that partition.
 //!
-//! The rule covers reads, because a node deletes its own blocks on the evidence of reads alone. It is applied twice, because the
-//! format can rise while a request is being served.
+//! The rule covers reads, because a node deletes its own blocks on the evidence of reads alone. It is applied twice,
+//! because the format can rise while a request is being served.
 
 use crate::flaw::{Flaw, Rules};
 

@@ -1,7 +1,7 @@
-//! Replacements for corrupt rows that consensus cannot repair (claim `derived-rows`).
+//! Replacements for corrupt rows that consensus cannot repair (model-checked as claim `derived-rows`).
 //!
-//! Each replacement is at least as restrictive as the lost row: it rejects every request that the lost row rejected, and keeps
-//! every block and lock that it kept.
+//! Each replacement is at least as restrictive as the lost row: it rejects every request that the lost row rejected,
+//! and keeps every block and lock that it kept.
 
 use crate::block::Mark;
 use crate::flaw::{Flaw, Rules};
@@ -10,7 +10,8 @@ use crate::row::{self, Address, BlockName, BlockReference, BucketId, BucketState
 use crate::stamp::Stamp;
 use crate::version::{State, Version, VersionId};
 
-/// The gate of a bucket in this state, whose settings call for the gate `open`.
+/// The replacement for a [gate](crate::gate) of a bucket in this state. `open` is the gate that the bucket's settings
+/// require while it is active.
 pub fn gate<R: Rules>(state: &BucketState, open: Gate) -> Gate {
     match state {
         BucketState::Active => open,
@@ -19,16 +20,16 @@ pub fn gate<R: Rules>(state: &BucketState, open: Gate) -> Gate {
     }
 }
 
-/// Chooses the replacement for a gate or a fence. `derived` must reflect a state of the bucket's row that was read after the
-/// corruption was found, so it is no older than the lost row. The `copy` on another replica can be older. Under the same ballot,
-/// it is preferred, because that keeps the digests equal.
+/// Chooses the replacement for a gate or for the *fence* of a [shard](crate::shard). `derived` must reflect a state of
+/// the bucket's row that was read after the corruption was found, so it is no older than the lost row. The `copy` on
+/// another replica can be older. Under the same ballot, it is preferred, because that keeps the digests equal.
 pub fn newest<V, R: Rules>(derived: Accepted<V>, copy: Option<Accepted<V>>) -> Accepted<V> {
     let copy = copy.filter(|copy| copy.ballot >= derived.ballot || R::lacks(Flaw::OlderCopyRestored));
     copy.unwrap_or(derived)
 }
 
-/// The replacement for a partition's [ceiling](crate::register::corrupt). A replica accepts no new stamp that is further ahead of
-/// its clock than `skew_us`.
+/// The replacement for a partition's [ceiling](crate::register::corrupt). A replica accepts no new stamp that is
+/// further ahead of its clock than `skew_us`.
 pub fn ceiling<R: Rules>(now_us: u64, skew_us: u64) -> Stamp {
     match R::lacks(Flaw::RestoredCeilingIgnoresSkew) {
         true => Stamp::new(now_us, 0),
@@ -36,9 +37,9 @@ pub fn ceiling<R: Rules>(now_us: u64, skew_us: u64) -> Stamp {
     }
 }
 
-/// The replacement for a partition's [purge watermark](crate::tombstone). The ceiling covers the tombstones that this replica has
-/// purged, even if its clock was set back since. The clock covers watermarks that it received from others. A watermark that is
-/// too high only causes retries.
+/// The replacement for a partition's [purge watermark](crate::tombstone). The ceiling covers the tombstones that this
+/// replica has purged, even if its clock was set back since. The clock covers watermarks that it received from others.
+/// A watermark that is too high only causes retries.
 pub fn watermark<R: Rules>(now_us: u64, ceiling: Stamp) -> Stamp {
     match R::lacks(Flaw::RestoredWatermarkTrustsClock) {
         true => Stamp::new(now_us, 0),
@@ -46,8 +47,9 @@ pub fn watermark<R: Rules>(now_us: u64, ceiling: Stamp) -> Stamp {
     }
 }
 
-/// The replacement for a block reference that no other replica supplies. Its owner is unknown, so it gets a deadline that never
-/// passes, and no proof of death covers it. Without it, the block would be collected with its last other reference.
+/// The replacement for a block reference that no other replica supplies. The row that owns it is unknown, so it gets a
+/// deadline that never passes, and no [proof](crate::block::Dead) covers it. Without it, the block would be collected
+/// with its last other reference.
 pub fn reference<R: Rules>(block: BlockName, version: row::VersionId) -> Option<BlockReference> {
     (!R::lacks(Flaw::CorruptReferenceDropped)).then(|| BlockReference {
         block,
@@ -62,8 +64,9 @@ pub fn mark(now_us: u64) -> Mark {
     Mark { since_us: now_us }
 }
 
-/// The replacement for the version `id` on its sole replica: the `copy` in the key's current row, provided that the two rows
-/// [agreed](crate::version::KeyRows::agrees) when the version was lost. Otherwise, the copy may have missed a lock or a deletion.
+/// The replacement for the version `id` on its sole replica: the `copy` in the key's current row, provided that the two
+/// rows [agreed](crate::version::KeyRows::agrees) when the version was lost. Otherwise, the copy may have missed a lock
+/// or a deletion.
 pub fn version<P: Value, R: Rules>(id: VersionId, copy: Version<P>, agreed: bool) -> Option<Version<P>> {
     let is_current = copy.id == id && (agreed || R::lacks(Flaw::StaleCopyRestored));
     let state = State::Live;
@@ -79,8 +82,8 @@ pub enum Requester {
     Operator,
 }
 
-/// Whether a version whose metadata is lost can be [discarded](crate::register::corrupt::discards_version). Its lock is unknown,
-/// so a client must treat it as locked in compliance mode, if the bucket can have locks.
+/// Whether a version whose metadata is lost can be [discarded](crate::register::corrupt::discards_version). Its lock is
+/// unknown, so a client must treat it as locked in compliance mode, if the bucket can have locks.
 pub fn may_discard<R: Rules>(requester: Requester, has_object_lock: bool) -> bool {
     requester == Requester::Operator || !has_object_lock || R::lacks(Flaw::UnknownLockBypassed)
 }

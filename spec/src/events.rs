@@ -1,11 +1,11 @@
-//! Delivering the events of a row in the order of its changes (claim C14).
+//! Delivering the events of a row in the order of its changes (model-checked as claim C14).
 //!
 //! A row can be changed through any node, and each node delivers the events for its own changes. A node records a
 //! change before it makes it, under an increasing local sequence number, and removes the record after delivery. Before
-//! it delivers an event, it queries every node, including itself, for an older pending event ([`DeliveryBarrier`]). Any change
-//! that a node records after this query is newer, because the queried change has already been acknowledged (claim C1).
-//! The query therefore covers only the records that existed at that time, and continuous writes cannot delay delivery
-//! indefinitely.
+//! it delivers an event, it queries every node, including itself, for an older pending event ([`DeliveryBarrier`]). Any
+//! change that a node records after this query is newer, because the queried change has already been acknowledged
+//! (claim C1). The query therefore covers only the records that existed at that time, and continuous writes cannot
+//! delay delivery indefinitely.
 
 use alloc::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ pub struct OrderQuery {
     pub noted_by: Option<u64>,
 }
 
-/// A node's reply to a [`OrderQuery`].
+/// A node's reply to an [`OrderQuery`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum OrderReply {
     /// The node has no older pending change, and never will.
@@ -54,20 +54,20 @@ pub enum OrderReply {
     Waits(u64),
 }
 
-/// Serves a query from the node's pending changes to the row. `last` is the highest sequence number that the node has
-/// assigned to a change of any row.
+/// Serves a query from the node's pending changes to the row. `last_sequence` is the highest sequence number that the
+/// node has assigned to a change of any row.
 pub fn serve_query<R: Rules>(
     query: OrderQuery,
-    last: u64,
+    last_sequence: u64,
     pending: impl IntoIterator<Item = PendingChange>,
 ) -> OrderReply {
-    let noted_by = query.noted_by.unwrap_or(last);
+    let sequence_limit = query.noted_by.unwrap_or(last_sequence);
     let is_older = |change| match change {
-        PendingChange::Unsettled(number) => number <= noted_by && !R::lacks(Flaw::ToldBeforeUnsettled),
+        PendingChange::Unsettled(number) => number <= sequence_limit && !R::lacks(Flaw::ToldBeforeUnsettled),
         PendingChange::Made(stamp) => stamp < query.made && !R::lacks(Flaw::ToldBeforeOlder),
     };
     if pending.into_iter().any(is_older) {
-        OrderReply::Waits(noted_by)
+        OrderReply::Waits(sequence_limit)
     } else {
         OrderReply::Clear
     }
@@ -76,31 +76,33 @@ pub fn serve_query<R: Rules>(
 /// Holds back the event of a change until no node has an older pending change to the same row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeliveryBarrier {
-    made: Stamp,
+    /// The stamp of the change whose event is held back.
+    commit_stamp: Stamp,
+    /// The nodes that may have an older change, each with the sequence number from its first reply.
     waits_for: BTreeMap<NodeId, Option<u64>>,
 }
 
 impl DeliveryBarrier {
-    /// Creates the barrier for a change that the node `me` made under the stamp `made`. `nodes` are all nodes that may
+    /// Creates the barrier for a change that the node `me` made under `commit_stamp`. `nodes` are all nodes that may
     /// have recorded changes.
-    pub fn new<R: Rules>(made: Stamp, me: NodeId, nodes: impl IntoIterator<Item = NodeId>) -> Self {
+    pub fn new<R: Rules>(commit_stamp: Stamp, me: NodeId, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         let is_queried = |node: &NodeId| *node == me || !R::lacks(Flaw::ToldUnasked);
         let nodes = nodes.into_iter().filter(is_queried);
         DeliveryBarrier {
-            made,
+            commit_stamp,
             waits_for: nodes.map(|node| (node, None)).collect(),
         }
     }
 
     /// The nodes that have not reported [`OrderReply::Clear`] yet, each with the query to send to it.
     pub fn queries(&self) -> impl Iterator<Item = (NodeId, OrderQuery)> {
-        let made = self.made;
-        let query = move |(node, noted_by): (&NodeId, &Option<u64>)| {
+        let commit_stamp = self.commit_stamp;
+        let query = move |(node, sequence_limit): (&NodeId, &Option<u64>)| {
             (
                 *node,
                 OrderQuery {
-                    made,
-                    noted_by: *noted_by,
+                    made: commit_stamp,
+                    noted_by: *sequence_limit,
                 },
             )
         };
@@ -111,7 +113,7 @@ impl DeliveryBarrier {
     pub fn on_reply(&mut self, from: NodeId, reply: OrderReply) {
         match (reply, self.waits_for.get_mut(&from)) {
             (OrderReply::Clear, _) => _ = self.waits_for.remove(&from),
-            (OrderReply::Waits(number), Some(noted_by)) => *noted_by = Some(number),
+            (OrderReply::Waits(number), Some(sequence_limit)) => *sequence_limit = Some(number),
             (OrderReply::Waits(_), None) => {}
         }
     }
@@ -146,9 +148,12 @@ mod tests {
     fn changes_recorded_after_the_first_query_do_not_delay_delivery() {
         let (me, other) = (NodeId(1), NodeId(2));
         let mut barrier = DeliveryBarrier::new::<Sound>(Stamp::new(5, 0), me, [other]);
-        let poll = |barrier: &mut DeliveryBarrier, last, pending: &[PendingChange]| {
+        let poll = |barrier: &mut DeliveryBarrier, last_sequence, pending: &[PendingChange]| {
             let (node, query) = barrier.queries().next().expect("a node has not reported yet");
-            barrier.on_reply(node, serve_query::<Sound>(query, last, pending.iter().copied()));
+            barrier.on_reply(
+                node,
+                serve_query::<Sound>(query, last_sequence, pending.iter().copied()),
+            );
             barrier.is_clear()
         };
         assert!(!poll(&mut barrier, 7, &[PendingChange::Unsettled(7)]));

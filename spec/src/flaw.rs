@@ -1,8 +1,12 @@
 //! Named defects that can be injected into the rules.
 //!
-//! Every guard that a claim depends on can be disabled by name, so that the model can show that the claim detects its
-//! absence. The rules take this choice as a type parameter. The node fixes it to [`Sound`], for which every check is
-//! the constant `false`, so no defect is compiled into the binary.
+//! A *claim* is a property that the model checker verifies, and a *guard* is a condition in the rules that a claim
+//! depends on. Every guard can be disabled by name, so that the model can show that the claim detects its absence. The
+//! rules take this choice as a type parameter. The node fixes it to [`Sound`], for which every check is the constant
+//! `false`, so no defect is compiled into the binary.
+//!
+//! The guards use the terms of their protocols, which `docs/concepts/glossary.md` and the [crate's
+//! modules](crate#protocols) define.
 
 macro_rules! flaws {
     ($($(#[doc = $guard:literal])+ $flaw:ident,)+) => {
@@ -277,7 +281,8 @@ flaws! {
     SettleNeedsVersionRow,
     /// A conditional PUT that finds its own earlier proposal reconciles the key before it activates that version.
     SettledProposalActivated,
-    /// A replica reports disagreement if the version's lock or payload has changed since it was copied to the current row.
+    /// A replica reports disagreement if the version's lock or payload has changed since it was copied to the current
+    /// row.
     StaleCopyUnreported,
     /// The copy in the current row is stale after any change of the version, even one that restores the copied values.
     CopyIgnoresRevision,
@@ -446,9 +451,11 @@ flaws! {
     SurvivingLocksIgnored,
     /// An attempt log from before a forced layout does not prove that no version stores its object.
     RolledBackLogTrusted,
-    /// A suspension of versioning does not prove that the null version is unlocked, if the bucket's row may have been rolled back.
+    /// A suspension of versioning does not prove that the null version is unlocked, if the bucket's row may have been
+    /// rolled back.
     RolledBackSuspensionTrusted,
-    /// Lifecycle rules are paused until they have been confirmed since the last forced layout that may have rolled them back.
+    /// Lifecycle rules are paused until they have been confirmed since the last forced layout that may have rolled them
+    /// back.
     RolledBackLifecycleApplied,
     /// A change of a bucket's other settings does not confirm its lifecycle rules.
     AnyChangeConfirmsLifecycle,
@@ -542,7 +549,8 @@ flaws! {
     ClosedGatePromises,
     /// A data directory that was rejected as an older copy stays rejected after a restart.
     RejectionNotPersisted,
-    /// A remembered position is compared with the end of the incarnation that reported it, not with the length of the log.
+    /// A remembered position is compared with the end of the incarnation that reported it, not with the length of the
+    /// log.
     RestartCountsAsProgress,
     /// The commits of starts that are missing from the history do not extend the incarnation before them.
     FailedStartCountsAsProgress,
@@ -550,7 +558,8 @@ flaws! {
     UnknownIncarnationAccepted,
     /// Earlier starts stay in the history until every other storage node has accepted the running incarnation.
     UnconfirmedHistoryPruned,
-    /// A position from a start that was not recorded, such as one of an earlier release, is accepted if the log can contain it.
+    /// A position from a start that was not recorded, such as one of an earlier release, is accepted if the log can
+    /// contain it.
     UnrecordedStartRejected,
     /// Nothing is due by the clock of one node, or by the stamps that this clock has raised on other nodes.
     DueByOwnClock,

@@ -1,7 +1,8 @@
-//! Bucket gates, which serialise the deletion of a bucket with writes to it (claim C12).
+//! Bucket gates, which serialise the deletion of a bucket with writes to it (model-checked as claim C12).
 //!
-//! Each shard of a bucket's index has a *gate* row in the partition of its objects. A replica checks the gate in the
-//! transaction that accepts an object, and rejects live values while the gate is closed. A deletion has four steps:
+//! Each [shard](crate::shard) of a bucket's index has a *gate* row in the partition of its objects. A replica checks
+//! the gate in the transaction that accepts an object, and rejects live values while the gate is closed. A deletion has
+//! four steps:
 //!
 //! 1. Claim the bucket's row with a compare-and-swap.
 //! 2. Close the gate on a majority.
@@ -73,13 +74,13 @@ pub struct GateState {
 impl Gate {
     /// Whether a gate in this state rejects the request: it would store a live value, or start a conditional write.
     pub fn refuses<V: Value, R: Rules>(self, request: &Request<V>) -> bool {
-        let live = |new: &Accepted<V>| new.content.live().is_some();
+        let is_live = |new: &Accepted<V>| new.content.live().is_some();
         match request {
             Request::Write(new) | Request::WriteBack(new) | Request::Accept(new) => {
-                self.is_closed() && live(new) && !R::lacks(Flaw::GateUnchecked)
+                self.is_closed() && is_live(new) && !R::lacks(Flaw::GateUnchecked)
             }
-            // A versioned gate rejects these promises in `refuses_unversioned`, because a versioned key needs ballots to
-            // discard its failed attempts.
+            // A versioned gate rejects these promises in `refuses_unversioned`, because a versioned key needs ballots
+            // to discard its failed attempts.
             Request::Prepare { purpose, .. } => {
                 self == Gate::Closed && *purpose == Purpose::Propose && !R::lacks(Flaw::ClosedGatePromises)
             }
@@ -109,8 +110,8 @@ impl Gate {
         }
     }
 
-    /// Whether the gate rejects an unversioned request for an object's row. Repairs are admitted, because they only carry a
-    /// value that some replica already holds.
+    /// Whether the gate rejects an unversioned request for an object's row. Repairs are admitted, because they only
+    /// carry a value that some replica already holds.
     pub fn refuses_unversioned<V, R: Rules>(self, request: &Request<V>) -> bool {
         let is_new = match request {
             Request::Write(_) => true,
@@ -125,16 +126,16 @@ impl Gate {
         self.is_versioned() && !R::lacks(Flaw::UnversionedReadTrusted)
     }
 
-    /// Whether an unversioned conditional write that a quorum accepted must report an unknown outcome. `self` combines the
-    /// gates in its replies. A replica cannot distinguish its proposal from a repair, so a versioned write may have
+    /// Whether an unversioned conditional write that a quorum accepted must report an unknown outcome. `self` combines
+    /// the gates in its replies. A replica cannot distinguish its proposal from a repair, so a versioned write may have
     /// succeeded on the same condition after the promises were made.
     pub fn invalidates_unversioned_swap<R: Rules>(self) -> bool {
         self.is_versioned() && !R::lacks(Flaw::UnversionedSwapTrusted)
     }
 }
 
-/// Whether every replica, rather than a quorum, must take part in the reconciliation that precedes the first lock of a null
-/// version.
+/// Whether every replica, rather than a quorum, must take part in the reconciliation that precedes the first lock of a
+/// null version.
 pub fn null_lock_needs_all_replicas<R: Rules>() -> bool {
     !R::lacks(Flaw::NullVersionLockedOnQuorum)
 }
@@ -243,7 +244,7 @@ impl Deletion {
                 ballot,
             }),
             Deletion::Listing(ballot) => DeletionStep::List(ballot),
-            Deletion::Deciding(fate) => DeletionStep::Decide(fate),
+            Deletion::Deciding(decision) => DeletionStep::Decide(decision),
             Deletion::Opening(ballot) => DeletionStep::SetGate(GateState {
                 gate: Gate::Open,
                 ballot,
@@ -253,8 +254,8 @@ impl Deletion {
     }
 
     /// Handles the result of writing the claim or the decision to the bucket's row.
-    pub fn on_swapped(self, swapped: SwapOutcome) -> Self {
-        match (self, swapped) {
+    pub fn on_swapped(self, outcome: SwapOutcome) -> Self {
+        match (self, outcome) {
             (_, SwapOutcome::Lost) => Deletion::Over(DeletionOutcome::Overtaken),
             (Deletion::Claiming, SwapOutcome::Under(ballot)) => Deletion::Closing(ballot),
             (Deletion::Deciding(DeletionDecision::Active), SwapOutcome::Under(ballot)) => Deletion::Opening(ballot),
@@ -266,8 +267,8 @@ impl Deletion {
     }
 
     /// Handles the result of writing the gate.
-    pub fn on_gate(self, held: GateOutcome) -> Self {
-        match (self, held) {
+    pub fn on_gate(self, outcome: GateOutcome) -> Self {
+        match (self, outcome) {
             (Deletion::Closing(_), GateOutcome::Newer) => Deletion::Over(DeletionOutcome::Overtaken),
             (Deletion::Closing(ballot), GateOutcome::Set) => Deletion::Listing(ballot),
             // The decision is already recorded, whether this write or a newer one set the gate.
@@ -315,8 +316,8 @@ impl Machine<DeletionInput> for Deletion {
 
     fn on(&mut self, input: DeletionInput) -> DeletionStep {
         *self = match input {
-            DeletionInput::Swapped(swapped) => self.on_swapped(swapped),
-            DeletionInput::Gate(held) => self.on_gate(held),
+            DeletionInput::Swapped(outcome) => self.on_swapped(outcome),
+            DeletionInput::Gate(outcome) => self.on_gate(outcome),
             DeletionInput::View => self.on_view(),
             DeletionInput::Listed(emptiness) => self.on_listed(emptiness),
         };
@@ -335,9 +336,9 @@ pub fn contents_are_dead<R: Rules>(state: &BucketState) -> bool {
     }
 }
 
-/// Whether the deletion `me` may record its decision for a bucket that the deletion `owner` claimed last.
-pub fn may_decide<R: Rules>(owner: OpId, me: OpId) -> bool {
-    owner == me || R::lacks(Flaw::DeletionNotOwned)
+/// Whether the deletion `deletion` may record its decision for a bucket that the deletion `owner` claimed last.
+pub fn may_decide<R: Rules>(owner: OpId, deletion: OpId) -> bool {
+    owner == deletion || R::lacks(Flaw::DeletionNotOwned)
 }
 
 /// The result of writing a gate.

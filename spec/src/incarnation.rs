@@ -1,16 +1,16 @@
-//! Detection of a data directory that is an older copy (claim `stale-copy`).
+//! Detection of a data directory that is an older copy (model-checked as claim `stale-copy`).
 //!
-//! A replica that is restored from a snapshot has lost promises and acknowledged writes, so it must never serve again. Each run
-//! of a node is an *incarnation*. It reports its commit position to its peers, and each peer [remembers](remember) the latest
-//! [`Position`].
+//! A replica that is restored from a snapshot has lost promises and acknowledged writes, so it must never serve again.
+//! Each run of a node is an *incarnation*. It reports its commit position to its peers, and each peer
+//! [stores](updated_position) the latest [`Position`].
 //!
-//! The length of the log alone proves nothing: every start adds a commit, and so does every write that a stale copy accepts from
-//! a peer that has missed the same writes. A node therefore keeps a [`History`] of its starts in its data directory. Before it
-//! reports to a peer, it fetches the position that the peer remembers, and checks that its log [contains](History::contains) that
-//! position. A failed check is recorded in the history, and is final.
+//! The length of the log alone proves nothing: every start adds a commit, and so does every write that a stale copy
+//! accepts from a peer that has missed the same writes. A node therefore keeps a [`History`] of its starts in its data
+//! directory. Before it reports to a peer, it fetches the position that the peer has stored, and checks that its log
+//! [contains](History::contains) that position. A failed check is recorded in the history, and is final.
 //!
-//! Earlier releases do not record their starts, and the history can be lost. The check then uses an upper bound for the end of an
-//! incarnation, so it can miss a stale copy, but never rejects a directory that is current.
+//! Earlier releases do not record their starts, and the history can be lost. The check then uses an upper bound for the
+//! end of an incarnation, so it can miss a stale copy, but never rejects a directory that is current.
 
 use alloc::vec::Vec;
 
@@ -18,8 +18,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::flaw::{Flaw, Rules};
 
-/// The upper half of the ID of an incarnation whose start was recorded durably. Earlier releases choose all 64 bits at random.
-const RECORDED: u64 = 0x7265_636f;
+/// The upper half of the ID of an incarnation whose start was recorded durably. Earlier releases choose all 64 bits at
+/// random.
+const RECORDED_TAG: u64 = 0x7265_636f;
 
 /// A commit position that a node has reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -44,7 +45,7 @@ pub struct Start {
 impl Start {
     /// The ID of the incarnation. `is_durable` is whether the history with this start has been persisted.
     pub fn incarnation(self, is_durable: bool) -> u64 {
-        let upper = if is_durable { RECORDED << 32 } else { 0 };
+        let upper = if is_durable { RECORDED_TAG << 32 } else { 0 };
         upper | u64::from(self.nonce)
     }
 }
@@ -74,7 +75,7 @@ impl History {
     }
 
     /// Records a start. The node persists the history before it contacts a peer.
-    pub fn begin<R: Rules>(&mut self, start: Start) {
+    pub fn record_start<R: Rules>(&mut self, start: Start) {
         self.starts.push(start);
         if R::lacks(Flaw::RejectionNotPersisted) {
             self.rejection = None;
@@ -86,18 +87,18 @@ impl History {
         self.rejection.get_or_insert(commit);
     }
 
-    /// Drops all but the latest `kept` starts once every other storage node has accepted the running incarnation, and therefore
-    /// remembers a position of that one. Returns whether the history changed.
-    pub fn prune<R: Rules>(&mut self, kept: usize, is_accepted_by_all: bool) -> bool {
-        let earlier = self.starts.len().saturating_sub(kept.max(1));
-        let prunes = earlier > 0 && (is_accepted_by_all || R::lacks(Flaw::UnconfirmedHistoryPruned));
+    /// Drops all but the latest `keep_count` starts once every other storage node has accepted the running incarnation,
+    /// and therefore has stored a position of that incarnation. Returns whether the history changed.
+    pub fn prune<R: Rules>(&mut self, keep_count: usize, is_accepted_by_all: bool) -> bool {
+        let excess = self.starts.len().saturating_sub(keep_count.max(1));
+        let prunes = excess > 0 && (is_accepted_by_all || R::lacks(Flaw::UnconfirmedHistoryPruned));
         if prunes {
-            self.starts.drain(..earlier);
+            self.starts.drain(..excess);
         }
         prunes
     }
 
-    /// Whether the log contains a position that a peer remembers of this node.
+    /// Whether the log contains a position that a peer has stored for this node.
     pub fn contains<R: Rules>(&self, position: Position) -> bool {
         let Some(running) = self.starts.last() else { return true };
         let is_reporter = |start: &Start| u64::from(start.nonce) == position.incarnation & u64::from(u32::MAX);
@@ -111,15 +112,15 @@ impl History {
             Some(index) => position.commits <= self.end_of::<R>(index),
             None if R::lacks(Flaw::UnknownIncarnationAccepted) => position.commits < running.opened_at,
             // A recorded incarnation either precedes the history, or ran on another copy of the directory.
-            None if position.incarnation >> 32 == RECORDED || R::lacks(Flaw::UnrecordedStartRejected) => {
+            None if position.incarnation >> 32 == RECORDED_TAG || R::lacks(Flaw::UnrecordedStartRejected) => {
                 position.commits < self.starts[0].opened_at
             }
             None => position.commits < self.after_last_gap().opened_at,
         }
     }
 
-    /// An upper bound for the last commit of an earlier incarnation. It is exact if the starts that are missing from the history
-    /// failed before they wrote anything else.
+    /// An upper bound for the last commit of an earlier incarnation. It is exact if the starts that are missing from
+    /// the history failed before they wrote anything else.
     fn end_of<R: Rules>(&self, index: usize) -> u64 {
         let bound = |later: &Start| {
             let starts = match R::lacks(Flaw::FailedStartCountsAsProgress) {
@@ -142,16 +143,16 @@ impl History {
 
 /// The position that a peer stores after a report by an incarnation whose log ended at `opened_at` when it started.
 ///
-/// Fails with the remembered commit if another incarnation has reported more. This detects two processes that run on
+/// Fails with the stored commit if another incarnation has reported more. This detects two processes that run on
 /// copies of one directory, and is the only check between a node and a peer of which one runs an earlier release.
-pub fn remember(held: Option<Position>, reported: Position, opened_at: u64) -> Result<Position, u64> {
-    let known = match held {
-        Some(held) if held.incarnation == reported.incarnation => held.commits,
-        Some(held) if held.commits > opened_at => return Err(held.commits),
+pub fn updated_position(stored: Option<Position>, reported: Position, opened_at: u64) -> Result<Position, u64> {
+    let known_commits = match stored {
+        Some(stored) if stored.incarnation == reported.incarnation => stored.commits,
+        Some(stored) if stored.commits > opened_at => return Err(stored.commits),
         Some(_) | None => opened_at,
     };
     Ok(Position {
-        commits: reported.commits.max(known),
+        commits: reported.commits.max(known_commits),
         ..reported
     })
 }
@@ -179,15 +180,15 @@ mod tests {
     #[test]
     fn neither_starts_nor_later_writes_extend_an_earlier_incarnation() {
         let history = history(&[(1, 1), (4, 13), (5, 50)]);
-        assert_eq!(last_accepted(&history, RECORDED << 32 | 1), Some(10));
-        assert_eq!(last_accepted(&history, RECORDED << 32 | 4), Some(49));
-        assert_eq!(last_accepted(&history, RECORDED << 32 | 5), Some(99));
+        assert_eq!(last_accepted(&history, RECORDED_TAG << 32 | 1), Some(10));
+        assert_eq!(last_accepted(&history, RECORDED_TAG << 32 | 4), Some(49));
+        assert_eq!(last_accepted(&history, RECORDED_TAG << 32 | 5), Some(99));
     }
 
     #[test]
     fn unknown_incarnation_is_accepted_only_where_the_history_is_incomplete() {
         let history = history(&[(2, 5), (4, 13), (5, 50)]);
-        assert_eq!(last_accepted(&history, RECORDED << 32 | 9), Some(4));
+        assert_eq!(last_accepted(&history, RECORDED_TAG << 32 | 9), Some(4));
         assert_eq!(last_accepted(&history, 0x1234_5678_0000_0009), Some(12));
     }
 
@@ -201,12 +202,12 @@ mod tests {
     #[test]
     fn log_that_was_rolled_back_without_its_history_is_detected() {
         let mut history = history(&[(1, 1), (2, 30)]);
-        history.begin::<Sound>(Start {
+        history.record_start::<Sound>(Start {
             nonce: 7,
             number: 2,
             opened_at: 11,
         });
-        assert_eq!(last_accepted(&history, RECORDED << 32 | 1), Some(10));
-        assert_eq!(last_accepted(&history, RECORDED << 32 | 2), Some(10));
+        assert_eq!(last_accepted(&history, RECORDED_TAG << 32 | 1), Some(10));
+        assert_eq!(last_accepted(&history, RECORDED_TAG << 32 | 2), Some(10));
     }
 }

@@ -1,19 +1,21 @@
-//! Deletion of an encryption key while objects are being written with it (claim `key-deletion`).
+//! Deletion of an encryption key while objects are being written with it (model-checked as claim `key-deletion`).
 //!
-//! A write that takes effect after its key was erased would replace a readable object with an unreadable one. A writer can pause
-//! for any length of time, and so can its messages, so waiting does not prevent this. Instead, both sides announce themselves
-//! before they check for the other:
+//! A write that takes effect after its key was erased would replace a readable object with an unreadable one. A writer
+//! can pause for any length of time, and so can its messages, so waiting does not prevent this. Instead, each side
+//! records its own action before it checks for that of the other side:
 //!
-//! * A writer durably records an *intent*, which names the row and the last stamp under which it will propose. It then reads the
-//!   key linearizably, and proposes only if the key is active.
-//! * A deletion marks the key, and then lists the intents. It *fences* each one by settling the row above that last stamp
-//!   ([`Inquiry`](crate::block::Inquiry)). Only then does it erase the key.
+//! - A writer durably records an *intent*, which names the row and the last stamp under which it will propose. It then
+//!   reads the key linearizably, and proposes only if the key is active.
+//! - A deletion marks the key, and then lists the intents. It *fences* each one by [settling](crate::register::Settle)
+//!   the row above that last stamp ([`Inquiry`](crate::block::Inquiry)). Only then does it erase the key.
 //!
-//! Either the writer sees the mark, or the deletion sees the intent. A fenced write has either taken effect already or never will.
+//! Either the writer sees the mark, or the deletion sees the intent. A fenced write has either taken effect already or
+//! never will.
 //!
-//! A version under Object Lock must stay readable, and placing a lock is a write like any other. No lock can therefore appear
-//! after the fence, and the deletion scans for locked versions at that point. If it finds one, it removes the mark instead of
-//! erasing the key. It also scans before it marks the key, so that a deletion that is bound to fail rejects no writes.
+//! A version under Object Lock must stay readable, and placing a lock is a write like any other. No lock can therefore
+//! appear after the fence, and the deletion scans for locked versions at that point. If it finds one, it removes the
+//! mark instead of erasing the key. It also scans before it marks the key, so that a deletion that is bound to fail
+//! rejects no writes.
 
 use crate::flaw::{Flaw, Rules};
 use crate::version::lock::{Bypass, Lock};
@@ -62,12 +64,12 @@ impl Admission {
         }
     }
 
-    /// A majority holds the intent.
+    /// Records that a majority holds the intent.
     pub fn on_recorded(&mut self) {
         self.has_intent = true;
     }
 
-    /// The key was read.
+    /// Records the state in which the key was read.
     pub fn on_key(&mut self, key: KeyState) {
         self.key = Some(key);
     }
@@ -83,12 +85,12 @@ pub enum WriteEnd {
 }
 
 /// Whether a writer may overwrite the intent of an earlier write with that of the next one.
-pub fn may_reuse_intent<R: Rules>(end: WriteEnd) -> bool {
-    end == WriteEnd::Decided || R::lacks(Flaw::UndecidedIntentReused)
+pub fn may_reuse_intent<R: Rules>(outcome: WriteEnd) -> bool {
+    outcome == WriteEnd::Decided || R::lacks(Flaw::UndecidedIntentReused)
 }
 
-/// Whether a version with this lock prevents the deletion of its key. `now_ms` is the clock of the deleting node, which may be
-/// ahead by `skew_ms`. Retention in governance mode is not bypassed.
+/// Whether a version with this lock prevents the deletion of its key. `now_ms` is the clock of the deleting node, which
+/// may be ahead by `skew_ms`. Retention in governance mode is not bypassed.
 pub fn protects_key(lock: Lock, now_ms: u64, skew_ms: u64) -> bool {
     !lock.permits_deletion(now_ms.saturating_sub(skew_ms), Bypass::None)
 }
@@ -107,7 +109,8 @@ pub struct Deletion {
 /// The next step of a deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeletionStep {
-    /// Scan every bucket with Object Lock, on a quorum, for a version of this key whose lock [protects it](protects_key).
+    /// Scan every bucket with Object Lock, on a quorum, for a version of this key whose lock [protects
+    /// it](protects_key).
     ScanLocks,
     /// Mark the key, by compare-and-swap.
     Mark,
@@ -117,7 +120,8 @@ pub enum DeletionStep {
     Fence,
     /// Erase the key, by compare-and-swap on the marked value.
     Erase,
-    /// Remove the mark, if there is one, by compare-and-swap, and fail. A concurrent deletion then fails to erase the key.
+    /// Remove the mark, if there is one, by compare-and-swap, and fail. A concurrent deletion then fails to erase the
+    /// key.
     Abandon,
 }
 
@@ -143,12 +147,12 @@ impl Deletion {
         }
     }
 
-    /// A scan has found a locked version.
+    /// Records that a scan has found a locked version.
     pub fn on_lock_found(&mut self) {
         self.has_found_lock = true;
     }
 
-    /// `step` has succeeded. A scan succeeds if it finds no locked version.
+    /// Records that `step` has succeeded. A scan succeeds if it finds no locked version.
     pub fn on_done(&mut self, step: DeletionStep) {
         match step {
             DeletionStep::Mark => self.is_marked = true,

@@ -52,6 +52,9 @@
 //! | Name in the code | Meaning |
 //! |---|---|
 //! | stamp, ballot | A unique, totally ordered version number ([`stamp`]), which also serves as a Paxos proposal number. |
+//! | owner | In layouts, a node that stores a partition. In [`block`], the row that refers to a block. |
+//! | ask, answer | A request to replicas, and its reply. |
+//! | unreached | No quorum replied before the deadline. |
 //! | head | A value without its inline body. A value is *whole* if no inline body is missing. |
 //! | `floor` | The purge watermark of a partition on one replica ([`tombstone`]). To *forget* a tombstone is to purge it. |
 //! | `until` | The time of the last stamp under which a value may be proposed, in microseconds ([`block`]). |

@@ -1,9 +1,9 @@
 //! The requests ([`Call`]) and replies ([`CallReply`]) between nodes, and the rule for a row request, [`serve_row`],
-//! which checks the gate, then the clock, and then applies the register's rule.
+//! which checks the bucket's [gate](crate::gate), then the clock, and then applies the register's rule.
 //!
-//! A request identifies a partition and carries the sender's view. It is served only if it passes epoch fencing
-//! ([`FencingState::admit`](crate::layout::FencingState::admit)). The result specifies what must be durable before the
-//! reply is sent.
+//! A request identifies a partition and carries the sender's [`View`] of the layouts. It is served only if it passes
+//! epoch fencing ([`FencingState::admit`](crate::layout::FencingState::admit)). The result specifies what must be
+//! durable before the reply is sent.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -151,7 +151,8 @@ pub enum Call {
     },
     /// A request about [K2V items](crate::causal), which is the body of this message.
     Items,
-    /// A request to a [shard]. The body of this message is another call, which is served under this header.
+    /// A request to a [shard]. The body of this message is another call, which is served under this
+    /// [header](shard::Header).
     Shard(Box<shard::Header>),
     /// A request that plans or drives the move of a range between shards.
     Move(shard::Request),
@@ -328,7 +329,8 @@ pub fn serve_row<V: Value, R: Rules>(
     }
 }
 
-/// The reply with which the gate or the limit on clock skew rejects a request for a row, before the row's own rule applies.
+/// The reply with which the gate or the limit on clock skew rejects a request for a row, before the row's own rule
+/// applies.
 pub fn rejection<V: Value, R: Rules>(
     (cell, floor): (&Cell<V>, Stamp),
     gate: Gate,
@@ -341,8 +343,8 @@ pub fn rejection<V: Value, R: Rules>(
     }
     // A stamp just above the row's own ballot, promise or purge watermark is never rejected, even if the clock is
     // behind after a restart.
-    let held = cell.promised.max(cell.reports(floor)).time;
-    let latest_us = now_us.max(held).saturating_add(skew_us);
+    let row_us = cell.promised.max(cell.ballot_or_floor(floor)).time;
+    let latest_us = now_us.max(row_us).saturating_add(skew_us);
     let is_ahead = new_stamp(request).is_some_and(|stamp| stamp.time > latest_us);
     is_ahead.then_some(Reply::TooFarAhead)
 }
@@ -378,8 +380,8 @@ pub fn newest_stamp(request: &Request<Row>) -> Option<Stamp> {
 pub fn scanned_rows<V: Value>(
     cells: impl IntoIterator<Item = (RowKey, Cell<V>)>,
 ) -> Vec<(RowKey, crate::register::Accepted<V>)> {
-    let held = |(key, cell): (RowKey, Cell<V>)| cell.accepted.map(|accepted| (key, accepted.into_head()));
-    cells.into_iter().filter_map(held).collect()
+    let to_head = |(key, cell): (RowKey, Cell<V>)| cell.accepted.map(|accepted| (key, accepted.into_head()));
+    cells.into_iter().filter_map(to_head).collect()
 }
 
 #[cfg(test)]
@@ -393,8 +395,8 @@ mod tests {
 
     /// The reply to a delete whose stamp has this time, from a replica whose clock shows 100.
     fn reply_to_delete(stored: &StoredRow<Row>, time: u64) -> Reply<Row> {
-        let alone = Member::test(1, "z");
-        let layout = initial(alloc::vec![alone], 1, 1).unwrap();
+        let member = Member::test(1, "z");
+        let layout = initial(alloc::vec![member], 1, 1).unwrap();
         let view = View {
             lo: LayoutVersion(1),
             hi: LayoutVersion(1),

@@ -1,4 +1,4 @@
-//! Quorums: a majority of every active replica set.
+//! Quorums: a majority of the partition's replicas in every active [layout](crate::layout).
 //!
 //! If replicas have been declared lost ([`crate::layout::Forced`]), only the survivors are consulted. The quorum size
 //! is unchanged, unless there are fewer survivors than that. All of them must then reply, because an acknowledged value
@@ -70,11 +70,11 @@ pub enum SurvivorLevel {
 pub struct ReplicaSets(Vec<ReplicaSet>);
 
 impl SurvivorLevel {
-    /// Classifies a set of `replicas` of which `left` survive.
-    pub const fn of(left: usize, replicas: usize) -> Self {
-        match left {
+    /// Classifies a set of `replicas` of which `survivors` survive.
+    pub const fn of(survivors: usize, replicas: usize) -> Self {
+        match survivors {
             0 => SurvivorLevel::None,
-            left if left < majority(replicas) => SurvivorLevel::TooFew,
+            survivors if survivors < majority(replicas) => SurvivorLevel::TooFew,
             _ => SurvivorLevel::Enough,
         }
     }
@@ -115,17 +115,17 @@ impl ReplicaSet {
         &self.nodes
     }
 
-    /// The same set and quorum size, with each node ID mapped by `name`.
-    pub(crate) fn renamed(&self, name: impl Fn(NodeId) -> NodeId) -> Self {
+    /// The same set and quorum size, with each node ID mapped by `map_id`.
+    pub(crate) fn with_mapped_ids(&self, map_id: impl Fn(NodeId) -> NodeId) -> Self {
         ReplicaSet {
-            nodes: self.nodes.iter().copied().map(name).collect(),
+            nodes: self.nodes.iter().copied().map(map_id).collect(),
             needed: self.needed,
         }
     }
 
-    fn verdict(&self, missing: usize, vote: &impl Fn(NodeId) -> Vote) -> Verdict {
-        let needed = self.needed.saturating_sub(missing).max(1);
-        let count = |wanted| self.nodes.iter().filter(|node| vote(**node) == wanted).count();
+    fn verdict(&self, quorum_reduction: usize, vote: &impl Fn(NodeId) -> Vote) -> Verdict {
+        let needed = self.needed.saturating_sub(quorum_reduction).max(1);
+        let count = |kind| self.nodes.iter().filter(|node| vote(**node) == kind).count();
         let yes = count(Vote::Yes);
         if yes >= needed {
             Verdict::Reached
@@ -175,11 +175,12 @@ impl ReplicaSets {
         self.verdict_short_of(0, vote)
     }
 
-    /// Like [`verdict`](Self::verdict), but each quorum is smaller by `missing`, which is zero except in flawed rules.
-    pub(crate) fn verdict_short_of(&self, missing: usize, vote: impl Fn(NodeId) -> Vote) -> Verdict {
+    /// Like [`verdict`](Self::verdict), but each quorum is smaller by `quorum_reduction`, which is zero except in
+    /// flawed rules.
+    pub(crate) fn verdict_short_of(&self, quorum_reduction: usize, vote: impl Fn(NodeId) -> Vote) -> Verdict {
         self.0
             .iter()
-            .map(|set| set.verdict(missing, &vote))
+            .map(|set| set.verdict(quorum_reduction, &vote))
             .max()
             .unwrap_or(Verdict::Impossible)
     }
@@ -193,9 +194,10 @@ impl FromIterator<ReplicaSet> for ReplicaSets {
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec;
+
     use super::*;
     use crate::flaw::Sound;
-    use alloc::vec;
 
     fn sets(sets: &[&[u64]]) -> ReplicaSets {
         ReplicaSets::new(
@@ -215,22 +217,22 @@ mod tests {
 
     #[test]
     fn single_set_needs_a_majority() {
-        let three = sets(&[&[1, 2, 3]]);
-        assert_eq!(three.verdict(votes(&[1], &[2])), Verdict::Pending);
-        assert_eq!(three.verdict(votes(&[1, 3], &[2])), Verdict::Reached);
-        assert_eq!(three.verdict(votes(&[1], &[2, 3])), Verdict::Impossible);
+        let three_replicas = sets(&[&[1, 2, 3]]);
+        assert_eq!(three_replicas.verdict(votes(&[1], &[2])), Verdict::Pending);
+        assert_eq!(three_replicas.verdict(votes(&[1, 3], &[2])), Verdict::Reached);
+        assert_eq!(three_replicas.verdict(votes(&[1], &[2, 3])), Verdict::Impossible);
         assert_eq!(sets(&[&[1]]).verdict(votes(&[1], &[])), Verdict::Reached);
         assert_eq!(sets(&[&[1, 2]]).verdict(votes(&[1], &[])), Verdict::Pending);
     }
 
     #[test]
     fn every_set_needs_its_own_majority() {
-        let moving = sets(&[&[1, 2, 3], &[3, 4, 5]]);
-        assert_eq!(moving.verdict(votes(&[1, 2, 3], &[])), Verdict::Pending);
-        assert_eq!(moving.verdict(votes(&[2, 3, 4], &[])), Verdict::Reached);
-        assert_eq!(moving.verdict(votes(&[1, 2, 3], &[4, 5])), Verdict::Impossible);
+        let in_transition = sets(&[&[1, 2, 3], &[3, 4, 5]]);
+        assert_eq!(in_transition.verdict(votes(&[1, 2, 3], &[])), Verdict::Pending);
+        assert_eq!(in_transition.verdict(votes(&[2, 3, 4], &[])), Verdict::Reached);
+        assert_eq!(in_transition.verdict(votes(&[1, 2, 3], &[4, 5])), Verdict::Impossible);
         assert_eq!(
-            moving.members(),
+            in_transition.members(),
             vec![NodeId(1), NodeId(2), NodeId(3), NodeId(4), NodeId(5)]
         );
     }
@@ -242,32 +244,32 @@ mod tests {
 
     #[test]
     fn quorum_size_is_unchanged_if_a_majority_survives() {
-        let five: ReplicaSets = survivors_of(5, &[4, 5]).into_iter().collect();
-        assert_eq!(five.verdict(votes(&[1, 2], &[])), Verdict::Pending);
-        assert_eq!(five.verdict(votes(&[1, 2, 3], &[])), Verdict::Reached);
+        let five_replicas: ReplicaSets = survivors_of(5, &[4, 5]).into_iter().collect();
+        assert_eq!(five_replicas.verdict(votes(&[1, 2], &[])), Verdict::Pending);
+        assert_eq!(five_replicas.verdict(votes(&[1, 2, 3], &[])), Verdict::Reached);
         assert_eq!(
-            five.verdict(votes(&[1, 2, 4, 5], &[])),
+            five_replicas.verdict(votes(&[1, 2, 4, 5], &[])),
             Verdict::Pending,
             "lost replicas do not count"
         );
-        assert_eq!(five.verdict(votes(&[1, 2], &[3])), Verdict::Impossible);
-        let three: ReplicaSets = survivors_of(3, &[2]).into_iter().collect();
-        assert_eq!(three.members(), vec![NodeId(1), NodeId(3)]);
-        assert_eq!(three.verdict(votes(&[1], &[])), Verdict::Pending);
+        assert_eq!(five_replicas.verdict(votes(&[1, 2], &[3])), Verdict::Impossible);
+        let three_replicas: ReplicaSets = survivors_of(3, &[2]).into_iter().collect();
+        assert_eq!(three_replicas.members(), vec![NodeId(1), NodeId(3)]);
+        assert_eq!(three_replicas.verdict(votes(&[1], &[])), Verdict::Pending);
     }
 
     #[test]
     fn quorum_needs_every_survivor_if_only_a_minority_survives() {
-        let six: ReplicaSets = survivors_of(6, &[4, 5, 6]).into_iter().collect();
+        let six_replicas: ReplicaSets = survivors_of(6, &[4, 5, 6]).into_iter().collect();
         assert_eq!(
-            six.verdict(votes(&[1, 2], &[])),
+            six_replicas.verdict(votes(&[1, 2], &[])),
             Verdict::Pending,
             "a majority of the survivors is not enough"
         );
-        assert_eq!(six.verdict(votes(&[1, 2, 3], &[])), Verdict::Reached);
-        assert_eq!(six.verdict(votes(&[1, 2, 4, 5, 6], &[])), Verdict::Pending);
-        let one: ReplicaSets = survivors_of(3, &[2, 3]).into_iter().collect();
-        assert_eq!(one.verdict(votes(&[1], &[])), Verdict::Reached);
+        assert_eq!(six_replicas.verdict(votes(&[1, 2, 3], &[])), Verdict::Reached);
+        assert_eq!(six_replicas.verdict(votes(&[1, 2, 4, 5, 6], &[])), Verdict::Pending);
+        let one_survivor: ReplicaSets = survivors_of(3, &[2, 3]).into_iter().collect();
+        assert_eq!(one_survivor.verdict(votes(&[1], &[])), Verdict::Reached);
         assert_eq!(survivors_of(3, &[1, 2, 3]), None);
     }
 

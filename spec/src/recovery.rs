@@ -1,19 +1,22 @@
-//! Reconciling buckets with their surviving data after a [forced layout](crate::layout::Forced) (claim C13).
+//! Reconciling buckets with their surviving data after a [forced layout](crate::layout::Forced) (model-checked as claim
+//! C13).
 //!
-//! A force can roll back or lose each partition independently. A bucket's row can then be older than the fences, gates and
-//! items that depend on it, and a shard can lose the fence that rejects stale maps. Each node therefore runs one
-//! *reconciliation* after each force:
+//! Such a *force* can roll back or lose each partition independently. A bucket's row can then be older than the [shard
+//! fences](crate::shard), [gates](crate::gate) and [K2V items](crate::causal) that depend on it, and a shard can lose
+//! the fence that rejects stale maps. Each node therefore runs one *reconciliation* after each force:
 //!
 //! 1. Read the fences and gates from a quorum of every partition, including the node's own replicas.
-//! 2. Read each bucket's row, and replace it by compare-and-swap if the survivors [contradict](BucketRecord::reconciled) it.
+//! 2. Read each bucket's row, and replace it by compare-and-swap if the survivors
+//!    [contradict](BucketRecord::reconciled) it.
 //! 3. Store the [fences](fences_to_restore) of the bucket's map on a quorum of each shard.
 //! 4. Record the forced layout as [reconciled](Recovery::reconciled).
 //!
-//! Afterwards, the node's maps are no older than the force, and the fences reject them if they become stale. Only then is the
-//! shard that a map selects known to own the key, and only then does an absent row [prove](Recovery::proves_absence) anything.
+//! Afterwards, the node's maps are no older than the force, and the fences reject them if they become stale. Only then
+//! is the shard that a map selects known to own the key, and only then does an absent row
+//! [prove](Recovery::proves_absence) anything.
 //!
-//! The rows are read after the fences and gates, so a reconciliation changes no row that was not rolled back. It can be repeated
-//! at any time, and concurrently with other nodes and with clients.
+//! The rows are read after the fences and gates, so a reconciliation changes no row that was not rolled back. It can be
+//! repeated at any time, and concurrently with other nodes and with clients.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -40,28 +43,31 @@ impl Recovery {
         self.reconciled < self.forced
     }
 
-    /// Whether the node may collect blocks, purge tombstones, remove departed rows, expire objects and uploads, delete a bucket,
-    /// change a shard map, or skip a row during a sync because its shard does not serve it.
+    /// Whether the node may collect blocks, purge tombstones, remove the rows that have moved to another shard, expire
+    /// objects and uploads, delete a bucket, change a shard map, or skip a row during a sync because its shard does not
+    /// serve it.
     pub fn allows_deletion<R: Rules>(self) -> bool {
         !self.is_pending() || R::lacks(Flaw::DeletesBeforeReconciliation)
     }
 
-    /// Whether a row that was found absent or replaced was read from the shard that owns its key. `self` is the state before the
-    /// read was routed, and `after` is the state after its last reply.
+    /// Whether a row that was found absent or replaced was read from the shard that owns its key. `self` is the state
+    /// before the read was routed, and `after` is the state after its last reply.
     pub fn proves_absence<R: Rules>(self, after: Recovery) -> bool {
         self.allows_deletion::<R>() && (self.forced == after.forced || R::lacks(Flaw::AbsenceSpansForce))
     }
 
-    /// Whether the node may write an object to a shard. `is_damaged` is whether the map may be stale while the shard's partition is
-    /// [damaged](damaged_partitions). No fence may then be left to reject the write, and the restored fence would remove it.
-    /// Settling a row counts as a write, because its new ballot would let an outdated value win a [merge](crate::shard::Merge).
+    /// Whether the node may write an object to a shard. `is_damaged` is whether the map may be stale while the shard's
+    /// partition is [damaged](damaged_partitions). No fence may then be left to reject the write, and the restored
+    /// fence would remove it. Settling a row counts as a write, because its new ballot would let an outdated value win
+    /// a [merge](crate::shard::Merge).
     pub fn allows_write<R: Rules>(self, is_damaged: bool) -> bool {
         !(self.is_pending() && is_damaged) || R::lacks(Flaw::WritesBeforeReconciliation)
     }
 
-    /// Whether the node may use a shard map or a K2V mark that it cached when its newest forced layout was `forced`. A cache that
-    /// is ahead of a rolled-back row would create fences and items that no reconciliation has seen. Only the forced layouts that
-    /// [can roll back such rows](last_metadata_loss) need to be considered.
+    /// Whether the node may use a shard map, or a bucket's [mark of K2V items](BucketRecord::has_items), that it cached
+    /// when its newest forced layout was `forced`. A cache that is ahead of a rolled-back row would create fences and
+    /// items that no reconciliation has seen. Only the forced layouts that [can roll back such
+    /// rows](last_metadata_loss) need to be considered.
     pub fn trusts_cache<R: Rules>(self, forced: LayoutVersion) -> bool {
         self.forced == forced || R::lacks(Flaw::CacheSurvivesForce)
     }
@@ -91,9 +97,9 @@ pub fn damaged_partitions(knowledge: &Knowledge, reconciled: LayoutVersion) -> B
     forces.flat_map(|forced| &forced.doubtful | &forced.gone).collect()
 }
 
-/// The shards whose fences a reconciliation stores again. The shard with the bucket's ID is included even if it has no keys,
-/// because a node without a cached map sends its requests there. So is each shard of `newest` that the map no longer lists, which
-/// then removes its rows.
+/// The shards whose fences a reconciliation stores again. The shard with the bucket's ID is included even if it has no
+/// keys, because a node without a cached map sends its requests there. So is each shard of `newest` that the map no
+/// longer lists, which then removes its rows.
 pub fn fences_to_restore<R: Rules>(map: &ShardMap, newest: &[Fence]) -> Vec<ShardId> {
     if map.version() == 0 || R::lacks(Flaw::LostFenceNotRestored) {
         return Vec::new();
@@ -103,23 +109,25 @@ pub fn fences_to_restore<R: Rules>(map: &ShardMap, newest: &[Fence]) -> Vec<Shar
     shards.into_iter().collect()
 }
 
-/// Whether an object that its [attempt log](crate::version::attempts) shows to be dead must also be absent from all versions of
-/// its key. A surviving minority can have a version without the entry in the log. `predates_force` is whether the object may have
-/// been written before a forced layout.
+/// Whether an object that its [attempt log](crate::version::attempts) shows to be dead must also be absent from all
+/// versions of its key. A surviving minority can have a version without the entry in the log. `predates_force` is
+/// whether the object may have been written before a forced layout.
 pub fn must_search_versions<R: Rules>(predates_force: bool) -> bool {
     predates_force && !R::lacks(Flaw::RolledBackLogTrusted)
 }
 
-/// Whether a write under suspended versioning must first check that the null version is not locked. Object Lock normally rules
-/// out a suspension. `was_rolled_back` is whether any forced layout may have rolled back the bucket's row.
+/// Whether a write under suspended versioning must first check that the null version is not locked. Object Lock
+/// normally rules out a suspension. `was_rolled_back` is whether any forced layout may have rolled back the bucket's
+/// row.
 pub fn must_check_null_lock<R: Rules>(was_rolled_back: bool) -> bool {
     was_rolled_back && !R::lacks(Flaw::RolledBackSuspensionTrusted)
 }
 
-/// The [last metadata loss](last_metadata_loss) that was known when a bucket's lifecycle rules were last written or confirmed. It
-/// is stored in the bucket's row, so a force rolls it back together with the rules.
+/// The [last metadata loss](last_metadata_loss) that was known when a bucket's lifecycle rules were last written or
+/// confirmed. It is stored in the bucket's row, so a force rolls it back together with the rules.
 ///
-/// The removal of a rule leaves no trace in the surviving data, so no reconciliation can detect a rule that has returned.
+/// The removal of a rule leaves no trace in the surviving data, so no reconciliation can detect a rule that has
+/// returned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LifecycleConfirmation(pub LayoutVersion);
 
@@ -129,8 +137,8 @@ impl LifecycleConfirmation {
         self.0 >= metadata_lost || R::lacks(Flaw::RolledBackLifecycleApplied)
     }
 
-    /// The confirmation after a change of the bucket's settings. `names_rules` is whether the request specifies the complete
-    /// lifecycle rules, even if they are unchanged.
+    /// The confirmation after a change of the bucket's settings. `names_rules` is whether the request specifies the
+    /// complete lifecycle rules, even if they are unchanged.
     pub fn after_change<R: Rules>(self, names_rules: bool, metadata_lost: LayoutVersion) -> Self {
         match names_rules || R::lacks(Flaw::AnyChangeConfirmsLifecycle) {
             true => LifecycleConfirmation(self.0.max(metadata_lost)),
@@ -170,8 +178,9 @@ impl BucketRecord {
         }
     }
 
-    /// The record that replaces this one; `None` if the survivors do not contradict it. The new row must be active, and its ballot
-    /// must exceed that of the result, because the gates accept no lower one. The row of a deleted bucket is never replaced.
+    /// The record that replaces this one; `None` if the survivors do not contradict it. The new row must be active, and
+    /// its ballot must exceed that of the result, because the gates accept no lower one. The row of a deleted bucket is
+    /// never replaced.
     pub fn reconciled<R: Rules>(self, survivors: &Survivors) -> Option<BucketRecord> {
         let mut next = self;
         let gates = survivors

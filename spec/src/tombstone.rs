@@ -1,4 +1,4 @@
-//! Purging tombstones (claim C9).
+//! Purging tombstones (model-checked as claim C9).
 //!
 //! A delete leaves a tombstone, so that a delayed message cannot restore the deleted value. Replicas can later purge
 //! the row, provided that they keep one stamp per partition, the purge watermark or *floor*. For a row that it does not
@@ -6,16 +6,16 @@
 //!
 //! Model checking showed that each of these conditions is necessary at the time of a purge:
 //!
-//! - Every member of *every* active layout has reported, under exactly the purging node's view, that it holds exactly
-//!   this tombstone ([`report`], [`Reports`]). A majority is not enough, because another replica could restore the
-//!   deleted value. A newer value is not enough either: a replica that skipped the tombstone may have returned the
+//! - Every member of *every* active layout has reported, under exactly the purging node's [view](View), that it holds
+//!   exactly this tombstone ([`report`], [`Reports`]). A majority is not enough, because another replica could restore
+//!   the deleted value. A newer value is not enough either: a replica that skipped the tombstone may have returned the
 //!   deleted value in a promise above the tombstone, and no floor rejects that ballot. A view change invalidates the
 //!   reports, because a node that left and re-entered has lost the rows that it reported.
 //! - The purging node is a replica of the newest layout, and has promised nothing above the tombstone, because the
-//!   promise would be purged with the row. A row with such a promise, or with only a promise, is settled first
-//!   ([`is_unsettled`]).
-//! - No sync is in progress on the purging node ([`SyncActivity`]). A row that a majority agreed on during the pull may have
-//!   been deleted and purged since. The copy cannot check the floor, because a new owner's rows are older than the
+//!   promise would be purged with the row. A row with such a promise, or with only a promise, is
+//!   [settled](crate::register::Settle) first ([`is_unsettled`]).
+//! - No sync is in progress on the purging node ([`SyncActivity`]). A row that a majority agreed on during the pull may
+//!   have been deleted and purged since. The copy cannot check the floor, because a new owner's rows are older than the
 //!   floors that it receives.
 //!
 //! Reports remain valid as long as any node uses their view, so it does not matter who collected them. A purge request
@@ -94,13 +94,18 @@ impl Periods {
     }
 
     /// The start of the period that contains `time_us`.
-    pub fn begin(self, time_us: u64) -> u64 {
+    pub fn start_of(self, time_us: u64) -> u64 {
         time_us - time_us % self.length_us
+    }
+
+    #[doc(hidden)]
+    pub fn begin(self, time_us: u64) -> u64 {
+        self.start_of(time_us)
     }
 
     /// The time of the oldest tombstones that are compared at `now_us`.
     pub fn compared_since(self, now_us: u64) -> u64 {
-        self.begin(now_us).saturating_sub(self.length_us)
+        self.start_of(now_us).saturating_sub(self.length_us)
     }
 
     /// The time of the oldest tombstones whose digests must be kept. Older ones are never compared again, even by a
@@ -132,22 +137,28 @@ impl Reports {
     }
 
     /// The nodes that must report.
-    pub fn wanted(&self) -> Vec<NodeId> {
+    pub fn reporters(&self) -> Vec<NodeId> {
         self.sets.members()
     }
 
+    #[doc(hidden)]
+    pub fn wanted(&self) -> Vec<NodeId> {
+        self.reporters()
+    }
+
     /// Records the ballot that `from` [reported](report).
-    pub fn insert(&mut self, from: NodeId, held: Stamp) {
-        let known = self.reported.entry(from).or_default();
-        *known = held.max(*known);
+    pub fn insert(&mut self, from: NodeId, ballot: Stamp) {
+        let highest = self.reported.entry(from).or_default();
+        *highest = ballot.max(*highest);
     }
 
     /// Whether every replica reported exactly the tombstone with this ballot.
     ///
-    /// A replica accepts a tombstone only if it has promised no higher ballot. So every promise that returned the deleted
-    /// value has a ballot that the tombstone, and later the floor, rejects.
+    /// A replica accepts a tombstone only if it has promised no higher ballot. So every promise that returned the
+    /// deleted value has a ballot that the tombstone, and later the floor, rejects.
     pub fn allow<R: Rules>(&self, tombstone: Stamp) -> bool {
-        let counts = |held: &Stamp| *held == tombstone || (*held > tombstone && R::lacks(Flaw::NewerTakenForTombstone));
+        let counts =
+            |ballot: &Stamp| *ballot == tombstone || (*ballot > tombstone && R::lacks(Flaw::NewerTakenForTombstone));
         let holds = |node: &NodeId| self.reported.get(node).is_some_and(counts);
         if R::lacks(Flaw::ForgetsAfterMajority) {
             let vote = |node| if holds(&node) { Vote::Yes } else { Vote::No };
@@ -173,8 +184,8 @@ pub fn may_purge<R: Rules>(
     activity: SyncActivity,
 ) -> bool {
     let is_replica = knowledge.newest().is_some_and(|newest| newest.holds(me, partition));
-    let is_quiet = activity == SyncActivity::Quiet || R::lacks(Flaw::ForgetsWhilePulling);
-    is_replica && is_quiet && (knowledge.view(partition) == view || R::lacks(Flaw::ReportsKeptAcrossViews))
+    let is_idle = activity == SyncActivity::Quiet || R::lacks(Flaw::ForgetsWhilePulling);
+    is_replica && is_idle && (knowledge.view(partition) == view || R::lacks(Flaw::ReportsKeptAcrossViews))
 }
 
 /// The floor of the partition after purging the tombstone with this ballot, which the [`Reports`] must allow. The floor
@@ -182,36 +193,37 @@ pub fn may_purge<R: Rules>(
 /// changed or has promised a higher ballot.
 pub fn floor_after_purge<V: Value, R: Rules>(cell: &Cell<V>, floor: Stamp, tombstone: Stamp) -> Option<Stamp> {
     let holds_tombstone = tombstone_ballot(cell) == Some(tombstone);
-    let is_quiet = cell.promised <= tombstone || R::lacks(Flaw::PromiseForgotten);
-    (holds_tombstone && is_quiet).then(|| floor.max(tombstone))
+    let has_no_higher_promise = cell.promised <= tombstone || R::lacks(Flaw::PromiseForgotten);
+    (holds_tombstone && has_no_higher_promise).then(|| floor.max(tombstone))
 }
 
 /// The row's ballot, if the row is a tombstone.
 pub fn tombstone_ballot<V: Value>(cell: &Cell<V>) -> Option<Stamp> {
-    let held = cell.accepted.as_ref()?;
-    match held.content {
+    let accepted = cell.accepted.as_ref()?;
+    match accepted.content {
         Content::Value(_) => None,
-        Content::Tombstone => Some(held.ballot),
+        Content::Tombstone => Some(accepted.ballot),
     }
 }
 
 /// Whether the row must be settled before it can be purged, because it holds only a promise, or a tombstone below a
 /// promise. The coordinator that obtained the promise has failed or is slow, and settling supersedes its ballot.
 pub fn is_unsettled<V: Value>(cell: &Cell<V>) -> bool {
-    let absent = cell
+    let has_no_value = cell
         .accepted
         .as_ref()
-        .is_none_or(|held| held.content == Content::Tombstone);
-    absent && cell.is_outbid()
+        .is_none_or(|accepted| accepted.content == Content::Tombstone);
+    has_no_value && cell.has_open_promise()
 }
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec;
+
     use super::*;
     use crate::flaw::Sound;
     use crate::register::tests::Text;
     use crate::register::{Accepted, Fetch, OpId, Reply, Request};
-    use alloc::vec;
 
     fn stamp(time: u64) -> Stamp {
         Stamp::new(time, 1)
@@ -234,7 +246,7 @@ mod tests {
     fn every_replica_of_every_active_layout_has_to_report() {
         let sets = ReplicaSets::new(vec![[1, 2].map(NodeId).to_vec(), [2, 3].map(NodeId).to_vec()]);
         let mut reports = Reports::new(sets);
-        for node in reports.wanted() {
+        for node in reports.reporters() {
             assert!(!reports.allow::<Sound>(stamp(5)), "{node:?} did not report");
             reports.insert(node, stamp(5));
         }
@@ -245,8 +257,8 @@ mod tests {
     #[test]
     fn replica_with_newer_value_prevents_purge() {
         let mut reports = Reports::new(ReplicaSets::new(vec![[1, 2, 3].map(NodeId).to_vec()]));
-        for (node, held) in [(1, 2), (2, 2), (3, 4)] {
-            reports.insert(NodeId(node), stamp(held));
+        for (node, ballot) in [(1, 2), (2, 2), (3, 4)] {
+            reports.insert(NodeId(node), stamp(ballot));
         }
         assert!(!reports.allow::<Sound>(stamp(2)));
     }
@@ -257,9 +269,9 @@ mod tests {
             let periods = Periods::of_age(age_us);
             for now_us in (0..50).map(|step| 1_000_000_000 + step * (age_us / 17 + 1)) {
                 let since_us = periods.compared_since(now_us);
-                assert_eq!(periods.begin(since_us), since_us);
+                assert_eq!(periods.start_of(since_us), since_us);
                 assert!(now_us - since_us <= (age_us / 2).max(1), "{age_us} {now_us}");
-                assert_eq!(periods.begin(periods.begin(now_us) - 1), since_us);
+                assert_eq!(periods.start_of(periods.start_of(now_us) - 1), since_us);
                 assert!(periods.kept_since(now_us) < since_us);
             }
         }
@@ -287,18 +299,18 @@ mod tests {
 
     #[test]
     fn missing_row_rejects_stamps_at_or_below_the_floor() {
-        let absent = Cell::<Text>::default();
+        let has_no_value = Cell::<Text>::default();
         let late = cell(0, 5, Content::Value(Text("a"))).accepted.unwrap();
-        let refused = Reply::Nack { seen: stamp(5) };
+        let rejection = Reply::Nack { seen: stamp(5) };
         for request in [
             Request::Write(late.clone()),
             Request::WriteBack(late.clone()),
             Request::Accept(late.clone()),
         ] {
-            assert_eq!(absent.serve::<Sound>(stamp(5), &request).reply, refused);
-            assert_eq!(absent.serve::<Sound>(stamp(4), &request).reply, Reply::Accept);
+            assert_eq!(has_no_value.serve::<Sound>(stamp(5), &request).reply, rejection);
+            assert_eq!(has_no_value.serve::<Sound>(stamp(4), &request).reply, Reply::Accept);
         }
-        let read = absent.serve::<Sound>(stamp(5), &Request::Read(Fetch::Full)).reply;
+        let read = has_no_value.serve::<Sound>(stamp(5), &Request::Read(Fetch::Full)).reply;
         assert_eq!(read, Reply::Row { accepted: None });
     }
 }

@@ -1,9 +1,10 @@
-//! The quorum read for bucket usage (claim `usage`).
+//! The quorum read for bucket usage (model-checked as claim `usage`).
 //!
-//! Each replica of a bucket's index maintains totals of its rows. A replica may have missed a write, or may hold one that is
-//! not acknowledged yet, so a result is *exact* only if a majority reports the same rows. That majority intersects the quorum
-//! of every acknowledged write: the result includes every object whose write was acknowledged before the query, and no object
-//! whose deletion was. If no majority agrees, the result is the most frequent report, and is marked as inexact.
+//! Each replica of a bucket's index maintains totals of its rows. A replica may have missed a write, or may hold one
+//! that is not acknowledged yet, so a result is *exact* only if a majority reports the same rows. That majority
+//! intersects the quorum of every acknowledged write: the result includes every object whose write was acknowledged
+//! before the query, and no object whose deletion was. If no majority agrees, the result is the most frequent report,
+//! and is marked as inexact.
 
 use serde::{Deserialize, Serialize};
 
@@ -33,12 +34,13 @@ pub struct Report {
     pub bytes: u64,
     /// See [`Usage::uploads`].
     pub uploads: u64,
-    /// The wrapping sum of the IDs of the operations that wrote the counted rows. Two replicas that each missed a different
-    /// write can have equal totals, but differ here.
+    /// The wrapping sum of the IDs of the operations that wrote the counted rows. Two replicas that each missed a
+    /// different write can have equal totals, but differ here.
     pub written_by: u64,
 }
 
-/// The replicas to query: those of the oldest active layout, a majority of which holds every acknowledged write (claim C7).
+/// The replicas to query: those of the oldest active layout, a majority of which holds every acknowledged write (claim
+/// C7).
 pub fn voters<R: Rules>(knowledge: &Knowledge, partition: Partition) -> ReplicaSets {
     let view = knowledge.view(partition);
     let layout = if R::lacks(Flaw::UsageOfNewestLayout) {
@@ -54,21 +56,21 @@ pub fn estimate<R: Rules>(
     voters: &ReplicaSets,
     reports: impl Iterator<Item = (NodeId, Report)> + Clone,
 ) -> Option<Usage> {
-    let missing = usize::from(R::lacks(Flaw::UsageBelowQuorum));
-    let has_quorum = |wanted: &Report| {
+    let quorum_reduction = usize::from(R::lacks(Flaw::UsageBelowQuorum));
+    let has_quorum = |candidate: &Report| {
         let vote = |node| match reports.clone().find(|(from, _)| *from == node) {
-            Some((_, report)) if report.agrees_with::<R>(wanted) => Vote::Yes,
+            Some((_, report)) if report.agrees_with::<R>(candidate) => Vote::Yes,
             Some(_) => Vote::No,
             None => Vote::Open,
         };
-        voters.verdict_short_of(missing, vote) == Verdict::Reached
+        voters.verdict_short_of(quorum_reduction, vote) == Verdict::Reached
     };
-    let all = || reports.clone().map(|(_, report)| report);
-    if let Some(agreed) = all().find(has_quorum) {
+    let all_reports = || reports.clone().map(|(_, report)| report);
+    if let Some(agreed) = all_reports().find(has_quorum) {
         return Some(agreed.usage(true));
     }
-    let support = |report: &Report| (all().filter(|other| other == report).count(), *report);
-    Some(all().max_by_key(support)?.usage(false))
+    let support = |report: &Report| (all_reports().filter(|other| other == report).count(), *report);
+    Some(all_reports().max_by_key(support)?.usage(false))
 }
 
 impl Usage {
@@ -101,9 +103,10 @@ impl Report {
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec;
+
     use super::*;
     use crate::flaw::Sound;
-    use alloc::vec;
 
     /// The object count and exactness for reports of five replicas, each given as `(objects, written_by)`.
     fn evaluate(reports: &[(u64, u64)]) -> Option<(u64, bool)> {

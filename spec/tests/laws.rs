@@ -1,5 +1,8 @@
 //! Property tests for the algebraic laws of joins, merges and rows: results must not depend on the order or the
 //! repetition of inputs. A single recorded trace cannot show this.
+//!
+//! The modules of `trellis_spec` define the types under test, and `docs/concepts/glossary.md` defines *layout*, *view*
+//! and *stamp*.
 
 use std::fmt::Debug;
 
@@ -9,8 +12,8 @@ use trellis_spec::block::{Data, PulledReference, Pulling};
 use trellis_spec::flaw::Sound;
 use trellis_spec::gate::GateState;
 use trellis_spec::layout::{
-    Announcement, AnnouncementSet, Knowledge, Layout, LayoutUpdate, LayoutVersion, Member, Partition, View,
-    apply_update, initial, successor,
+    Announcement, AnnouncementSet, Knowledge, Layout, LayoutRequirements, LayoutUpdate, LayoutVersion, Member,
+    Partition, View, apply_update, initial, successor,
 };
 use trellis_spec::listing::{Listing, ListingStep, Page, ReplyFilter, Scanned};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
@@ -20,8 +23,8 @@ use trellis_spec::stamp::{Incarnation, Issuer, Stamp};
 use trellis_spec::tombstone::Reports;
 
 /// Generates a list and a permutation of it.
-fn in_two_orders<T: Clone + Debug>(of: impl Strategy<Value = T>) -> impl Strategy<Value = (Vec<T>, Vec<T>)> {
-    vectors(of, 0..12).prop_flat_map(|inputs| (Just(inputs.clone()), Just(inputs).prop_shuffle()))
+fn in_two_orders<T: Clone + Debug>(element: impl Strategy<Value = T>) -> impl Strategy<Value = (Vec<T>, Vec<T>)> {
+    vectors(element, 0..12).prop_flat_map(|inputs| (Just(inputs.clone()), Just(inputs).prop_shuffle()))
 }
 
 fn views() -> impl Strategy<Value = View> {
@@ -32,7 +35,7 @@ fn views() -> impl Strategy<Value = View> {
 }
 
 /// The value with the ballot of this time. The ballot determines the value, because ballots are never reused.
-fn held(time: u64) -> Accepted<Row> {
+fn value_at(time: u64) -> Accepted<Row> {
     let bucket = BucketId([time as u8; 16]);
     let content = if time.is_multiple_of(4) {
         Content::Tombstone
@@ -49,9 +52,9 @@ fn held(time: u64) -> Accepted<Row> {
 
 fn requests() -> impl Strategy<Value = Request<Row>> {
     (0..4_u8, 1..20_u64).prop_map(|(kind, time)| match kind {
-        0 => Request::Write(held(time)),
-        1 => Request::WriteBack(held(time)),
-        2 => Request::Accept(held(time)),
+        0 => Request::Write(value_at(time)),
+        1 => Request::WriteBack(value_at(time)),
+        2 => Request::Accept(value_at(time)),
         _ => Request::Prepare {
             ballot: Stamp::new(time, 1),
             purpose: Purpose::Propose,
@@ -68,11 +71,11 @@ fn knowledge() -> Knowledge {
     let mut newest = initial(members(0..3), 3, 2).expect("three nodes hold three replicas");
     let mut knowledge = Knowledge::of(newest.clone());
     for first in 1..4 {
-        let wanted = trellis_spec::layout::LayoutRequirements {
+        let requirements = LayoutRequirements {
             members: members(first..first + 3),
-            ..newest.wanted()
+            ..newest.requirements()
         };
-        newest = successor(&newest, wanted, Default::default()).expect("three nodes hold three replicas");
+        newest = successor(&newest, requirements, Default::default()).expect("three nodes hold three replicas");
         knowledge
             .learn(newest.clone())
             .expect("the layout succeeds the newest one");
@@ -91,9 +94,9 @@ fn announcements() -> impl Strategy<Value = Announcement> {
 
 fn updates() -> impl Strategy<Value = LayoutUpdate> {
     let layouts: Vec<Layout> = knowledge().since(LayoutVersion(1)).cloned().collect();
-    let elected = (0..4_usize, 1..5_usize).prop_map(move |(first, most)| {
-        let some = layouts.iter().skip(first).take(most);
-        LayoutUpdate::Elected(some.cloned().collect())
+    let elected = (0..4_usize, 1..5_usize).prop_map(move |(first, count)| {
+        let selected = layouts.iter().skip(first).take(count);
+        LayoutUpdate::Elected(selected.cloned().collect())
     });
     prop_oneof![
         elected,
@@ -106,7 +109,7 @@ fn updates() -> impl Strategy<Value = LayoutUpdate> {
 /// predecessor is missing takes effect in a later pass.
 fn apply_all(updates: &[LayoutUpdate]) -> Result<(Knowledge, AnnouncementSet), TestCaseError> {
     let first = knowledge().layout(LayoutVersion(1)).cloned();
-    let (mut known, mut announced) = (
+    let (mut node_knowledge, mut announced) = (
         Knowledge::of(first.expect("the first layout is known")),
         AnnouncementSet::default(),
     );
@@ -114,14 +117,14 @@ fn apply_all(updates: &[LayoutUpdate]) -> Result<(Knowledge, AnnouncementSet), T
     while !is_stable {
         is_stable = true;
         for update in updates {
-            let before = (known.clone(), announced.clone());
-            let delta = apply_update::<Sound>(NodeId(9), &mut known, &mut announced, update);
-            let is_known = (&before.0, &before.1) == (&known, &announced);
-            prop_assert_eq!(delta.map(|delta| delta.is_none()), Ok(is_known));
-            is_stable &= is_known;
+            let before = (node_knowledge.clone(), announced.clone());
+            let delta = apply_update::<Sound>(NodeId(9), &mut node_knowledge, &mut announced, update);
+            let is_unchanged = (&before.0, &before.1) == (&node_knowledge, &announced);
+            prop_assert_eq!(delta.map(|delta| delta.is_empty()), Ok(is_unchanged));
+            is_stable &= is_unchanged;
         }
     }
-    Ok((known, announced))
+    Ok((node_knowledge, announced))
 }
 
 /// Generates one block reference as a source reports it.
@@ -140,11 +143,11 @@ fn pulled() -> impl Strategy<Value = PulledReference> {
 fn scanned() -> impl Strategy<Value = Scanned<u8, Row>> {
     let bounds = proptest::option::of(0..8_u8);
     (btree_map(0..8_u8, 1..9_u64, 0..8), bounds).prop_map(|(rows, bound)| {
-        let shown = rows
+        let below_bound = rows
             .into_iter()
             .filter(|(key, _)| bound.is_none_or(|bound| *key < bound));
         Scanned {
-            rows: shown.map(|(key, time)| (key, held(time))).collect(),
+            rows: below_bound.map(|(key, time)| (key, value_at(time))).collect(),
             bound,
             gate: GateState::default(),
         }
@@ -176,33 +179,33 @@ proptest! {
 
     #[test]
     fn received_views_converge_in_any_order((inputs, shuffled) in in_two_orders((0..4_u16, views()))) {
-        let (mut one, mut other) = (knowledge(), knowledge());
+        let (mut in_order, mut reordered) = (knowledge(), knowledge());
         for (partition, view) in inputs {
-            let before = one.view(Partition(partition));
-            one.adopt_view(Partition(partition), view);
-            prop_assert!(!one.view(Partition(partition)).is_behind(before), "a view went backwards");
+            let before = in_order.view(Partition(partition));
+            in_order.adopt_view(Partition(partition), view);
+            prop_assert!(!in_order.view(Partition(partition)).is_behind(before), "a view went backwards");
         }
         for (partition, view) in shuffled.iter().chain(&shuffled) {
-            other.adopt_view(Partition(*partition), *view);
+            reordered.adopt_view(Partition(*partition), *view);
         }
-        prop_assert_eq!(one, other);
+        prop_assert_eq!(in_order, reordered);
     }
 
     #[test]
     fn sync_announcements_converge_in_any_order((inputs, shuffled) in in_two_orders(announcements())) {
-        let (knowledge, mut one, mut other) = (knowledge(), AnnouncementSet::default(), AnnouncementSet::default());
+        let (knowledge, mut in_order, mut reordered) = (knowledge(), AnnouncementSet::default(), AnnouncementSet::default());
         for input in &inputs {
-            let before = one.synced(input.partition, input.node);
-            let is_new = one.record(&knowledge, input);
-            let after = one.synced(input.partition, input.node);
+            let before = in_order.synced(input.partition, input.node);
+            let is_new = in_order.record(&knowledge, input);
+            let after = in_order.synced(input.partition, input.node);
             prop_assert!(after >= before && is_new == (after != before));
-            prop_assert!(!one.record(&knowledge, input), "a repeated announcement counted as new");
+            prop_assert!(!in_order.record(&knowledge, input), "a repeated announcement counted as new");
         }
         for input in shuffled.iter().chain(&shuffled) {
-            other.record(&knowledge, input);
+            reordered.record(&knowledge, input);
         }
-        prop_assert_eq!(&one, &other);
-        prop_assert_eq!(one.announcements().collect::<AnnouncementSet>(), other, "stored announcements must round-trip");
+        prop_assert_eq!(&in_order, &reordered);
+        prop_assert_eq!(in_order.announcements().collect::<AnnouncementSet>(), reordered, "stored announcements must round-trip");
     }
 
     #[test]
@@ -216,43 +219,43 @@ proptest! {
         tombstone in 1..9_u64,
     ) {
         let sets = ReplicaSets::new(vec![[1, 2].map(NodeId).to_vec(), [2, 3].map(NodeId).to_vec()]);
-        let (mut one, mut other) = (Reports::new(sets.clone()), Reports::new(sets));
-        for (node, held) in &inputs {
-            one.insert(NodeId(*node), Stamp::new(*held, 1));
+        let (mut in_order, mut reordered) = (Reports::new(sets.clone()), Reports::new(sets));
+        for (node, time) in &inputs {
+            in_order.insert(NodeId(*node), Stamp::new(*time, 1));
         }
-        for (node, held) in shuffled.iter().chain(&shuffled) {
-            other.insert(NodeId(*node), Stamp::new(*held, 1));
+        for (node, time) in shuffled.iter().chain(&shuffled) {
+            reordered.insert(NodeId(*node), Stamp::new(*time, 1));
         }
-        prop_assert_eq!(&one, &other);
-        let newest = |node: NodeId| inputs.iter().filter(|(from, _)| NodeId(*from) == node).map(|(_, held)| *held).max();
+        prop_assert_eq!(&in_order, &reordered);
+        let newest = |node: NodeId| inputs.iter().filter(|(from, _)| NodeId(*from) == node).map(|(_, time)| *time).max();
         let holds = |node: NodeId| newest(node) == Some(tombstone);
-        prop_assert_eq!(one.allow::<Sound>(Stamp::new(tombstone, 1)), one.wanted().into_iter().all(holds));
+        prop_assert_eq!(in_order.allow::<Sound>(Stamp::new(tombstone, 1)), in_order.reporters().into_iter().all(holds));
     }
 
     #[test]
     fn references_of_blocks_are_pulled_in_any_order(
         (inputs, shuffled) in btree_map(1..5_u64, vectors(pulled(), 0..4), 0..5)
             .prop_flat_map(|inputs| (Just(inputs.clone()), Just(Vec::from_iter(inputs)).prop_shuffle())),
-        here in btree_set(0..4_u8, 0..5),
+        local_blocks in btree_set(0..4_u8, 0..5),
     ) {
         let sets = ReplicaSets::new(vec![[1, 2, 3].map(NodeId).to_vec(), [2, 3, 4].map(NodeId).to_vec()]);
-        let (mut one, mut other) = (Pulling::<Sound>::new(sets.clone()), Pulling::new(sets));
+        let (mut in_order, mut reordered) = (Pulling::<Sound>::new(sets.clone()), Pulling::new(sets));
         for (node, references) in &inputs {
-            one.on_pulled(NodeId(*node), references.clone());
+            in_order.on_pulled(NodeId(*node), references.clone());
         }
         for (node, references) in shuffled.iter().chain(&shuffled) {
-            other.on_pulled(NodeId(*node), references.clone());
+            reordered.on_pulled(NodeId(*node), references.clone());
         }
-        prop_assert_eq!(&one, &other);
-        let has = |wanted: &[u64]| wanted.iter().filter(|node| inputs.contains_key(node)).count() > 1;
-        prop_assert_eq!(one.is_complete(), has(&[1, 2, 3]) && has(&[2, 3, 4]));
-        let data = |reference: &BlockReference| match here.contains(&reference.block.0[0]) {
+        prop_assert_eq!(&in_order, &reordered);
+        let has_majority = |set: &[u64]| set.iter().filter(|node| inputs.contains_key(node)).count() > 1;
+        prop_assert_eq!(in_order.is_complete(), has_majority(&[1, 2, 3]) && has_majority(&[2, 3, 4]));
+        let data = |reference: &BlockReference| match local_blocks.contains(&reference.block.0[0]) {
             true => Data::Verified,
             false => Data::Absent,
         };
-        let mut all = inputs.values().flatten();
-        let is_missing_data = all.any(|pulled| pulled.data == Data::Verified && data(&pulled.reference) == Data::Absent);
-        prop_assert_eq!(one.is_synced(data), one.is_complete() && !is_missing_data);
+        let mut all_rows = inputs.values().flatten();
+        let is_missing_data = all_rows.any(|pulled| pulled.data == Data::Verified && data(&pulled.reference) == Data::Absent);
+        prop_assert_eq!(in_order.is_synced(data), in_order.is_complete() && !is_missing_data);
     }
 
     #[test]
@@ -273,11 +276,11 @@ proptest! {
     fn values_are_copied_in_any_order(times in vectors(1..30_u64, 0..8).prop_shuffle()) {
         let mut cell: Cell<Row> = Cell::default();
         for time in &times {
-            if let Copied::Taken(taken) = cell.copy::<Sound>(&held(*time)) {
-                cell = taken;
+            if let Copied::Taken(changed) = cell.copy::<Sound>(&value_at(*time)) {
+                cell = changed;
             }
         }
-        let newest = times.iter().max().map(|time| held(*time));
+        let newest = times.iter().max().map(|time| value_at(*time));
         prop_assert_eq!(cell.accepted, newest);
     }
 
@@ -286,20 +289,20 @@ proptest! {
         let merged = page(&[(1, &a), (2, &b)]);
         prop_assert_eq!(&merged, &page(&[(2, &b), (1, &a)]));
         prop_assert_eq!(&merged, &page(&[(1, &a), (1, &b), (2, &b)]), "only a replica's first reply counts");
-        let ends = [a.bound, b.bound].into_iter().flatten().min();
-        prop_assert_eq!(merged.bound, ends);
-        let within = |key: &u8| ends.is_none_or(|end| *key < end);
+        let common_bound = [a.bound, b.bound].into_iter().flatten().min();
+        prop_assert_eq!(merged.bound, common_bound);
+        let within = |key: &u8| common_bound.is_none_or(|end| *key < end);
         for (key, newest) in &merged.rows {
             prop_assert!(within(key));
-            let shown = |reply: &Scanned<u8, Row>| reply.rows.iter().find(|(found, _)| found == key).cloned();
-            let (left, right) = (shown(&a), shown(&b));
-            let alike = left == right;
-            let best = left.into_iter().chain(right).map(|(_, held)| held).max_by_key(|held| held.ballot);
+            let scanned_row = |reply: &Scanned<u8, Row>| reply.rows.iter().find(|(row_key, _)| row_key == key).cloned();
+            let (left, right) = (scanned_row(&a), scanned_row(&b));
+            let is_agreed = left == right;
+            let best = left.into_iter().chain(right).map(|(_, value)| value).max_by_key(|value| value.ballot);
             prop_assert_eq!(best.as_ref(), Some(newest));
-            prop_assert_eq!(merged.suspects.contains(key), !alike);
+            prop_assert_eq!(merged.suspects.contains(key), !is_agreed);
         }
-        let all = a.rows.iter().chain(&b.rows).filter(|(key, _)| within(key));
-        for (key, _) in all {
+        let all_rows = a.rows.iter().chain(&b.rows).filter(|(key, _)| within(key));
+        for (key, _) in all_rows {
             prop_assert!(merged.rows.contains_key(key), "{} is missing", key);
         }
     }
@@ -308,8 +311,8 @@ proptest! {
     fn issued_stamps_exceed_all_earlier_and_observed_stamps(steps in vectors((any::<u32>(), any::<u32>()), 1..20)) {
         let mut issuer = Issuer::new(Incarnation(7));
         let mut last = Stamp::ZERO;
-        for (clock, seen) in steps {
-            let above = Stamp::new(seen.into(), 9);
+        for (clock, observed) in steps {
+            let above = Stamp::new(observed.into(), 9);
             let stamp = issuer.issue(clock.into(), above);
             prop_assert!(stamp > last && stamp > above);
             last = stamp;
@@ -317,16 +320,16 @@ proptest! {
     }
 }
 
-/// A peer can send any layout, so a table with more lines than there are partition numbers must not cause a panic.
+/// A peer can send any layout, so a table with more entries than there are partition numbers must not cause a panic.
 #[test]
 fn layout_table_of_any_length_does_not_panic() {
     let knowledge = knowledge();
     let mut layout = knowledge.newest().expect("the node knows a layout").clone();
-    for lines in [0, 1, 32_768, 32_769, 70_000] {
-        layout.assignment.resize(lines, vec![0, 1, 2]);
-        assert_eq!(layout.partitions().count(), 2 * lines.min(32_768));
+    for entries in [0, 1, 32_768, 32_769, 70_000] {
+        layout.assignment.resize(entries, vec![0, 1, 2]);
+        assert_eq!(layout.partitions().count(), 2 * entries.min(32_768));
         let rows = layout.partition_of(b"a placement");
         let blocks = layout.block_partition_of(&[0xff; 32]);
-        assert!(lines == 0 || layout.replicas(rows) == layout.replicas(blocks));
+        assert!(entries == 0 || layout.replicas(rows) == layout.replicas(blocks));
     }
 }

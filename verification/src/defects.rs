@@ -1,4 +1,7 @@
 //! Selects the deliberate defects of the nodes in this process, from environment variables.
+//!
+//! A *flaw* is a deliberate bug, either in a protocol of `trellis-spec` or in the *driver*, the node's code that runs
+//! those protocols.
 
 use std::env::{self, VarError};
 use std::fmt::Debug;
@@ -90,13 +93,13 @@ mod tests {
         );
     }
 
-    /// The model detects the flaws of the protocols, but does not run the driver.
+    /// The model checker detects the flaws of the protocols, but does not run the driver.
     #[test]
     fn some_workload_searches_for_every_flaw_of_the_driver() {
         let names = BUGS.iter().map(|bug| bug.name).chain([SEEDED_TRANSFER_BUG]);
-        let hunted: Vec<Bug> = names.map(|name| parse_bug(name.to_owned()).unwrap()).collect();
+        let searched: Vec<Bug> = names.map(|name| parse_bug(name.to_owned()).unwrap()).collect();
         for flaw in DRIVER_FLAWS {
-            assert!(hunted.contains(&Bug::Driver(flaw)), "{flaw:?}");
+            assert!(searched.contains(&Bug::Driver(flaw)), "{flaw:?}");
         }
     }
 

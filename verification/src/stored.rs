@@ -1,5 +1,8 @@
 //! The key layout of a node's row store, mirrored from `trellis_node::cluster`, for checks that read its storage
 //! directly.
+//!
+//! The store is divided into *tables* by the first byte of a key. A node *enters* a partition with the layout that
+//! makes it a replica. docs/concepts/glossary.md defines *row*, *reference*, *purge watermark* and *dot*.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
@@ -17,13 +20,14 @@ pub(crate) const ROWS: u8 = b'h';
 /// The table of the values of K2V items.
 const ITEM_VALUES: u8 = b'V';
 /// The table of the purge watermarks.
-pub(crate) const FLOORS: u8 = b'f';
+pub(crate) const PURGE_WATERMARKS: u8 = b'f';
 /// The tables of block references, and of the marks on blocks whose last reference was removed. Both are always stored
 /// under layout version 1, regardless of when the node entered the partition.
 const REFERENCES: u8 = b'r';
 const MARKS: u8 = b'm';
-const OF_BLOCKS: LayoutVersion = LayoutVersion(1);
-/// A physical key starts with the table's tag, the partition, and the layout version at which the node entered it.
+const BLOCK_TABLES_VERSION: LayoutVersion = LayoutVersion(1);
+/// The position of the partition in a physical key, which starts with the table's tag, the partition, and the layout
+/// version at which the node entered it.
 const PARTITION: std::ops::Range<usize> = 1..3;
 const ENTERED: std::ops::Range<usize> = 3..11;
 
@@ -33,19 +37,19 @@ pub(crate) fn row(partition: Partition, entered: LayoutVersion, key: &[u8]) -> V
 }
 
 /// The key of a partition's purge watermark.
-pub(crate) fn floor(partition: Partition, entered: LayoutVersion) -> Vec<u8> {
-    physical(FLOORS, partition, entered, &[])
+pub(crate) fn purge_watermark(partition: Partition, entered: LayoutVersion) -> Vec<u8> {
+    physical(PURGE_WATERMARKS, partition, entered, &[])
 }
 
 /// The key of a reference to a block.
 pub(crate) fn reference(partition: Partition, block: BlockName, version: VersionId) -> Vec<u8> {
     let key = [&block.0[..], &version.0].concat();
-    physical(REFERENCES, partition, OF_BLOCKS, &key)
+    physical(REFERENCES, partition, BLOCK_TABLES_VERSION, &key)
 }
 
 /// The key of the mark of a block that has no reference left.
 pub(crate) fn mark(partition: Partition, block: BlockName) -> Vec<u8> {
-    physical(MARKS, partition, OF_BLOCKS, &block.0)
+    physical(MARKS, partition, BLOCK_TABLES_VERSION, &block.0)
 }
 
 fn physical(table: u8, partition: Partition, entered: LayoutVersion, key: &[u8]) -> Vec<u8> {
@@ -65,7 +69,7 @@ pub(crate) fn parse(physical: &[u8]) -> Option<(Partition, LayoutVersion, Vec<u8
 
 /// The blocks that an object's row lists directly.
 pub(crate) fn blocks_of(cell: &Cell<Row>) -> Vec<Block> {
-    let row = cell.accepted.as_ref().and_then(|held| held.content.live());
+    let row = cell.accepted.as_ref().and_then(|accepted| accepted.content.live());
     match row.and_then(Row::object).map(|object| &object.body) {
         Some(Body::Blocks(blocks)) => blocks.clone(),
         Some(Body::Inline(_) | Body::Paged(_)) | None => Vec::new(),
@@ -99,8 +103,8 @@ pub(crate) fn item_values(
     knowledge: &Knowledge,
     node: NodeId,
 ) -> Result<BTreeSet<ItemValue>, RowsError> {
-    let found = rows.scan(&[ITEM_VALUES], &[ITEM_VALUES + 1], usize::MAX)?.value;
-    let values = found.into_iter().filter_map(|(physical, row)| {
+    let scanned = rows.scan(&[ITEM_VALUES], &[ITEM_VALUES + 1], usize::MAX)?.value;
+    let values = scanned.into_iter().filter_map(|(physical, row)| {
         let (partition, entered, key) = parse(&physical)?;
         let (_, content): (Entry, Option<Blob>) = decode(&row).ok()?;
         let is_live = content.is_some();

@@ -1,12 +1,15 @@
 //! C10: no block of a current version is deleted, and unreferenced blocks are reclaimed.
+//!
+//! The [block world](crate::worlds::blocks) explains the plans. A script has one letter for each client's program:
+//! `P`ut, `C`opy, `D`elete, `U`pload, `A`bort, `R`esume, `F`inish, `B` to delete the bucket, and `T` to change tags. In
+//! titles, "space comes back" means that reclamation is checked, and "until" is the deadline for proposing a version.
 
 use trellis_spec::flaw::Flaw;
 
 use super::{Claim, Effort, Mutant, Size, WorldConfig};
 use crate::search::check::Search;
-use crate::worlds::blocks::{Changes, Drains, Lock, Losses, Moves, Plan, Program, StragglerTimeout};
-
-use Program::{Abort, Change, Copy, Delete, DropBucket, Finish, Put, Resume, Upload};
+use crate::worlds::blocks::Program::{Abort, Change, Copy, Delete, DropBucket, Finish, Put, Resume, Upload};
+use crate::worlds::blocks::{Changes, Drains, Lock, Losses, Moves, Plan, StragglerTimeout};
 
 pub(super) fn claim() -> Claim {
     Claim {
@@ -38,46 +41,46 @@ const SLOW_MOVE: Plan = Plan {
 const RELAYED_MOVE: &str = "the block is relayed while the partition moves, one owner is slow";
 
 fn sizes() -> Vec<Size> {
-    let drained = |plan| Plan {
+    let with_reclamation = |plan| Plan {
         drains: Drains::Checked,
         ..plan
     };
-    let retried = Plan {
+    let with_retry = Plan {
         valid: 0,
         versions: 2,
         stamps: 1,
         ..PUT_DELETE
     };
-    let crashed = Plan {
+    let with_crash = Plan {
         crashes: 1,
         ..PUT_DELETE
     };
-    let lost = Plan {
+    let lost_replies = Plan {
         losses: Losses::Allowed,
         ..PUT_DELETE
     };
-    let impatient = Plan {
+    let with_timeouts = Plan {
         stamps: 2,
         patience: StragglerTimeout::Short,
         ..PUT_DELETE
     };
-    let twice = Plan {
+    let two_inquiries = Plan {
         inquiries: 2,
         ..PUT_DELETE
     };
-    let both = Plan::of(&[Put, Put]);
+    let two_puts = Plan::of(&[Put, Put]);
     let aborted = Plan::of(&[Upload, Abort]);
-    let moved = Plan { inquiries: 1, ..MOVE };
+    let move_with_inquiry = Plan { inquiries: 1, ..MOVE };
     vec![
-        small("P|D", "space comes back", 53_009, drained(PUT_DELETE)).took(2),
-        small("P|D", "a crash within storing", 116_663, crashed).took(3),
-        large("P|D", "answers are lost", 848_997, Search::Exhaustive, lost),
+        small("P|D", "space comes back", 53_009, with_reclamation(PUT_DELETE)).took(2),
+        small("P|D", "a crash within storing", 116_663, with_crash).took(3),
+        large("P|D", "answers are lost", 848_997, Search::Exhaustive, lost_replies),
         large(
             "P|D",
             "a retry past until, under a new version",
             638_295,
             Search::Exhaustive,
-            retried,
+            with_retry,
         )
         .took(20),
         small("P|C", "a copy of what may be collected", 243_365, PUT_COPY).took(7),
@@ -85,38 +88,44 @@ fn sizes() -> Vec<Size> {
             "T|D",
             "tags of an old object change while it is deleted; space comes back",
             27_744,
-            drained(CHANGE_DELETE),
+            with_reclamation(CHANGE_DELETE),
         ),
         small(
             "R",
             "an upload given up while its object is written; space comes back",
             555,
-            drained(RESUME),
+            with_reclamation(RESUME),
         )
         .took(0),
         small(
             "F|B",
             "an upload completed while its bucket is deleted; space comes back",
             252_418,
-            drained(FINISH_DROP),
+            with_reclamation(FINISH_DROP),
         ),
         large(
             "P|B",
             "a put while its bucket is deleted; space comes back",
             None,
             Search::Nearest(1_000_000),
-            drained(PUT_DROP),
+            with_reclamation(PUT_DROP),
         ),
         small("P", "the partition moves, one owner is slow", 79_465, SLOW_MOVE).took(1),
         large("P", "the partition moves", None, Search::Nearest(1_000_000), MOVE),
-        large("P|P", "two versions of one block", 343_580, Search::Exhaustive, both),
-        small("P|D", "two inquiries", 92_964, twice).took(3),
+        large(
+            "P|P",
+            "two versions of one block",
+            343_580,
+            Search::Exhaustive,
+            two_puts,
+        ),
+        small("P|D", "two inquiries", 92_964, two_inquiries).took(3),
         large(
             "P|D",
             "processes that do not wait",
             None,
             Search::Nearest(1_000_000),
-            impatient,
+            with_timeouts,
         ),
         large("U|A", "an upload from begin to end", None, walks(), aborted),
         large(
@@ -124,7 +133,7 @@ fn sizes() -> Vec<Size> {
             "the partition moves while the collector asks",
             None,
             walks(),
-            moved,
+            move_with_inquiry,
         ),
         relayed(small("P", "the block is relayed and collected", 64_758, Plan::of(&[Put])).took(2)),
         relayed(large("P", RELAYED_MOVE, 1_548_685, Search::Exhaustive, SLOW_MOVE).took(48)),
@@ -133,17 +142,17 @@ fn sizes() -> Vec<Size> {
             "the block is relayed and collected while the partition moves",
             None,
             walks(),
-            moved,
+            move_with_inquiry,
         )),
     ]
 }
 
 fn mutants() -> Vec<Mutant> {
-    let crashed = Plan {
+    let with_crash = Plan {
         crashes: 1,
         ..PUT_DELETE
     };
-    let retried = Plan {
+    let with_retry = Plan {
         stamps: 1,
         ..PUT_DELETE
     };
@@ -151,17 +160,20 @@ fn mutants() -> Vec<Mutant> {
         lock: Lock::NotHeld,
         ..PUT_COPY
     };
-    let moves = |moves| Plan { moves, ..MOVE };
+    let with_moves = |with_moves| Plan {
+        moves: with_moves,
+        ..MOVE
+    };
     vec![
         Mutant::rule(
             Flaw::DataBeforeReference,
-            mutant_size("P|D", "a crash within storing", crashed),
+            mutant_size("P|D", "a crash within storing", with_crash),
         ),
         Mutant::rule(
             Flaw::ReferenceWithoutData,
             mutant_size("P|C", "a copy of what may be collected", PUT_COPY),
         ),
-        Mutant::rule(Flaw::ProposedBeyondUntil, mutant_size("P|D", "a retry", retried)),
+        Mutant::rule(Flaw::ProposedBeyondUntil, mutant_size("P|D", "a retry", with_retry)),
         Mutant::rule(Flaw::DroppedWithoutFence, mutant_size("P|D", "one inquiry", PUT_DELETE)),
         Mutant::rule(
             Flaw::UploadDecidesAlone,
@@ -201,7 +213,7 @@ fn mutants() -> Vec<Mutant> {
             "a version may be proposed again at any time, but only on a row where it was found",
             mutant_size(
                 "T|D",
-                "tags of an old object change without a look at what is there",
+                "tags of an old object change without a condition",
                 Plan {
                     changes: Changes::Blind,
                     ..CHANGE_DELETE
@@ -216,12 +228,20 @@ fn mutants() -> Vec<Mutant> {
         Mutant::configured(
             "block-views-unchecked",
             "a node rejects a store request with an older view than its own",
-            mutant_size("P", "the partition moves, views unchecked", moves(Moves::Unchecked)),
+            mutant_size(
+                "P",
+                "the partition moves, views unchecked",
+                with_moves(Moves::Unchecked),
+            ),
         ),
         Mutant::configured(
             "block-pull-unwedged",
             "a pull makes its source adopt the puller's view",
-            mutant_size("P", "the partition moves, pulls change nothing", moves(Moves::Unwedged)),
+            mutant_size(
+                "P",
+                "the partition moves, pulls change nothing",
+                with_moves(Moves::Unwedged),
+            ),
         ),
         Mutant::configured(
             "block-retired-at-one",
@@ -229,16 +249,16 @@ fn mutants() -> Vec<Mutant> {
             mutant_size(
                 "P",
                 "the partition moves, one synced owner is enough",
-                moves(Moves::RetiredAtOne),
+                with_moves(Moves::RetiredAtOne),
             ),
         ),
     ]
 }
 
-fn small(script: &'static str, about: &'static str, unique: usize, plan: Plan) -> Size {
+fn small(script: &'static str, description: &'static str, unique: usize, plan: Plan) -> Size {
     Size {
         script,
-        about,
+        about: description,
         replicas: 3,
         particulars: WorldConfig::Blocks(plan),
         search: Search::Exhaustive,
@@ -250,7 +270,7 @@ fn small(script: &'static str, about: &'static str, unique: usize, plan: Plan) -
 
 fn large(
     script: &'static str,
-    about: &'static str,
+    description: &'static str,
     unique: impl Into<Option<usize>>,
     search: Search,
     plan: Plan,
@@ -259,7 +279,7 @@ fn large(
         search,
         unique: unique.into(),
         effort: Effort::Large,
-        ..small(script, about, 0, plan)
+        ..small(script, description, 0, plan)
     }
 }
 
@@ -278,7 +298,7 @@ fn walks() -> Search {
     }
 }
 
-fn mutant_size(script: &'static str, about: &'static str, plan: Plan) -> Size {
+fn mutant_size(script: &'static str, description: &'static str, plan: Plan) -> Size {
     const MAX_STATES: usize = 10_000_000;
-    large(script, about, None, Search::Nearest(MAX_STATES), plan)
+    large(script, description, None, Search::Nearest(MAX_STATES), plan)
 }

@@ -1,10 +1,14 @@
-//! C11: listings.
+//! C11: a listing returns nothing older than the operations that completed before it.
+//!
+//! [`crate::operations::script`] explains the scripts. In titles, `ABC, then BCD` lists the replicas of successive
+//! layouts, and a *new owner* is a replica of only the newer one.
 
 use stateright::Property;
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use super::layout::c6_transition::OVERLAP;
+use super::layout::c6_transition::ABC_THEN_BCD;
 use super::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
 use crate::worlds::rows::{Action, Clocks, World};
@@ -26,15 +30,15 @@ pub(super) fn claim() -> Claim {
                 "strict, skipping, ABC, then BCD",
                 2_000,
                 109_901,
-                skipping_moving,
+                skipping_abc_then_bcd,
             )
             .took(1),
-            Size::walk("W;DEL|LIST;LIST", "strict, ABC, then BCD", 2_000, 83_201, moving).took(1),
+            Size::walk("W;DEL|LIST;LIST", "strict, ABC, then BCD", 2_000, 83_201, abc_then_bcd).took(1),
             Size::long_walk(
                 "W;DEL|W@1|LIST;R",
                 "strict, ABC, then BCD, many walks",
                 2_475_588,
-                moving,
+                abc_then_bcd,
             )
             .took(108),
             Size::large("W;DEL|LIST;LIST", "strict", 629_663, strict),
@@ -74,25 +78,25 @@ pub(super) fn claim() -> Claim {
                 "page-of-oldest-layout",
                 "a page comes from a majority of every active layout, not only of the oldest",
                 Flaw::ReadOfOldest,
-                Size::breadth_first("W;LIST", "strict, A, then B", one),
+                Size::breadth_first("W;LIST", "strict, A, then B", a_then_b),
             ),
             Mutant::named(
                 "new-owner-not-repaired",
                 "a row that is missing at a new owner is repaired there before a page is returned",
                 Flaw::ListingWithoutRepair,
-                Size::breadth_first("W|LIST;LIST", "strict, A, then B", one),
+                Size::breadth_first("W|LIST;LIST", "strict, A, then B", a_then_b),
             ),
             Mutant::named(
                 "new-owner-cuts-page",
                 "a page ends at the smallest bound of all owners, old and new",
                 Flaw::MergeBeyondBound,
-                Size::breadth_first("W;W@1|LIST", "strict, A, then B, one row a page", one_paged),
+                Size::breadth_first("W;W@1|LIST", "strict, A, then B, one row a page", a_then_b_paged),
             ),
             Mutant::named(
                 "new-owner-keeps-deleted",
                 "a row that is deleted at the old owners but not at a new one is repaired before a page is returned",
                 Flaw::RepairLiveRowsOnly,
-                Size::deep_walk("W;DEL|LIST;LIST", "strict, A, then B", one),
+                Size::deep_walk("W;DEL|LIST;LIST", "strict, A, then B", a_then_b),
             ),
             Mutant::named(
                 "new-owner-hides-tombstone",
@@ -108,7 +112,7 @@ pub(super) fn claim() -> Claim {
                 "new-owner-repaired-below-quorum",
                 "a repair needs a majority of every active layout, not one less",
                 Flaw::WriteBackBelowQuorum,
-                Size::deep_walk("W|LIST;LIST", "strict, A, then ABC", grown),
+                Size::deep_walk("W|LIST;LIST", "strict, A, then ABC", a_then_abc),
             ),
         ],
     }
@@ -130,7 +134,7 @@ const HALF_DELETED: [Action; 9] = [
 
 fn strict(world: &mut World) {
     world.mode = WriteMode::Strict;
-    world.claims = vec![Property::sometimes("a listing showed something", |_, state| {
+    world.claims = vec![Property::sometimes("a listing returned an object", |_, state| {
         any_outcome(
             state,
             |outcome| matches!(outcome, Outcome::Listed(rows) if !rows.is_empty()),
@@ -148,36 +152,36 @@ fn skipping(world: &mut World) {
     world.skips = true;
 }
 
-fn skipping_moving(world: &mut World) {
-    moving(world);
+fn skipping_abc_then_bcd(world: &mut World) {
+    abc_then_bcd(world);
     world.skips = true;
 }
 
-fn moving(world: &mut World) {
-    transit(world, &OVERLAP);
+fn abc_then_bcd(world: &mut World) {
+    configure_layouts(world, &ABC_THEN_BCD);
 }
 
-fn transit(world: &mut World, layouts: &[&[u8]]) {
+fn configure_layouts(world: &mut World, layouts: &[&[u8]]) {
     strict(world);
     world.clocks = Clocks::InOrder;
-    world.transit(layouts);
+    world.set_layouts(layouts);
 }
 
 /// One replica per layout, so that every violation is caused by the transition.
-fn one(world: &mut World) {
-    transit(world, &[&[0], &[1]]);
+fn a_then_b(world: &mut World) {
+    configure_layouts(world, &[&[0], &[1]]);
 }
 
-fn one_paged(world: &mut World) {
-    one(world);
+fn a_then_b_paged(world: &mut World) {
+    a_then_b(world);
     world.page_limit = 1;
 }
 
-fn grown(world: &mut World) {
-    transit(world, &[&[0], &[0, 1, 2]]);
+fn a_then_abc(world: &mut World) {
+    configure_layouts(world, &[&[0], &[0, 1, 2]]);
 }
 
 fn half_deleted(world: &mut World) {
-    grown(world);
+    a_then_abc(world);
     world.prelude = &HALF_DELETED;
 }

@@ -1,10 +1,14 @@
 //! C12: bucket deletion with concurrent writes.
+//!
+//! A deletion first closes the bucket's *gate*, a row that makes replicas reject writes. A *suspect* is a row on which
+//! no majority agrees. [`crate::operations::script`] explains the scripts.
 
 use stateright::Property;
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use super::layout::c6_transition::OVERLAP;
+use super::layout::c6_transition::ABC_THEN_BCD;
 use super::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
 use crate::operations::listing::Suspects;
@@ -21,14 +25,20 @@ pub(super) fn claim() -> Claim {
         sizes: vec![
             Size::small("W|DROP", "available", 46_514, available).took(1),
             Size::small("INM|DROP", "clocks in order", 91_622, ordered).took(1),
-            Size::small("W|DROP;CDEL", "strict, clocks in order, delays only", 6_531, delays).took(0),
+            Size::small(
+                "W|DROP;CDEL",
+                "strict, clocks in order, delays only",
+                6_531,
+                delays_only,
+            )
+            .took(0),
             Size::large("W|DROP;CDEL", "strict, clocks in order", 524_839, strict).took(10),
             Size::large("INM|DROP", "every order of clocks", 183_244, available).took(2),
             Size::large("W;DEL|DROP", "strict, clocks in order", 159_392, strict).took(4),
             Size::long_breadth_first("W|DROP;DROP", "strict, clocks in order", strict),
             Size::long_breadth_first("W|DEL|DROP", "strict, clocks in order", strict),
-            Size::walk("W|DROP", "AB, then BC", 3_000, 83_280, moving).took(1),
-            Size::long_walk("W|DROP", "ABC, then BCD, many walks", 2_450_617, moving_three).took(93),
+            Size::walk("W|DROP", "AB, then BC", 3_000, 83_280, ab_then_bc).took(1),
+            Size::long_walk("W|DROP", "ABC, then BCD, many walks", 2_450_617, abc_then_bcd).took(93),
             Size::five_replicas("W|DROP|DROP", "strict", strict),
         ],
         mutants: vec![
@@ -38,7 +48,7 @@ pub(super) fn claim() -> Claim {
             ),
             Mutant::rule(
                 Flaw::ClosedGatePromises,
-                Size::breadth_first("W|DROP;CDEL", "strict, clocks in order, delays only", delays),
+                Size::breadth_first("W|DROP;CDEL", "strict, clocks in order, delays only", delays_only),
             ),
             Mutant::rule(
                 Flaw::ListBeforeGate,
@@ -52,9 +62,13 @@ pub(super) fn claim() -> Claim {
                 "suspects-read-again",
                 "a deletion evaluates the rows that the counted replicas report, and queries no other replica about \
                  them",
-                Size::breadth_first("W|DROP", "strict, clocks in order, suspects read again", reading_again),
+                Size::breadth_first(
+                    "W|DROP",
+                    "strict, clocks in order, suspects read again",
+                    suspects_read_again,
+                ),
             ),
-            Mutant::rule(Flaw::GateSettled, Size::deep_walk("W|DROP", "AB, then BC", moving)),
+            Mutant::rule(Flaw::GateSettled, Size::deep_walk("W|DROP", "AB, then BC", ab_then_bc)),
             Mutant::configured(
                 "gate-not-synced",
                 "a new owner copies the gates together with the rows",
@@ -67,7 +81,7 @@ pub(super) fn claim() -> Claim {
                         seed: 25,
                         states: 60_000_000,
                     },
-                    ..Size::breadth_first("DROP|W|DROP;DROP", "strict, clocks in order, delays only", delays)
+                    ..Size::breadth_first("DROP|W|DROP;DROP", "strict, clocks in order, delays only", delays_only)
                 },
             ),
         ],
@@ -95,32 +109,32 @@ fn strict(world: &mut World) {
     world.mode = WriteMode::Strict;
 }
 
-fn reading_again(world: &mut World) {
+fn suspects_read_again(world: &mut World) {
     strict(world);
     world.suspects = Suspects::ReadAgain;
 }
 
-fn delays(world: &mut World) {
+fn delays_only(world: &mut World) {
     strict(world);
     world.faults = Faults::Delays;
 }
 
-fn moving(world: &mut World) {
+fn ab_then_bc(world: &mut World) {
     strict(world);
-    world.transit(&[&[0, 1], &[1, 2]]);
+    world.set_layouts(&[&[0, 1], &[1, 2]]);
     world.claims.push(Property::always(
         "an open bucket's gate is open",
         an_open_bucket_has_an_open_gate,
     ));
 }
 
-fn moving_three(world: &mut World) {
-    moving(world);
-    world.transit(&OVERLAP);
+fn abc_then_bcd(world: &mut World) {
+    ab_then_bc(world);
+    world.set_layouts(&ABC_THEN_BCD);
 }
 
 fn gate_not_pulled(world: &mut World) {
     strict(world);
-    world.transit(&[&[0], &[1]]);
+    world.set_layouts(&[&[0], &[1]]);
     world.gates_are_pulled = false;
 }

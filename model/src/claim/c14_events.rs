@@ -1,4 +1,6 @@
 //! C14: event notifications for a row are delivered in the order of its changes.
+//!
+//! Each letter of a script is a change through that node; see [`crate::worlds::events`].
 
 use trellis_spec::flaw::Flaw;
 

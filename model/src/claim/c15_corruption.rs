@@ -1,10 +1,14 @@
 //! C15: a corrupt row on one replica changes no result.
+//!
+//! A replica's *ceiling* is a durable upper bound on all ballots that it has promised, and `seat.standing` is the
+//! health of its disk. [`crate::operations::script`] explains the scripts.
 
 use stateright::Property;
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use super::layout::c6_transition::{EXCHANGE, OVERLAP};
+use super::layout::c6_transition::{ABC_THEN_ADE, ABC_THEN_BCD};
 use super::{Claim, Mutant, Size};
 use crate::worlds::rows::{Disk, DiskLoss, State, World};
 
@@ -17,7 +21,7 @@ pub(super) fn claim() -> Claim {
         sizes: vec![
             Size::small("W;R", "strict, one corrupt row", 241, corrupt).took(0),
             Size::small("W|RR", "strict, one corrupt row", 26_464, corrupt).took(1),
-            Size::small("W|INM", "strict, one corrupt row", 20_553, replaced).took(1),
+            Size::small("W|INM", "strict, one corrupt row", 20_553, corrupt_and_replaced).took(1),
             Size::small("W;W;R", "available, one corrupt row", 16_603, available).took(0),
             Size::small("W;DEL;LIST", "strict, one corrupt row", 8_694, corrupt).took(0),
             Size::walk("W;R|W;R|INM", "available, one corrupt row", 1_500, 34_638, available).took(0),
@@ -29,9 +33,16 @@ pub(super) fn claim() -> Claim {
                 paged,
             )
             .took(0),
-            Size::walk("W;R|INM;LIST", "ABC, then BCD, one corrupt row", 1_000, 50_023, moving).took(1),
-            Size::walk("W;R|W;R", "ABC, then ADE, one corrupt row", 1_000, 54_975, exchanging).took(1),
-            Size::large("W;R|INM", "strict, one corrupt row", 886_525, replaced),
+            Size::walk(
+                "W;R|INM;LIST",
+                "ABC, then BCD, one corrupt row",
+                1_000,
+                50_023,
+                abc_then_bcd,
+            )
+            .took(1),
+            Size::walk("W;R|W;R", "ABC, then ADE, one corrupt row", 1_000, 54_975, abc_then_ade).took(1),
+            Size::large("W;R|INM", "strict, one corrupt row", 886_525, corrupt_and_replaced),
             Size::long_breadth_first("INM|INM|R", "strict, one corrupt row", corrupt),
         ],
         mutants: vec![
@@ -63,7 +74,7 @@ fn corrupt(world: &mut World) {
     world.claims = vec![Property::sometimes(
         "a row is corrupt at the end",
         |_, state: &State| {
-            state.is_over()
+            state.has_finished()
                 && state
                     .columns
                     .iter()
@@ -72,7 +83,7 @@ fn corrupt(world: &mut World) {
     )];
 }
 
-fn replaced(world: &mut World) {
+fn corrupt_and_replaced(world: &mut World) {
     corrupt(world);
     world
         .claims
@@ -82,7 +93,7 @@ fn replaced(world: &mut World) {
 }
 
 fn available(world: &mut World) {
-    replaced(world);
+    corrupt_and_replaced(world);
     world.mode = WriteMode::Available;
 }
 
@@ -91,12 +102,12 @@ fn paged(world: &mut World) {
     world.page_limit = 1;
 }
 
-fn moving(world: &mut World) {
+fn abc_then_bcd(world: &mut World) {
     available(world);
-    world.transit(&OVERLAP);
+    world.set_layouts(&ABC_THEN_BCD);
 }
 
-fn exchanging(world: &mut World) {
+fn abc_then_ade(world: &mut World) {
     available(world);
-    world.transit(&EXCHANGE);
+    world.set_layouts(&ABC_THEN_ADE);
 }

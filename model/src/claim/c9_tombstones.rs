@@ -1,11 +1,16 @@
-//! C9: purging tombstones.
+//! C9: purging tombstones never changes what a read may return.
+//!
+//! A replica purges a tombstone once all replicas have *reported* it, and raises its purge watermark (`floor`). See
+//! `docs/design/tombstones.md`. [`crate::operations::script`] explains the scripts. In titles, `ABC, then BCD` lists
+//! the replicas of successive layouts.
 
 use stateright::Property;
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 use trellis_spec::stamp::Stamp;
 
-use super::layout::c6_transition::{self, OVERLAP, transit};
+use super::layout::c6_transition::{self, ABC_THEN_BCD, configure_layouts};
 use super::{Claim, Mutant, Size};
 use crate::worlds::rows::{Action, Clocks, Collection, Entrance, Resend, State, World};
 
@@ -20,17 +25,17 @@ pub(super) fn claim() -> Claim {
             Size::small("W|DEL;R", "strict", 79_672, strict).took(1),
             Size::large("W|R;DEL;R", "strict, clocks in order", 148_998, ordered).took(3),
             Size::small("W;DEL|LIST", "strict, clocks in order", 43_209, ordered).took(1),
-            Size::small("W;DEL;IM|W", "strict, object present", 117_065, present).took(2),
-            Size::small("W;DEL;R", "A, then A again", 1_012, same).took(0),
-            Size::walk("W|R;DEL;R", "AB, A, AB", 3_000, 96_421, rejoining).took(1),
-            Size::walk("W|DEL;R", "ABC, then BCD", 3_000, 139_519, overlap).took(2),
-            Size::walk("INM|R;DEL;R", "ABC, then BCD", 3_000, 169_692, overlap).took(3),
+            Size::small("W;DEL;IM|W", "strict, object present", 117_065, object_present).took(2),
+            Size::small("W;DEL;R", "A, then A again", 1_012, a_then_a).took(0),
+            Size::walk("W|R;DEL;R", "AB, A, AB", 3_000, 96_421, ab_a_ab).took(1),
+            Size::walk("W|DEL;R", "ABC, then BCD", 3_000, 139_519, abc_then_bcd).took(2),
+            Size::walk("INM|R;DEL;R", "ABC, then BCD", 3_000, 169_692, abc_then_bcd).took(3),
             Size::walk(
                 "W|DEL;R",
                 "ABC, then BCD, syncs compare first",
                 3_000,
                 154_264,
-                |world| c6_transition::compared(world, overlap),
+                |world| c6_transition::comparing_first(world, abc_then_bcd),
             )
             .took(2),
             Size::walk(
@@ -42,53 +47,58 @@ pub(super) fn claim() -> Claim {
             )
             .took(2),
             Size::small("W|DEL;R", "available, A, then A again", 7_331, |world| {
-                c6_transition::available(world, same)
+                c6_transition::available(world, a_then_a)
             })
             .took(0),
             Size::small("W;DEL;R", "available, A, then B", 73_739, |world| {
-                c6_transition::available(world, one)
+                c6_transition::available(world, a_then_b)
             })
             .took(1),
             Size::walk("INM|R;DEL;R", "available, AB, A, AB", 3_000, 101_879, |world| {
-                c6_transition::available(world, rejoining)
+                c6_transition::available(world, ab_a_ab)
             })
             .took(1),
             Size::walk("W|DEL;R", "available, ABC, then BCD", 3_000, 141_724, |world| {
-                c6_transition::available(world, overlap)
+                c6_transition::available(world, abc_then_bcd)
             })
             .took(1),
             Size::walk("W;DEL|W;R", "available, ABC, then BCD", 3_000, 159_484, |world| {
-                c6_transition::available(world, overlap)
+                c6_transition::available(world, abc_then_bcd)
             })
             .took(1),
-            Size::large("W;DEL|R|W", "strict, object present", 511_506, present),
-            Size::large("W;DEL;R|W", "available, object present", 770_978, present_available),
+            Size::large("W;DEL|R|W", "strict, object present", 511_506, object_present),
+            Size::large(
+                "W;DEL;R|W",
+                "available, object present",
+                770_978,
+                object_present_available,
+            ),
             Size::large("W|DEL;R", "available", 1_124_688, available).took(10),
             Size::large("W|DEL;R", "available, A, then B", 3_679_260, |world| {
-                c6_transition::available(world, one)
+                c6_transition::available(world, a_then_b)
             })
             .took(49),
             Size::large("W;DEL|R", "available, A, then B", 1_777_574, |world| {
-                c6_transition::available(world, one)
+                c6_transition::available(world, a_then_b)
             })
             .took(31),
             Size::long_walk(
                 "W;DEL|W;R",
                 "available, ABC, ABD, ABC, many walks",
                 3_245_562,
-                |world| c6_transition::available(world, there_and_back),
+                |world| c6_transition::available(world, abc_abd_abc),
             )
             .took(23),
             Size::large("INM|R;DEL;R", "strict, clocks in order", 977_708, ordered).took(33),
-            Size::large("W;DEL|R", "A, then B", 460_919, one).took(28),
+            Size::large("W;DEL|R", "A, then B", 460_919, a_then_b).took(28),
             Size::large("INM|R;DEL;INM", "strict, clocks in order", 1_755_385, ordered).took(27),
             Size::large("DEL|INM|W;R", "strict, clocks in order", None, ordered),
             Size::large("INM|R;CDEL|R", "strict, clocks in order", None, ordered),
-            Size::large("W;DEL;R", "ABC, then A", None, fewer),
-            Size::large("W;DEL;R", "AB, A, AB", None, rejoining),
-            Size::large("W;DEL|R", "AB, then BC", None, two),
-            Size::long_walk("W|R;DEL;R", "ABC, then BCD, many walks", 2_447_217, overlap).took(57),
-            Size::long_walk("W|R;DEL;R", "ABC, ABD, ABC, many walks", 3_129_910, there_and_back).took(83),
+            Size::large("W;DEL;R", "ABC, then A", None, abc_then_a),
+            Size::large("W;DEL;R", "AB, A, AB", None, ab_a_ab),
+            Size::large("W;DEL|R", "AB, then BC", None, ab_then_bc),
+            Size::long_walk("W|R;DEL;R", "ABC, then BCD, many walks", 2_447_217, abc_then_bcd).took(57),
+            Size::long_walk("W|R;DEL;R", "ABC, ABD, ABC, many walks", 3_129_910, abc_abd_abc).took(83),
         ],
         mutants: mutants(),
     }
@@ -173,13 +183,13 @@ fn mutants() -> Vec<Mutant> {
         ),
         Mutant::rule(
             Flaw::NewerTakenForTombstone,
-            Size::breadth_first("W;DEL;IM|W", "strict, object present", present),
+            Size::breadth_first("W;DEL;IM|W", "strict, object present", object_present),
         ),
         Mutant::named(
             "read-restores-deleted",
             "a tombstone is not purged while a read that settles the row may hold a promise with the deleted value",
             Flaw::NewerTakenForTombstone,
-            Size::breadth_first("W;DEL;R|W", "available, object present", present_available),
+            Size::breadth_first("W;DEL;R|W", "available, object present", object_present_available),
         ),
         Mutant::rule(
             Flaw::PromiseForgotten,
@@ -195,19 +205,19 @@ fn mutants() -> Vec<Mutant> {
         ),
         Mutant::rule(
             Flaw::ForgetsWhilePulling,
-            Size::breadth_first("W;DEL;R", "A, then A again", same),
+            Size::breadth_first("W;DEL;R", "A, then A again", a_then_a),
         ),
         Mutant::rule(
             Flaw::ForgetsAskingNewest,
-            Size::deep_walk("W;DEL;R", "ABC, then A", fewer).seeded(2),
+            Size::deep_walk("W;DEL;R", "ABC, then A", abc_then_a).seeded(2),
         ),
         Mutant::rule(
             Flaw::FloorNotSynced,
-            Size::deep_walk("W|R;DEL;R", "A, then B, once forgotten", repeating),
+            Size::deep_walk("W|R;DEL;R", "A, then B, once purged", resent_after_purge),
         ),
         Mutant::rule(
             Flaw::ServesBeforeFloor,
-            Size::deep_walk("W|R;DEL;R", "A, then B, once forgotten", repeating),
+            Size::deep_walk("W|R;DEL;R", "A, then B, once purged", resent_after_purge),
         ),
         Mutant::named(
             "floor-is-a-report",
@@ -217,12 +227,12 @@ fn mutants() -> Vec<Mutant> {
         ),
         Mutant::rule(
             Flaw::ReportsKeptAcrossViews,
-            Size::deep_walk("W|R;DEL;R", "AB, A, AB, once reported", reported),
+            Size::deep_walk("W|R;DEL;R", "AB, A, AB, once reported", rejoined_after_report),
         ),
         Mutant::configured(
             "enters-with-rows",
             "a node that enters a partition again starts without rows",
-            Size::deep_walk("W;DEL;R", "AB, A, AB, once forgotten, rows are kept", keeps_rows),
+            Size::deep_walk("W;DEL;R", "AB, A, AB, once purged, rows are kept", keeps_rows),
         ),
     ]
 }
@@ -242,13 +252,13 @@ fn ordered(world: &mut World) {
     world.clocks = Clocks::InOrder;
 }
 
-fn present(world: &mut World) {
+fn object_present(world: &mut World) {
     ordered(world);
     world.prelude = &PRESENT;
 }
 
-fn present_available(world: &mut World) {
-    present(world);
+fn object_present_available(world: &mut World) {
+    object_present(world);
     world.mode = WriteMode::Available;
 }
 
@@ -256,8 +266,8 @@ fn has_purged(_: &World, state: &State) -> bool {
     state.columns.iter().any(|column| column.floor > Stamp::ZERO)
 }
 
-fn moving(world: &mut World, layouts: &[&[u8]]) {
-    transit(world, layouts);
+fn purging_across(world: &mut World, layouts: &[&[u8]]) {
+    configure_layouts(world, layouts);
     world.collection = Collection::On;
     world
         .claims
@@ -265,41 +275,41 @@ fn moving(world: &mut World, layouts: &[&[u8]]) {
 }
 
 /// A new layout with the same replica, which syncs from itself.
-fn same(world: &mut World) {
-    moving(world, &[&[0], &[0]]);
+fn a_then_a(world: &mut World) {
+    purging_across(world, &[&[0], &[0]]);
 }
 
-fn one(world: &mut World) {
-    moving(world, &[&[0], &[1]]);
+fn a_then_b(world: &mut World) {
+    purging_across(world, &[&[0], &[1]]);
 }
 
-fn repeating(world: &mut World) {
-    one(world);
+fn resent_after_purge(world: &mut World) {
+    a_then_b(world);
     world.resend = Resend::Allowed;
     world.claims.clear();
     world.prelude = &PURGED;
 }
 
-fn fewer(world: &mut World) {
-    moving(world, &[&[0, 1, 2], &[0]]);
+fn abc_then_a(world: &mut World) {
+    purging_across(world, &[&[0, 1, 2], &[0]]);
 }
 
-fn two(world: &mut World) {
-    moving(world, &[&[0, 1], &[1, 2]]);
+fn ab_then_bc(world: &mut World) {
+    purging_across(world, &[&[0, 1], &[1, 2]]);
 }
 
-fn rejoining(world: &mut World) {
-    moving(world, &[&[0, 1], &[0], &[0, 1]]);
+fn ab_a_ab(world: &mut World) {
+    purging_across(world, &[&[0, 1], &[0], &[0, 1]]);
 }
 
-fn reported(world: &mut World) {
-    rejoining(world);
+fn rejoined_after_report(world: &mut World) {
+    ab_a_ab(world);
     world.claims.clear();
     world.prelude = &REPORTED;
 }
 
 fn keeps_rows(world: &mut World) {
-    rejoining(world);
+    ab_a_ab(world);
     world.claims.clear();
     world.entrance = Entrance::KeepsRows;
     world.prelude = &PURGED_WITHOUT_B;
@@ -307,14 +317,14 @@ fn keeps_rows(world: &mut World) {
 
 /// A third replica joins, and other rows of the partition are purged as well.
 fn other_rows_purged(world: &mut World) {
-    moving(world, &[&[0, 1], &[0, 1, 2]]);
+    purging_across(world, &[&[0, 1], &[0, 1, 2]]);
     world.collection = Collection::OthersToo;
 }
 
-fn overlap(world: &mut World) {
-    moving(world, &OVERLAP);
+fn abc_then_bcd(world: &mut World) {
+    purging_across(world, &ABC_THEN_BCD);
 }
 
-fn there_and_back(world: &mut World) {
-    moving(world, &[&[0, 1, 2], &[0, 1, 3], &[0, 1, 2]]);
+fn abc_abd_abc(world: &mut World) {
+    purging_across(world, &[&[0, 1, 2], &[0, 1, 3], &[0, 1, 2]]);
 }

@@ -1,9 +1,11 @@
 //! K1 to K6: the replication of K2V items.
 //!
-//! Every size of K1 to K5 checks all five guarantees, except that only K5 holds when a row is lost. A size is listed under
-//! the claim that it exercises most. A mutant is checked only against its own claim. Its seed is that of a walk that detects
-//! it, so the search normally ends with the first walk. [`crate::worlds::causal::script`] explains the scripts, and
-//! [`crate::worlds::causal::index`] those of K6.
+//! Every size of K1 to K5 checks all five guarantees, except that only K5 holds when a row is lost. A size is listed
+//! under the claim that it exercises most. A mutant is checked only against its own claim. Its seed is that of a walk
+//! that detects it, so the search normally ends with the first walk. [`crate::worlds::causal::script`] explains the
+//! scripts, and [`crate::worlds::causal::index_size`] those of K6.
+//!
+//! The [K2V world](crate::worlds::causal) defines *item*, *dot*, *token* and *marker*.
 
 use trellis_spec::flaw::Flaw;
 
@@ -52,14 +54,19 @@ const ABC_BCD: &[&str] = &["ABC", "BCD"];
 const ABC_CDE: &[&str] = &["ABC", "CDE"];
 const FIVE: &[&str] = &["ABCDE"];
 
-/// C has only the first value. A has only the third, and knows of the first as an early dot. The last read can still send
-/// the first value to A.
+/// C has only the first value. A has only the third, and knows of the first as an early dot. The last read can still
+/// send the first value to A.
 const EARLY_DOT: &str = "B@BC;R@BC;W@AB;R@AB;W@AB;R|R";
 
 pub(super) fn k1() -> Claim {
-    let rule = |flaw, script, setup, seed| Mutant::rule(flaw, hunt(Guarantee::AcknowledgedIsRead, script, setup, seed));
-    let shared = |name, flaw: Flaw, script, setup, seed| {
-        let size = hunt(Guarantee::AcknowledgedIsRead, script, setup, seed);
+    let rule = |flaw, script, setup, seed| {
+        Mutant::rule(
+            flaw,
+            violation_search(Guarantee::AcknowledgedIsRead, script, setup, seed),
+        )
+    };
+    let named = |name, flaw: Flaw, script, setup, seed| {
+        let size = violation_search(Guarantee::AcknowledgedIsRead, script, setup, seed);
         Mutant::named(name, flaw.guard(), flaw, size)
     };
     Claim {
@@ -69,49 +76,72 @@ pub(super) fn k1() -> Claim {
         source: "own; Gonçalves, Almeida, Baquero, Fonte 2015",
         sizes: vec![
             exhaustive("B|R;W;R", CRASH, 13_540),
-            exhaustive("B|R", on(A_B, STABLE), 3_105),
-            walks("B;b|R;W;l|L;w;R", on(ABC_BCD, ALL_FAULTS), 31_619),
-            exhaustive("B|R", optimised(on(A_B, STABLE)), 2_873),
-            walks("B|R;W|R;W;R", on(FIVE, ALL_FAULTS), 18_046),
-            hunt(Guarantee::AcknowledgedIsRead, "B;R;D;F;R", STABLE, 0).expects(Exception::PurgedDeletion),
-            hunt(Guarantee::AcknowledgedIsRead, "B;R", STABLE, 29).expects(Exception::LostItemRow),
+            exhaustive("B|R", with_layouts(A_B, STABLE), 3_105),
+            walks("B;b|R;W;l|L;w;R", with_layouts(ABC_BCD, ALL_FAULTS), 31_619),
+            exhaustive("B|R", optimised(with_layouts(A_B, STABLE)), 2_873),
+            walks("B|R;W|R;W;R", with_layouts(FIVE, ALL_FAULTS), 18_046),
+            violation_search(Guarantee::AcknowledgedIsRead, "B;R;D;F;R", STABLE, 0).expects(Exception::PurgedDeletion),
+            violation_search(Guarantee::AcknowledgedIsRead, "B;R", STABLE, 29).expects(Exception::LostItemRow),
             large(exhaustive("B|B|R", STABLE, 30_358)),
-            large(exhaustive("B|R;W;R", on(A_B, STABLE), 33_595)),
+            large(exhaustive("B|R;W;R", with_layouts(A_B, STABLE), 33_595)),
         ],
         mutants: vec![
-            shared("item-write-below-quorum", Flaw::WriteBelowQuorum, "B;R", STABLE, 0),
-            shared("item-read-below-quorum", Flaw::ReadBelowQuorum, "B;R", STABLE, 15),
-            shared("item-page-from-one", Flaw::ListingFromOne, "B;L", STABLE, 15),
-            shared("item-page-beyond-bound", Flaw::MergeBeyondBound, "B;b;L", STABLE, 0),
-            shared("item-serves-older-view", Flaw::ServesOlderHi, "B;R", on(A_B, STABLE), 3),
-            shared(
+            named("item-write-below-quorum", Flaw::WriteBelowQuorum, "B;R", STABLE, 0),
+            named("item-read-below-quorum", Flaw::ReadBelowQuorum, "B;R", STABLE, 15),
+            named("item-page-from-one", Flaw::ListingFromOne, "B;L", STABLE, 15),
+            named("item-page-beyond-bound", Flaw::MergeBeyondBound, "B;b;L", STABLE, 0),
+            named(
+                "item-serves-older-view",
+                Flaw::ServesOlderHi,
+                "B;R",
+                with_layouts(A_B, STABLE),
+                3,
+            ),
+            named(
                 "item-quorum-of-newest",
                 Flaw::QuorumOfNewest,
                 "B;R",
-                on(A_B, STABLE),
+                with_layouts(A_B, STABLE),
                 16,
             ),
-            shared(
+            named(
                 "item-views-combined",
                 Flaw::AnswersKeptAcrossViews,
                 "B;R",
-                on(A_B, STABLE),
+                with_layouts(A_B, STABLE),
                 1_451,
             ),
-            shared("item-pull-unfenced", Flaw::PullDoesNotWedge, "B;R", on(A_B, STABLE), 3),
-            shared("item-sync-from-one", Flaw::SyncFromOne, "B;R", on(ABC_D, STABLE), 3),
+            named(
+                "item-pull-unfenced",
+                Flaw::PullDoesNotWedge,
+                "B;R",
+                with_layouts(A_B, STABLE),
+                3,
+            ),
+            named(
+                "item-sync-from-one",
+                Flaw::SyncFromOne,
+                "B;R",
+                with_layouts(ABC_D, STABLE),
+                3,
+            ),
             rule(Flaw::DotReused, "B;B;R", STABLE, 0),
             rule(Flaw::ReplacingValueIgnored, "B|R;W|R", STABLE, 220),
             rule(Flaw::UninformedOfferEndsRead, "B|B|P", STABLE, 6),
             rule(Flaw::VectorCommittedAlone, "B;R", CRASH, 26),
-            rule(Flaw::BatchNotDurable, "B;R", on(A_B, CRASH), 11),
-            rule(Flaw::SourceVectorAppliesEarly, "B;R", on(A_B, STABLE), 5),
+            rule(Flaw::BatchNotDurable, "B;R", with_layouts(A_B, CRASH), 11),
+            rule(Flaw::SourceVectorAppliesEarly, "B;R", with_layouts(A_B, STABLE), 5),
         ],
     }
 }
 
 pub(super) fn k2() -> Claim {
-    let rule = |flaw, script, setup, seed| Mutant::rule(flaw, hunt(Guarantee::ReplacedIsNotRead, script, setup, seed));
+    let rule = |flaw, script, setup, seed| {
+        Mutant::rule(
+            flaw,
+            violation_search(Guarantee::ReplacedIsNotRead, script, setup, seed),
+        )
+    };
     Claim {
         name: "K2",
         sentence: "A value that an acknowledged write replaced is in no later read, unless a replica has lost the item's \
@@ -120,15 +150,16 @@ pub(super) fn k2() -> Claim {
         sizes: vec![
             exhaustive("B@BC;R@BC;W;R;W;R", STABLE, 1_948),
             exhaustive("B;R;D;F;R", STABLE, 1_109),
-            exhaustive("B;R;D;F;R", on(A_B, STABLE), 2_538),
-            walks(EARLY_DOT, on(ABC_D, PRUNING), 4_526),
-            walks("B|R;W;R;W;R|b;R", on(ABC_CDE, ALL_FAULTS), 34_220),
-            walks(EARLY_DOT, optimised(on(ABC_BCD, PRUNING)), 8_918),
+            exhaustive("B;R;D;F;R", with_layouts(A_B, STABLE), 2_538),
+            walks(EARLY_DOT, with_layouts(ABC_D, PRUNING), 4_526),
+            walks("B|R;W;R;W;R|b;R", with_layouts(ABC_CDE, ALL_FAULTS), 34_220),
+            walks(EARLY_DOT, optimised(with_layouts(ABC_BCD, PRUNING)), 8_918),
             walks("B|R;W;R;W;R|b;R", optimised(ALL_FAULTS), 17_161),
-            hunt(Guarantee::ReplacedIsNotRead, "B@BC;R@BC;W@AB;R", STABLE, 282).expects(Exception::LostItemRow),
+            violation_search(Guarantee::ReplacedIsNotRead, "B@BC;R@BC;W@AB;R", STABLE, 282)
+                .expects(Exception::LostItemRow),
             large(exhaustive("B@ABC;b@AB;R@AB;W;R", optimised(REPAIR), 44_912)),
             large(exhaustive("B|R;W;R;W;R", STABLE, 117_426)),
-            long_walks("B|R;W;R;D;F;R|b;R", on(ABC_BCD, ALL_FAULTS), 1_660_692),
+            long_walks("B|R;W;R;D;F;R|b;R", with_layouts(ABC_BCD, ALL_FAULTS), 1_660_692),
         ],
         mutants: vec![
             rule(Flaw::DotAppliedTwice, "B|R;W;R", STABLE, 61),
@@ -137,46 +168,63 @@ pub(super) fn k2() -> Claim {
             rule(
                 Flaw::SourceVectorAppliesLate,
                 "B@BC;R@BC;W@AB;R@AB;W@AB;R|b",
-                on(ABC_D, STABLE),
+                with_layouts(ABC_D, STABLE),
                 65,
             ),
-            rule(Flaw::SourceVectorNotMerged, "B|R;W;R;W;R", on(A_B, STABLE), 5_882),
-            rule(Flaw::EarlyDotsNotExported, EARLY_DOT, on(ABC_D, STABLE), 3),
-            rule(Flaw::EarlyDotDroppedOnArrival, EARLY_DOT, on(ABC_D, STABLE), 6_677),
-            rule(Flaw::SyncIgnoresGeneration, EARLY_DOT, on(ABC_D, PRUNING), 1_228),
+            rule(
+                Flaw::SourceVectorNotMerged,
+                "B|R;W;R;W;R",
+                with_layouts(A_B, STABLE),
+                5_882,
+            ),
+            rule(Flaw::EarlyDotsNotExported, EARLY_DOT, with_layouts(ABC_D, STABLE), 3),
+            rule(
+                Flaw::EarlyDotDroppedOnArrival,
+                EARLY_DOT,
+                with_layouts(ABC_D, STABLE),
+                6_677,
+            ),
+            rule(
+                Flaw::SyncIgnoresGeneration,
+                EARLY_DOT,
+                with_layouts(ABC_D, PRUNING),
+                1_228,
+            ),
         ],
     }
 }
 
 pub(super) fn k3() -> Claim {
-    let rule = |flaw, script, seed| Mutant::rule(flaw, hunt(Guarantee::MonotonicReads, script, STABLE, seed));
-    let shared = |name, flaw: Flaw, script, seed| {
+    let rule =
+        |flaw, script, seed| Mutant::rule(flaw, violation_search(Guarantee::MonotonicReads, script, STABLE, seed));
+    let named = |name, flaw: Flaw, script, seed| {
         Mutant::named(
             name,
             flaw.guard(),
             flaw,
-            hunt(Guarantee::MonotonicReads, script, STABLE, seed),
+            violation_search(Guarantee::MonotonicReads, script, STABLE, seed),
         )
     };
     Claim {
         name: "K3",
         sentence: "K1 and K2 also hold, with their exceptions, for the values that an earlier read returned, and a value \
-                   that a read found to be gone does not reappear. A tombstone that is being purged can be returned once more.",
+                   that a read found to be removed does not reappear. A tombstone that is being purged can be returned \
+                   once more.",
         source: "own",
         sizes: vec![
             exhaustive("B|R;R", ONE_SENDER, 2_002),
             exhaustive("B;R;W;R", DEADLINES, 5_457),
             exhaustive("B|L;L", STABLE, 777),
             walks("B|R;D;F|R;W;R|R;R", ALL_FAULTS, 18_996),
-            hunt(Guarantee::MonotonicReads, "B@ABC;R@ABC;D@ABC;F|R;R", STABLE, 3_279)
+            violation_search(Guarantee::MonotonicReads, "B@ABC;R@ABC;D@ABC;F|R;R", STABLE, 3_279)
                 .expects(Exception::PurgedDeletion),
-            hunt(Guarantee::MonotonicReads, "B@AB;R@AB;R", STABLE, 0).expects(Exception::LostItemRow),
+            violation_search(Guarantee::MonotonicReads, "B@AB;R@AB;R", STABLE, 0).expects(Exception::LostItemRow),
             large(exhaustive("B|R;W;R", DEADLINES, 43_697)),
         ],
         mutants: vec![
-            shared("item-read-without-offer", Flaw::NoWriteBack, "B|R;R", 76),
-            shared("item-offer-below-quorum", Flaw::WriteBackBelowQuorum, "B|R;R", 544),
-            shared("item-page-without-repair", Flaw::ListingWithoutRepair, "B|L;R", 24),
+            named("item-read-without-offer", Flaw::NoWriteBack, "B|R;R", 76),
+            named("item-offer-below-quorum", Flaw::WriteBackBelowQuorum, "B|R;R", 544),
+            named("item-page-without-repair", Flaw::ListingWithoutRepair, "B|L;R", 24),
             rule(Flaw::OfferOmitsReplacedDots, "B;R;W|R;R", 4_977),
             rule(Flaw::ReplacementNotOffered, "B|R;W|R;R", 1_360),
             rule(Flaw::PurgedWithoutQuorum, "B@AB;R@AB;D@A|F|R;R", 6_519),
@@ -185,7 +233,12 @@ pub(super) fn k3() -> Claim {
 }
 
 pub(super) fn k4() -> Claim {
-    let rule = |flaw, script, seed| Mutant::rule(flaw, hunt(Guarantee::PollMissesNothing, script, STABLE, seed));
+    let rule = |flaw, script, seed| {
+        Mutant::rule(
+            flaw,
+            violation_search(Guarantee::PollMissesNothing, script, STABLE, seed),
+        )
+    };
     Claim {
         name: "K4",
         sentence: "A poll keeps waiting only while its client knows of every acknowledged write, and a marker covers no \
@@ -196,14 +249,18 @@ pub(super) fn k4() -> Claim {
             exhaustive("B|P", CRASH, 644),
             exhaustive("B@AB;R@AB;P|R;W", STABLE, 7_245),
             exhaustive("B|Q", STABLE, 413),
-            exhaustive("B|P", on(A_B, STABLE), 4_250),
+            exhaustive("B|P", with_layouts(A_B, STABLE), 4_250),
             exhaustive("B@AB;L@AB;Q|B", optimised(STABLE), 1_413),
             exhaustive("B@AB;L@AB;Q|b", optimised(STABLE), 2_016),
-            walks("B|R;P;P|R;W;R;D;F", on(ABC_BCD, ALL_FAULTS), 31_338),
+            walks("B|R;P;P|R;W;R;D;F", with_layouts(ABC_BCD, ALL_FAULTS), 31_338),
             walks("B;b|L;Q;Q|R;W;r;d", ALL_FAULTS, 22_550),
-            walks("B;b|L;Q;Q|R;W;r;d", optimised(on(ABC_BCD, ALL_FAULTS)), 30_808),
-            hunt(Guarantee::PollMissesNothing, "B;L;Q|R;D;F", STABLE, 3).expects(Exception::PurgedDeletion),
-            long_walks("B;b|L;Q;Q|R;W;r;d;f|P;P", on(ABC_CDE, ALL_FAULTS), 1_771_186),
+            walks(
+                "B;b|L;Q;Q|R;W;r;d",
+                optimised(with_layouts(ABC_BCD, ALL_FAULTS)),
+                30_808,
+            ),
+            violation_search(Guarantee::PollMissesNothing, "B;L;Q|R;D;F", STABLE, 3).expects(Exception::PurgedDeletion),
+            long_walks("B;b|L;Q;Q|R;W;r;d;f|P;P", with_layouts(ABC_CDE, ALL_FAULTS), 1_771_186),
         ],
         mutants: vec![
             rule(Flaw::PollBelowQuorum, "B|P", 12),
@@ -215,7 +272,12 @@ pub(super) fn k4() -> Claim {
 }
 
 pub(super) fn k5() -> Claim {
-    let rule = |flaw, script, setup, seed| Mutant::rule(flaw, hunt(Guarantee::OnlySeenIsReplaced, script, setup, seed));
+    let rule = |flaw, script, setup, seed| {
+        Mutant::rule(
+            flaw,
+            violation_search(Guarantee::OnlySeenIsReplaced, script, setup, seed),
+        )
+    };
     Claim {
         name: "K5",
         sentence: "A token covers only the values that its read returned, and no replica discards a value that no token \
@@ -223,16 +285,24 @@ pub(super) fn k5() -> Claim {
         source: "own",
         sizes: vec![
             exhaustive("B|B;R;W", STABLE, 13_385),
-            exhaustive("B|R;R", lossy(STABLE), 7_628),
-            exhaustive("B@AB;R", lossy(REPAIR), 6_066),
+            exhaustive("B|R;R", with_lost_row(STABLE), 7_628),
+            exhaustive("B@AB;R", with_lost_row(REPAIR), 6_066),
             exhaustive("B@AB;b@AB;R@AB;W", optimised(REPAIR), 11_932),
-            walks("B;b|R;W;R|B;L", lossy(on(ABC_BCD, ALL_FAULTS)), 32_909),
-            walks("B;b|R;W;R|B;L", optimised(lossy(on(ABC_BCD, ALL_FAULTS))), 29_881),
+            walks(
+                "B;b|R;W;R|B;L",
+                with_lost_row(with_layouts(ABC_BCD, ALL_FAULTS)),
+                32_909,
+            ),
+            walks(
+                "B;b|R;W;R|B;L",
+                optimised(with_lost_row(with_layouts(ABC_BCD, ALL_FAULTS))),
+                29_881,
+            ),
         ],
         mutants: vec![
             rule(Flaw::TokenCoversEarlierDots, "B|B;R;W", STABLE, 8),
-            rule(Flaw::LostValueTakenForReplaced, "B;R", lossy(STABLE), 3),
-            rule(Flaw::LostValueNotReported, "B;R", lossy(REPAIR), 105),
+            rule(Flaw::LostValueTakenForReplaced, "B;R", with_lost_row(STABLE), 3),
+            rule(Flaw::LostValueNotReported, "B;R", with_lost_row(REPAIR), 105),
         ],
     }
 }
@@ -242,7 +312,7 @@ pub(super) fn k6() -> Claim {
         let nearest = Size {
             search: Search::Nearest(1_000_000),
             unique: None,
-            ..index(script, 0)
+            ..index_size(script, 0)
         };
         Mutant::named(name, flaw.guard(), flaw, nearest)
     };
@@ -253,12 +323,12 @@ pub(super) fn k6() -> Claim {
                    before the page was requested.",
         source: "own; quorum intersection",
         sizes: vec![
-            index("B|X", 1_561),
-            index("B;R;D|X", 19_692),
-            index("B|B|I", 10_178),
-            index("B;b|I", 4_898),
-            index("B;R;W|I", 6_062),
-            large(index("B|R|X", 29_226)),
+            index_size("B|X", 1_561),
+            index_size("B;R;D|X", 19_692),
+            index_size("B|B|I", 10_178),
+            index_size("B;b|I", 4_898),
+            index_size("B;R;W|I", 6_062),
+            large(index_size("B|R|X", 29_226)),
         ],
         mutants: vec![
             mutant("item-gate-unchecked", Flaw::GateUnchecked, "B|X"),
@@ -271,14 +341,14 @@ pub(super) fn k6() -> Claim {
     }
 }
 
-fn index(script: &'static str, states: usize) -> Size {
+fn index_size(script: &'static str, states: usize) -> Size {
     Size {
         particulars: WorldConfig::ItemIndex,
         ..Size::events(script, "K2V, ABC, 3 rounds", states)
     }
 }
 
-fn on(layouts: &'static [&'static str], setup: Setup) -> Setup {
+fn with_layouts(layouts: &'static [&'static str], setup: Setup) -> Setup {
     Setup { layouts, ..setup }
 }
 
@@ -291,7 +361,7 @@ fn optimised(setup: Setup) -> Setup {
     }
 }
 
-fn lossy(setup: Setup) -> Setup {
+fn with_lost_row(setup: Setup) -> Setup {
     Setup {
         loses_row: true,
         only: Some(Guarantee::OnlySeenIsReplaced),
@@ -332,7 +402,8 @@ fn large(size: Size) -> Size {
     }
 }
 
-fn hunt(guarantee: Guarantee, script: &'static str, setup: Setup, seed: u64) -> Size {
+/// A size whose walks search for a violation of one guarantee.
+fn violation_search(guarantee: Guarantee, script: &'static str, setup: Setup, seed: u64) -> Size {
     let (only, walks) = (Some(guarantee), 1_000_000);
     size(script, Setup { only, ..setup }, Search::Biased { seed, walks }, None)
 }

@@ -1,4 +1,7 @@
 //! `date`: a minority of wrong clocks makes nothing due early, and blocks no key.
+//!
+//! A deadline is *due* when it counts as expired, and a *stamp* is the version number of a write. See
+//! [`crate::worlds::date`].
 
 use trellis_spec::flaw::Flaw;
 
@@ -9,12 +12,13 @@ const THREE: &str = "one wrong clock of three";
 
 pub(super) fn claim() -> Claim {
     let in_cluster = |flaw| Mutant::rule(flaw, size("ABC", THREE, None));
-    let alone = |flaw| Mutant::rule(flaw, size("A", SINGLE, None));
+    let on_single_node = |flaw| Mutant::rule(flaw, size("A", SINGLE, None));
     Claim {
         name: "date",
         sentence: "While at most a minority of the clocks is wrong, nothing is due early, no write is backdated and no stamp \
                    is in the future, whichever nodes are unreachable. During its grace period, a single node keeps the \
-                   first two guarantees, and its stamps can be overwritten. Every pause ends once the clocks are right.",
+                   first two guarantees, and its stamps can be overwritten. Every pause ends once the clocks are \
+                   correct.",
         source: "own",
         sizes: vec![
             size("A", SINGLE, Some(6)),
@@ -26,17 +30,17 @@ pub(super) fn claim() -> Claim {
             in_cluster(Flaw::StampsFromOwnClock),
             in_cluster(Flaw::DisputedClockWrites),
             in_cluster(Flaw::ReadingsOutliveJump),
-            alone(Flaw::ForwardJumpAccepted),
-            alone(Flaw::BackwardJumpAccepted),
+            on_single_node(Flaw::ForwardJumpAccepted),
+            on_single_node(Flaw::BackwardJumpAccepted),
         ],
     }
 }
 
 /// A cluster with one node for each letter, searched exhaustively.
-fn size(script: &'static str, about: &'static str, unique: Option<usize>) -> Size {
+fn size(script: &'static str, description: &'static str, unique: Option<usize>) -> Size {
     Size {
         replicas: script.len() as _,
         particulars: WorldConfig::Date,
-        ..Size::events(script, about, unique)
+        ..Size::events(script, description, unique)
     }
 }

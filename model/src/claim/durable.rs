@@ -1,10 +1,13 @@
 //! `durable`: with group commit and crashes, no reply exposes unflushed state.
+//!
+//! [`crate::operations::script`] explains the scripts.
 
 use stateright::Property;
+
 use trellis_spec::register::WriteMode;
 
 use super::{Claim, Mutant, Size};
-use crate::worlds::rows::{Disks, State, World};
+use crate::worlds::rows::{Clocks, Disks, State, World};
 
 pub(super) fn claim() -> Claim {
     Claim {
@@ -13,20 +16,20 @@ pub(super) fn claim() -> Claim {
              because every reply waits until all the state that it read has been flushed.",
         source: "own; easy to overlook for reads",
         sizes: vec![
-            Size::small("W|RR", "strict, one crash", 4_012, grouped).took(0),
-            Size::small("INM|R", "one crash", 2_324, grouped).took(0),
-            Size::large("W|W|R", "strict, one crash", 2_487_702, grouped),
-            Size::long_breadth_first("W|INM|R", "strict, one crash, clocks in order", grouped_ordered),
+            Size::small("W|RR", "strict, one crash", 4_012, group_commit).took(0),
+            Size::small("INM|R", "one crash", 2_324, group_commit).took(0),
+            Size::large("W|W|R", "strict, one crash", 2_487_702, group_commit),
+            Size::long_breadth_first("W|INM|R", "strict, one crash, clocks in order", group_commit_ordered),
         ],
         mutants: vec![Mutant::configured(
             "dirty-read",
             "the reply to a read waits until the state that it reports has been flushed",
-            Size::breadth_first("W|RR", "strict, one crash", dirty),
+            Size::breadth_first("W|RR", "strict, one crash", dirty_reads),
         )],
     }
 }
 
-fn grouped(world: &mut World) {
+fn group_commit(world: &mut World) {
     world.mode = WriteMode::Strict;
     world.disks = Disks::Grouped { crashes: 1 };
     world.claims = vec![Property::sometimes("a replica crashed", |_, state: &State| {
@@ -34,12 +37,12 @@ fn grouped(world: &mut World) {
     })];
 }
 
-fn grouped_ordered(world: &mut World) {
-    grouped(world);
-    world.clocks = crate::worlds::rows::Clocks::InOrder;
+fn group_commit_ordered(world: &mut World) {
+    group_commit(world);
+    world.clocks = Clocks::InOrder;
 }
 
-fn dirty(world: &mut World) {
-    grouped(world);
+fn dirty_reads(world: &mut World) {
+    group_commit(world);
     world.disks = Disks::Dirty { crashes: 1 };
 }

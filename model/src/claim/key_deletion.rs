@@ -1,4 +1,7 @@
 //! `key-deletion`: no write takes effect after its encryption key was erased, and a locked version keeps its key.
+//!
+//! Each letter of a script is a write through that node, which locks a version if it is in lower case. See
+//! [`crate::worlds::key_deletion`].
 
 use trellis_spec::flaw::Flaw;
 

@@ -1,4 +1,7 @@
 //! `lifecycle-pause`: a forced layout does not reactivate a lifecycle rule that was removed.
+//!
+//! [`crate::worlds::lifecycle_pause`] describes the world. In the script, `W` writes the rule, `R` removes it, `C`
+//! confirms it, `S` changes another setting, and `F` forces a layout.
 
 use trellis_spec::flaw::Flaw;
 

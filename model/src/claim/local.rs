@@ -1,14 +1,15 @@
 //! L1 to L4 and A2: local reads.
 //!
-//! These claims use the world of [range shards](crate::worlds::shards), which also has layouts, purges, gates and versioned
-//! keys. Every size checks all five, and is listed under the claim that it exercises most.
+//! These claims use the world of [range shards](crate::worlds::shards), which also has layouts, purges, gates and
+//! versioned keys. A local read is served by one replica, within a *staleness bound*; see `docs/design/local-reads.md`.
+//! Every size checks all five claims, and is listed under the claim that it exercises most.
 
 use trellis_spec::flaw::Flaw;
 
 use super::shards::With::{
     Crashes, Delays, Everything, Faults, Legacy, Opening, Purges, Repairs, Skew, SourceLayout, Versioned,
 };
-use super::shards::{self, World, exhaustive, large, size, world};
+use super::shards::{self, ScriptSetup, exhaustive, large, size, world};
 use super::{Claim, Mutant, Size};
 use crate::search::check::Search;
 use crate::worlds::shards::Moves::{Chain, Fixed, Merge, Split};
@@ -27,27 +28,43 @@ const WALK_COMPARISONS: u8 = 8;
 
 pub(super) fn l1() -> Claim {
     let mut sizes = vec![
-        exhaustive(local(world("W:W", Fixed, [3, 0], &[]), 1), 1, 1_235),
-        exhaustive(local(world("W:IM", Fixed, [3, 0], &[]), 1), 2, 3_873),
-        exhaustive(local(world("W|INM", Fixed, [3, 0], &[Skew]), 0), 2, 888),
-        exhaustive(local(world("W|R", Fixed, [3, 0], &[Versioned]), 0), 4, 101),
-        large(exhaustive(local(world("W|W", Fixed, [3, 0], &[Skew]), 1), 1, 163_444)),
-        large(exhaustive(local(world("W|R", Fixed, [3, 0], &[]), 1), 1, 104_991)),
-        large(exhaustive(local(world("W", Fixed, [3, 0], &[Delays]), 1), 1, 50_121)),
-        large(exhaustive(local(world("W", Fixed, [3, 0], &[Crashes]), 1), 1, 29_926)),
+        exhaustive(with_local_reads(world("W:W", Fixed, [3, 0], &[]), 1), 1, 1_235),
+        exhaustive(with_local_reads(world("W:IM", Fixed, [3, 0], &[]), 1), 2, 3_873),
+        exhaustive(with_local_reads(world("W|INM", Fixed, [3, 0], &[Skew]), 0), 2, 888),
+        exhaustive(with_local_reads(world("W|R", Fixed, [3, 0], &[Versioned]), 0), 4, 101),
         large(exhaustive(
-            local(world("INM", Fixed, [3, 0], &[Versioned]), 1),
+            with_local_reads(world("W|W", Fixed, [3, 0], &[Skew]), 1),
+            1,
+            163_444,
+        )),
+        large(exhaustive(
+            with_local_reads(world("W|R", Fixed, [3, 0], &[]), 1),
+            1,
+            104_991,
+        )),
+        large(exhaustive(
+            with_local_reads(world("W", Fixed, [3, 0], &[Delays]), 1),
+            1,
+            50_121,
+        )),
+        large(exhaustive(
+            with_local_reads(world("W", Fixed, [3, 0], &[Crashes]), 1),
+            1,
+            29_926,
+        )),
+        large(exhaustive(
+            with_local_reads(world("INM", Fixed, [3, 0], &[Versioned]), 1),
             4,
             75_098,
         )),
     ];
     sizes.extend(walks(
-        local(world("W;DEL|IM|R", Fixed, [3, 0], &[Everything]), WALK_COMPARISONS),
+        with_local_reads(world("W;DEL|IM|R", Fixed, [3, 0], &[Everything]), WALK_COMPARISONS),
         8_389,
         111_978,
     ));
     sizes.extend(walks(
-        local(
+        with_local_reads(
             world("W;D0|IM0|R;R", Fixed, [3, 0], &[Versioned, Faults, Purges, Repairs]),
             WALK_COMPARISONS,
         ),
@@ -55,7 +72,7 @@ pub(super) fn l1() -> Claim {
         116_744,
     ));
     sizes.extend(walks(
-        local(
+        with_local_reads(
             world("N:CM0|DN;R|AN;R", Fixed, [3, 0], &[Versioned, Faults, Purges, Repairs]),
             WALK_COMPARISONS,
         ),
@@ -63,7 +80,7 @@ pub(super) fn l1() -> Claim {
         137_661,
     ));
     sizes.extend(walks(
-        local(
+        with_local_reads(
             world("V;Q|W;R|DN", Fixed, [3, 0], &[Legacy, Faults, Purges, Repairs]),
             WALK_COMPARISONS,
         ),
@@ -78,26 +95,34 @@ pub(super) fn l1() -> Claim {
         source: "own",
         sizes,
         mutants: vec![
-            mutant(Flaw::UnconfirmedRowServed, local(world("W", Fixed, [3, 0], &[]), 0), 0),
             mutant(
-                Flaw::ConfirmationIgnoresBallot,
-                local(world("W:W", Fixed, [3, 0], &[]), 0),
+                Flaw::UnconfirmedRowServed,
+                with_local_reads(world("W", Fixed, [3, 0], &[]), 0),
                 0,
             ),
-            mutant(Flaw::ChangedRowConfirmed, local(world("W", Fixed, [3, 0], &[]), 0), 0),
+            mutant(
+                Flaw::ConfirmationIgnoresBallot,
+                with_local_reads(world("W:W", Fixed, [3, 0], &[]), 0),
+                0,
+            ),
+            mutant(
+                Flaw::ChangedRowConfirmed,
+                with_local_reads(world("W", Fixed, [3, 0], &[]), 0),
+                0,
+            ),
             mutant(
                 Flaw::DifferingRowConfirmed,
-                local(world("W", Fixed, [3, 0], &[]), 1),
+                with_local_reads(world("W", Fixed, [3, 0], &[]), 1),
                 461,
             ),
             mutant(
                 Flaw::UnconfirmedVersionServed,
-                local(world("INM", Fixed, [3, 0], &[Versioned]), 2),
+                with_local_reads(world("INM", Fixed, [3, 0], &[Versioned]), 2),
                 153,
             ),
             mutant(
                 Flaw::PurgedNullVersionTrusted,
-                local(
+                with_local_reads(
                     world(
                         "W;DN",
                         Fixed,
@@ -112,7 +137,7 @@ pub(super) fn l1() -> Claim {
             tombstones_omitted(
                 "failed-delete-taken-for-missing-row",
                 Guarantee::Fresh,
-                local(world("W;DEL", Fixed, [3, 0], &[Opening(FAILED_DELETE)]), 2),
+                with_local_reads(world("W;DEL", Fixed, [3, 0], &[Opening(FAILED_DELETE)]), 2),
                 0,
             ),
         ],
@@ -121,23 +146,27 @@ pub(super) fn l1() -> Claim {
 
 pub(super) fn l2() -> Claim {
     let mut sizes = vec![
-        exhaustive(local(world("W", Split, [1, 1], &[]), 2), 1, 12_361),
-        exhaustive(local(world("W:DEL", Split, [1, 1], &[Purges]), 1), 1, 10_782),
-        exhaustive(local(world("W:D0", Fixed, [3, 0], &[Versioned]), 1), 4, 4_269),
-        exhaustive(local(world("W:DEL|DROP", Fixed, [3, 0], &[]), 0), 1, 242),
+        exhaustive(with_local_reads(world("W", Split, [1, 1], &[]), 2), 1, 12_361),
+        exhaustive(with_local_reads(world("W:DEL", Split, [1, 1], &[Purges]), 1), 1, 10_782),
+        exhaustive(
+            with_local_reads(world("W:D0", Fixed, [3, 0], &[Versioned]), 1),
+            4,
+            4_269,
+        ),
+        exhaustive(with_local_reads(world("W:DEL|DROP", Fixed, [3, 0], &[]), 0), 1, 242),
         large(exhaustive(
-            local(world("W;DEL", Fixed, [3, 0], &[Purges]), 1),
+            with_local_reads(world("W;DEL", Fixed, [3, 0], &[Purges]), 1),
             1,
             105_814,
         )),
     ];
     sizes.extend(walks(
-        local(world("W;DEL|IM|R", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
+        with_local_reads(world("W;DEL|IM|R", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
         11_254,
         149_031,
     ));
     sizes.extend(walks(
-        local(
+        with_local_reads(
             world("W;W@1:IM|W@1|R;R", Merge, [3, 3], &[Everything]),
             WALK_COMPARISONS,
         ),
@@ -145,12 +174,12 @@ pub(super) fn l2() -> Claim {
         155_734,
     ));
     sizes.extend(walks(
-        local(world("W;DEL|DROP;W", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
+        with_local_reads(world("W;DEL|DROP;W", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
         10_816,
         142_303,
     ));
     sizes.extend(walks(
-        local(
+        with_local_reads(
             world("W;D0|INM|R", Split, [3, 3], &[Versioned, Faults, Purges, Repairs]),
             WALK_COMPARISONS,
         ),
@@ -165,41 +194,45 @@ pub(super) fn l2() -> Claim {
         source: "own",
         sizes,
         mutants: vec![
-            mutant(Flaw::StaleReplicaServes, local(world("W", Fixed, [3, 0], &[]), 0), 0),
+            mutant(
+                Flaw::StaleReplicaServes,
+                with_local_reads(world("W", Fixed, [3, 0], &[]), 0),
+                0,
+            ),
             mutant(
                 Flaw::StalenessFromComparisonEnd,
-                local(world("W", Fixed, [3, 0], &[]), 1),
+                with_local_reads(world("W", Fixed, [3, 0], &[]), 1),
                 31,
             ),
             mutant(
                 Flaw::ComparisonOutlivesFence,
-                local(world("W", Split, [1, 3], &[]), 3),
+                with_local_reads(world("W", Split, [1, 3], &[]), 3),
                 5,
             ),
             mutant(
                 Flaw::MovingRangeServedLocally,
-                local(world("W", Split, [1, 1], &[]), 3),
+                with_local_reads(world("W", Split, [1, 1], &[]), 3),
                 144,
             ),
             mutant(
                 Flaw::NewerFenceIgnored,
-                local(world("W", Split, [3, 1], &[Opening(MISSED_PUT)]), 3),
+                with_local_reads(world("W", Split, [3, 1], &[Opening(MISSED_PUT)]), 3),
                 217,
             ),
             mutant(
                 Flaw::ClosedGateServedLocally,
-                local(world("DROP", Fixed, [3, 0], &[]), 1),
+                with_local_reads(world("DROP", Fixed, [3, 0], &[]), 1),
                 3,
             ),
             mutant(
                 Flaw::DisagreementServedLocally,
-                local(world("W:D0", Fixed, [3, 0], &[Versioned]), 2),
+                with_local_reads(world("W:D0", Fixed, [3, 0], &[Versioned]), 2),
                 1,
             ),
             tombstones_omitted(
                 "late-write-after-omitted-tombstone",
                 Guarantee::Fresh,
-                local(world("DEL|W", Fixed, [3, 0], &[Skew, Opening(MISSED_DELETE)]), 2),
+                with_local_reads(world("DEL|W", Fixed, [3, 0], &[Skew, Opening(MISSED_DELETE)]), 2),
                 12,
             ),
         ],
@@ -207,9 +240,13 @@ pub(super) fn l2() -> Claim {
 }
 
 pub(super) fn l3() -> Claim {
-    let mut sizes = vec![exhaustive(local(world("INM|INM", Fixed, [3, 0], &[]), 0), 1, 487)];
+    let mut sizes = vec![exhaustive(
+        with_local_reads(world("INM|INM", Fixed, [3, 0], &[]), 0),
+        1,
+        487,
+    )];
     sizes.extend(walks(
-        local(world("INM|INM;CDEL|W", Fixed, [3, 0], &[Everything]), WALK_COMPARISONS),
+        with_local_reads(world("INM|INM;CDEL|W", Fixed, [3, 0], &[Everything]), WALK_COMPARISONS),
         8_663,
         119_277,
     ));
@@ -222,7 +259,7 @@ pub(super) fn l3() -> Claim {
         sizes,
         mutants: vec![mutant(
             Flaw::OfflineServesProposal,
-            local(world("INM", Fixed, [3, 0], &[]), 0),
+            with_local_reads(world("INM", Fixed, [3, 0], &[]), 0),
             0,
         )],
     }
@@ -230,21 +267,21 @@ pub(super) fn l3() -> Claim {
 
 pub(super) fn l4() -> Claim {
     let mut sizes = vec![
-        exhaustive(local(world("W;DEL;R", Fixed, [3, 0], &[Purges]), 0), 1, 444),
+        exhaustive(with_local_reads(world("W;DEL;R", Fixed, [3, 0], &[Purges]), 0), 1, 444),
         exhaustive(
-            local(world("W:DEL;R", Fixed, [1, 0], &[Purges, SourceLayout]), 1),
+            with_local_reads(world("W:DEL;R", Fixed, [1, 0], &[Purges, SourceLayout]), 1),
             1,
             10_025,
         ),
-        exhaustive(local(world("W;DEL", Fixed, [3, 0], &[]), 1), 1, 17_706),
+        exhaustive(with_local_reads(world("W;DEL", Fixed, [3, 0], &[]), 1), 1, 17_706),
         large(exhaustive(
-            local(world("W|DEL;R", Fixed, [3, 0], &[Skew, Purges]), 0),
+            with_local_reads(world("W|DEL;R", Fixed, [3, 0], &[Skew, Purges]), 0),
             1,
             61_606,
         )),
     ];
     sizes.extend(walks(
-        local(
+        with_local_reads(
             world("W:DEL;INM|CDEL|R;R", Chain, [3, 1], &[Everything]),
             WALK_COMPARISONS,
         ),
@@ -252,7 +289,7 @@ pub(super) fn l4() -> Claim {
         141_798,
     ));
     sizes.extend(walks(
-        local(
+        with_local_reads(
             world(
                 "W;DEL|INM|R;R",
                 Fixed,
@@ -265,7 +302,7 @@ pub(super) fn l4() -> Claim {
         90_825,
     ));
     sizes.extend(walks(
-        local(
+        with_local_reads(
             world("W:A0;R|M|W;R", Fixed, [3, 0], &[Versioned, Everything]),
             WALK_COMPARISONS,
         ),
@@ -279,20 +316,24 @@ pub(super) fn l4() -> Claim {
         source: "own",
         sizes,
         mutants: vec![
-            mutant(Flaw::TokenBallotIgnored, local(world("W:W", Fixed, [3, 0], &[]), 0), 0),
+            mutant(
+                Flaw::TokenBallotIgnored,
+                with_local_reads(world("W:W", Fixed, [3, 0], &[]), 0),
+                0,
+            ),
             mutant(
                 Flaw::SessionTrustsMissingRow,
-                local(world("W", Fixed, [3, 0], &[]), 0),
+                with_local_reads(world("W", Fixed, [3, 0], &[]), 0),
                 0,
             ),
             mutant(
                 Flaw::MissingRowResetsToken,
-                local(world("W:DEL;R", Fixed, [3, 0], &[Purges, SourceLayout]), 0),
+                with_local_reads(world("W:DEL;R", Fixed, [3, 0], &[Purges, SourceLayout]), 0),
                 1_168,
             ),
             mutant(
                 Flaw::ComparedTombstoneConfirmed,
-                local(world("W;DEL", Fixed, [3, 0], &[Opening(FAILED_DELETE)]), 1),
+                with_local_reads(world("W;DEL", Fixed, [3, 0], &[Opening(FAILED_DELETE)]), 1),
                 0,
             ),
         ],
@@ -300,9 +341,13 @@ pub(super) fn l4() -> Claim {
 }
 
 pub(super) fn a2() -> Claim {
-    let mut sizes = vec![exhaustive(local(world("W|W", Fixed, [3, 0], &[Skew]), 0), 2, 146)];
+    let mut sizes = vec![exhaustive(
+        with_local_reads(world("W|W", Fixed, [3, 0], &[Skew]), 0),
+        2,
+        146,
+    )];
     sizes.extend(walks(
-        local(world("W|W|R;R", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
+        with_local_reads(world("W|W|R;R", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
         11_413,
         150_130,
     ));
@@ -315,7 +360,7 @@ pub(super) fn a2() -> Claim {
         sizes,
         mutants: vec![mutant(
             Flaw::ImmutableMissTrusted,
-            local(world("W", Fixed, [3, 0], &[]), 0),
+            with_local_reads(world("W", Fixed, [3, 0], &[]), 0),
             0,
         )],
     }
@@ -323,7 +368,7 @@ pub(super) fn a2() -> Claim {
 
 /// Adds local reads, and this number of comparisons.
 #[expect(deprecated, reason = "`LocalReads` cannot be built without `ages_tombstones`")]
-fn local((script, mut setup): World, comparisons: u8) -> World {
+fn with_local_reads((script, mut setup): ScriptSetup, comparisons: u8) -> ScriptSetup {
     setup.local = Some(LocalReads {
         comparisons,
         ages_tombstones: false,
@@ -333,25 +378,25 @@ fn local((script, mut setup): World, comparisons: u8) -> World {
 }
 
 /// A small and a large size, with the number of states that each visits.
-fn walks(world: World, small: usize, more: usize) -> [Size; 2] {
+fn walks(world: ScriptSetup, small_states: usize, large_states: usize) -> [Size; 2] {
     let walks = |seed, walks, states| size(world, Search::Biased { seed, walks }, Some(states));
-    let about = "long walks";
+    let description = "long walks";
     [
-        walks(0, 150, small),
+        walks(0, 150, small_states),
         large(Size {
-            about,
-            ..walks(1_000, 2_000, more)
+            about: description,
+            ..walks(1_000, 2_000, large_states)
         }),
     ]
 }
 
-fn mutant(only: Guarantee, flaw: Flaw, (script, mut setup): World, seed: u64) -> Mutant {
+fn mutant(only: Guarantee, flaw: Flaw, (script, mut setup): ScriptSetup, seed: u64) -> Mutant {
     setup.local.iter_mut().for_each(|local| local.only = Some(only));
     shards::mutant(flaw, (script, setup), seed)
 }
 
 /// A mutant in which digests without tombstones renew a ledger. L4 has the mutant with the name of the flaw.
-fn tombstones_omitted(name: &'static str, only: Guarantee, world: World, seed: u64) -> Mutant {
+fn tombstones_omitted(name: &'static str, only: Guarantee, world: ScriptSetup, seed: u64) -> Mutant {
     Mutant {
         name,
         ..mutant(only, Flaw::ComparedTombstoneConfirmed, world, seed)

@@ -1,6 +1,10 @@
 //! The claims: properties of the protocols, each with the sizes at which it is checked and the mutants that it must
 //! detect.
 //!
+//! A *size* is a bounded configuration of a [world](crate::worlds), with a script of client operations and the expected
+//! number of states. A *mutant* is the protocol without one guard. The title of a size selects it on the command line
+//! and in saved scenarios, so titles do not change. `docs/design/claims.md` lists the claims.
+//!
 //! Each claim or family of claims has a file. A claim without a mutant fails its test. A size fails if its number of
 //! states differs from the recorded one, because the model has then changed since it was reviewed.
 
@@ -31,6 +35,7 @@ mod usage;
 mod versions;
 mod whole;
 
+use crate::operations::coordinator::Outcome;
 pub use crate::parts::{Claim, Counterexample, Effort, Mutant, Report, Size, Subject, WorldConfig};
 #[doc(hidden)]
 pub use crate::parts::{Particulars, Way};
@@ -102,6 +107,6 @@ pub fn find(name: &str) -> Option<Claim> {
 }
 
 /// Returns whether any client has received an outcome that matches the predicate.
-pub(crate) fn any_outcome(state: &State, outcome: impl Fn(&crate::operations::coordinator::Outcome) -> bool) -> bool {
-    state.outcomes().any(outcome)
+pub(crate) fn any_outcome(state: &State, matches: impl Fn(&Outcome) -> bool) -> bool {
+    state.outcomes().any(matches)
 }

@@ -1,6 +1,9 @@
 //! `progress`: operations terminate.
+//!
+//! [`crate::operations::script`] explains the scripts. In titles, a "dead" replica has failed permanently.
 
 use stateright::Property;
+
 use trellis_spec::flaw::Flaw;
 
 use super::{Claim, Mutant, Size};
@@ -15,60 +18,60 @@ pub(super) fn claim() -> Claim {
              others.",
         source: "own; obstruction freedom as in Paxos (Lamport 2001), with back-off for the rest",
         sizes: vec![
-            Size::small("W|INM", "available", 27_657, live).took(1),
-            Size::small("INM|INM", "one dead replica, clocks in order", 13_826, dead).took(0),
-            Size::small("W|RR", "one dead replica", 256, dead).took(0),
-            Size::long_breadth_first("INM|INM|INM", "one dead replica, clocks in order", dead),
-            Size::long_breadth_first("W|INM|R", "one dead replica, clocks in order", dead),
+            Size::small("W|INM", "available", 27_657, with_liveness).took(1),
+            Size::small("INM|INM", "one dead replica, clocks in order", 13_826, one_failed).took(0),
+            Size::small("W|RR", "one dead replica", 256, one_failed).took(0),
+            Size::long_breadth_first("INM|INM|INM", "one dead replica, clocks in order", one_failed),
+            Size::long_breadth_first("W|INM|R", "one dead replica, clocks in order", one_failed),
         ],
         mutants: vec![
             Mutant::configured(
                 "two-dead",
                 "a majority responds",
-                Size::breadth_first("W|R", "two dead replicas", two_dead),
+                Size::breadth_first("W|R", "two dead replicas", two_failed),
             ),
             Mutant::configured(
                 "lost-for-good",
                 "a request whose reply was lost is resent",
-                Size::breadth_first("W|RR", "one dead replica, nothing sent again", lossy),
+                Size::breadth_first("W|RR", "one dead replica, no resends", without_resends),
             ),
             Mutant::rule(
                 Flaw::GatewaysElect,
                 Size::breadth_first(
                     "ELECT|ELECT",
                     "one dead replica, one dead gateway, clocks in order",
-                    gateway,
+                    failed_gateway,
                 ),
             ),
         ],
     }
 }
 
-fn live(world: &mut World) {
+fn with_liveness(world: &mut World) {
     world.resend = Resend::Allowed;
     world.claims = vec![
         Property::always("nothing is stuck", nothing_is_stuck),
-        Property::always("it drains", operations_finish),
+        Property::always("all operations finish", operations_finish),
     ];
 }
 
-fn dead(world: &mut World) {
-    live(world);
+fn one_failed(world: &mut World) {
+    with_liveness(world);
     world.clocks = Clocks::InOrder;
     world.dead = vec![0];
 }
 
-fn two_dead(world: &mut World) {
-    dead(world);
+fn two_failed(world: &mut World) {
+    one_failed(world);
     world.dead = vec![0, 1];
 }
 
-fn gateway(world: &mut World) {
-    dead(world);
+fn failed_gateway(world: &mut World) {
+    one_failed(world);
     world.gateways = 1;
 }
 
-fn lossy(world: &mut World) {
-    dead(world);
+fn without_resends(world: &mut World) {
+    one_failed(world);
     world.resend = Resend::Never;
 }

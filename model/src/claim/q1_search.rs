@@ -1,10 +1,13 @@
 //! Q1: searches. In these worlds, `LIST` is a search, and only the object of the script's first write matches.
+//!
+//! [`crate::operations::script`] explains the scripts, and `docs/design/search.md` the protocol.
 
 use stateright::Property;
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
-use super::layout::c6_transition::OVERLAP;
+use super::layout::c6_transition::ABC_THEN_BCD;
 use super::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::OpIndex;
@@ -27,7 +30,7 @@ pub(super) fn claim() -> Claim {
                 "search, ABC, then BCD",
                 2_000,
                 114_412,
-                moving,
+                abc_then_bcd,
             )
             .took(3),
             Size::large("W;W|LIST;LIST", "search", None, search),
@@ -78,8 +81,8 @@ fn paged(world: &mut World) {
     world.page_limit = 1;
 }
 
-fn moving(world: &mut World) {
+fn abc_then_bcd(world: &mut World) {
     search(world);
     world.clocks = Clocks::InOrder;
-    world.transit(&OVERLAP);
+    world.set_layouts(&ABC_THEN_BCD);
 }

@@ -1,8 +1,9 @@
 //! S1 to S4: range shards and their moves.
 //!
-//! Every size checks all claims that apply to its kind of bucket, and is listed under the claim that it exercises most. A
-//! mutant's seed is that of a walk that detects it, so the search normally ends with the first walk.
-//! [`crate::worlds::shards`] explains the scripts.
+//! Every size checks all claims that apply to its kind of bucket, and is listed under the claim that it exercises most.
+//! A mutant's seed is that of a walk that detects it, so the search normally ends with the first walk.
+//! [`crate::worlds::shards`] explains the scripts, and defines *map*, *fence*, *mover* and the *joint* stage. X and Y
+//! are the first two shards, and `X2` is node 2 of X.
 
 use trellis_spec::flaw::Flaw;
 
@@ -35,13 +36,13 @@ pub(super) enum With {
     Delays,
     Crashes,
     TwoMovers,
-    /// The four options above.
+    /// `Skew`, `Delays`, `Crashes` and `TwoMovers`.
     Faults,
     Purges,
     Repairs,
     SourceLayout,
     DestinationLayout,
-    /// The five options above.
+    /// `Faults`, `Purges`, `Repairs` and both layout changes.
     Everything,
     Opening(&'static str),
 }
@@ -248,7 +249,8 @@ pub(super) fn s4() -> Claim {
         ),
     ];
     sizes.extend(walked.into_iter().flatten());
-    // Without their guards, these fail only once in thousands of walks. The small sizes include the seeds of the mutants.
+    // Without their guards, these fail only once in thousands of walks. The small sizes include the seeds of the
+    // mutants.
     let deep = |world, seed, walks, states| size(world, Search::Biased { seed, walks }, Some(states));
     let long = |world, states| Size {
         about: "long walks",
@@ -281,10 +283,11 @@ pub(super) fn s4() -> Claim {
     }
 }
 
-pub(super) type World = (&'static str, Setup);
+/// A script and the setup in which it runs.
+pub(super) type ScriptSetup = (&'static str, Setup);
 
 /// A script and its setup, with the bounds of a walk.
-pub(super) fn world(script: &'static str, moves: Moves, replicas: [usize; 2], options: &[With]) -> World {
+pub(super) fn world(script: &'static str, moves: Moves, replicas: [usize; 2], options: &[With]) -> ScriptSetup {
     let has = |option| options.contains(&option) || options.contains(&Everything);
     let has_fault = |option| has(option) || has(Faults);
     let buckets = [(Versioned, Bucket::Versioned), (Legacy, Bucket::Legacy)];
@@ -315,7 +318,7 @@ pub(super) fn world(script: &'static str, moves: Moves, replicas: [usize; 2], op
     (script, setup)
 }
 
-pub(super) fn size((script, setup): World, search: Search, unique: Option<usize>) -> Size {
+pub(super) fn size((script, setup): ScriptSetup, search: Search, unique: Option<usize>) -> Size {
     Size {
         script,
         about: if matches!(search, Search::Biased { .. }) {
@@ -332,8 +335,8 @@ pub(super) fn size((script, setup): World, search: Search, unique: Option<usize>
     }
 }
 
-/// `bound` limits the stamps of an operation or, on a versioned key, its rounds.
-pub(super) fn exhaustive((script, mut setup): World, bound: u8, states: usize) -> Size {
+/// A size that is searched exhaustively. `bound` limits the stamps of an operation or, on a versioned key, its rounds.
+pub(super) fn exhaustive((script, mut setup): ScriptSetup, bound: u8, states: usize) -> Size {
     (setup.stamps, setup.rounds) = match setup.bucket {
         Bucket::Unversioned => (bound, 0),
         Bucket::Versioned | Bucket::Legacy => (2, bound.into()),
@@ -342,14 +345,14 @@ pub(super) fn exhaustive((script, mut setup): World, bound: u8, states: usize) -
 }
 
 /// A small and a large size, with the number of states that each visits.
-fn walks(world: World, small: usize, more: usize) -> [Size; 2] {
+fn walks(world: ScriptSetup, small_states: usize, large_states: usize) -> [Size; 2] {
     let walks = |seed, walks, states| size(world, Search::Biased { seed, walks }, Some(states));
-    let about = "long walks";
+    let description = "long walks";
     [
-        walks(0, 300, small),
+        walks(0, 300, small_states),
         large(Size {
-            about,
-            ..walks(1_000, 4_000, more)
+            about: description,
+            ..walks(1_000, 4_000, large_states)
         }),
     ]
 }
@@ -361,6 +364,6 @@ pub(super) fn large(size: Size) -> Size {
     }
 }
 
-pub(super) fn mutant(flaw: Flaw, world: World, seed: u64) -> Mutant {
+pub(super) fn mutant(flaw: Flaw, world: ScriptSetup, seed: u64) -> Mutant {
     Mutant::rule(flaw, size(world, Search::Biased { seed, walks: 100_000 }, None))
 }

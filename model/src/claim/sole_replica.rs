@@ -1,15 +1,18 @@
 //! `sole-replica`: a corrupt version can be deleted from its only replica, and no intact copy is lost in the attempt.
+//!
+//! Each letter of a script is a replica that is intact (`I`), has lost the inline body (`B`) or the *head* (the rest of
+//! the row, `H`), or missed the write (`-`). See [`crate::worlds::sole_replica`].
 
 use trellis_spec::flaw::Flaw;
 
 use super::{Claim, Mutant, Size};
 
 const INTACT: &str = "one intact replica";
-const BODY: &str = "three replicas, of which one has lost the body and one missed the write";
-const HEAD: &str = "three replicas, of which one has lost the head and one missed the write";
+const LOST_BODY: &str = "three replicas, of which one has lost the body and one missed the write";
+const LOST_HEAD: &str = "three replicas, of which one has lost the head and one missed the write";
 
 pub(super) fn claim() -> Claim {
-    let mutant = |flaw, script, about| Mutant::rule(flaw, Size::sole_replica(script, about, None));
+    let mutant = |flaw, script, description| Mutant::rule(flaw, Size::sole_replica(script, description, None));
     Claim {
         name: "sole-replica",
         sentence: "A corrupt version does not block consensus on its only replica, so it can be deleted. The rules that allow \
@@ -19,12 +22,12 @@ pub(super) fn claim() -> Claim {
             Size::sole_replica("B", "one replica that has lost the body", 3),
             Size::sole_replica("H", "one replica that has lost the head", 4),
             Size::sole_replica("I", INTACT, 3),
-            Size::sole_replica("B-I", BODY, 10),
-            Size::sole_replica("H-I", HEAD, 10),
+            Size::sole_replica("B-I", LOST_BODY, 10),
+            Size::sole_replica("H-I", LOST_HEAD, 10),
         ],
         mutants: vec![
-            mutant(Flaw::AnyReplicaPromisesWithoutBody, "B-I", BODY),
-            mutant(Flaw::AnyReplicaDiscardsVersion, "H-I", HEAD),
+            mutant(Flaw::AnyReplicaPromisesWithoutBody, "B-I", LOST_BODY),
+            mutant(Flaw::AnyReplicaDiscardsVersion, "H-I", LOST_HEAD),
             mutant(Flaw::IntactVersionDiscarded, "I", INTACT),
         ],
     }

@@ -1,4 +1,6 @@
 //! `stale-copy`: a data directory that was restored from a snapshot is rejected permanently, and no other directory is.
+//!
+//! The letters of a script are the [events](crate::worlds::stale_copy::Event) that happen, in any order.
 
 use trellis_spec::flaw::Flaw;
 
@@ -6,21 +8,21 @@ use super::{Claim, Mutant, Size};
 use crate::worlds::exception::Exception;
 
 const RESTORED: &str = "a snapshot is restored between writes and restarts";
-const FAILED: &str = "a snapshot is restored, and starts fail";
-const CURRENT: &str = "no snapshot, but an earlier release and an unrecorded start";
+const FAILED_STARTS: &str = "a snapshot is restored, and starts fail";
+const NOT_RESTORED: &str = "no snapshot, but an earlier release and an unrecorded start";
 
 pub(super) fn claim() -> Claim {
-    let mutant = |flaw, script, about| Mutant::rule(flaw, Size::stale_copy(script, about, None));
+    let mutant = |flaw, script, description| Mutant::rule(flaw, Size::stale_copy(script, description, None));
     Claim {
         name: "stale-copy",
         sentence: "A node never serves a peer to which it has reported a write that its log no longer contains, however often it \
-                   restarts and whatever it writes. Once it has checked the position that such a peer remembers, it serves no \
+                   restarts and whatever it writes. Once it has checked the position that such a peer has stored, it serves no \
                    peer again. Until then, it can serve the others. A directory that was not restored is never rejected.",
         source: "own",
         sizes: vec![
             Size::stale_copy("WWSSSR", RESTORED, 36_980),
-            Size::stale_copy("WSSFFR", FAILED, 20_935),
-            Size::stale_copy("WSSOU", CURRENT, 11_452),
+            Size::stale_copy("WSSFFR", FAILED_STARTS, 20_935),
+            Size::stale_copy("WSSOU", NOT_RESTORED, 11_452),
             Size::stale_copy(
                 "WSSFLP",
                 "no snapshot, but the history and a peer's positions are lost",
@@ -31,10 +33,10 @@ pub(super) fn claim() -> Claim {
         mutants: vec![
             mutant(Flaw::RejectionNotPersisted, "WSSR", RESTORED),
             mutant(Flaw::RestartCountsAsProgress, "WWSSR", RESTORED),
-            mutant(Flaw::FailedStartCountsAsProgress, "WSFR", FAILED),
+            mutant(Flaw::FailedStartCountsAsProgress, "WSFR", FAILED_STARTS),
             mutant(Flaw::UnknownIncarnationAccepted, "WWSSSR", RESTORED),
             mutant(Flaw::UnconfirmedHistoryPruned, "WWSSR", RESTORED),
-            mutant(Flaw::UnrecordedStartRejected, "SO", CURRENT),
+            mutant(Flaw::UnrecordedStartRejected, "SO", NOT_RESTORED),
         ],
     }
 }

@@ -1,4 +1,6 @@
 //! Saved scenarios, and how they are matched to the worlds of claims.
+//!
+//! A *scenario* is a sequence of steps in the world of a [size or mutant](crate::parts).
 
 use std::io;
 
@@ -31,17 +33,17 @@ impl<A> Scenario<A> {
 }
 
 /// Converts a saved scenario into a title and a plan that a test can follow on real or simulated nodes.
-pub fn for_nodes(saved: &[u8]) -> io::Result<(String, ReplayPlan)> {
-    let named: Scenario<IgnoredAny> = serde_json::from_slice(saved)?;
-    let (start, title) = (named.start, format!("{} {}", named.claim, named.world));
-    let plot = match named.subject().map_err(io::Error::other)? {
-        Subject::Rows(world) => world.replay_plan(start, &steps(saved)?),
+pub fn for_nodes(json: &[u8]) -> io::Result<(String, ReplayPlan)> {
+    let header: Scenario<IgnoredAny> = serde_json::from_slice(json)?;
+    let (start, title) = (header.start, format!("{} {}", header.claim, header.world));
+    let plan = match header.subject().map_err(io::Error::other)? {
+        Subject::Rows(world) => world.replay_plan(start, &steps(json)?),
         Subject::Blocks(world) if world.has_relays() => {
             return Err(io::Error::other(
                 "nodes cannot be made to relay a block at a given step; use `trellis-model replay` instead",
             ));
         }
-        Subject::Blocks(world) => world.replay_plan(start, &steps(saved)?),
+        Subject::Blocks(world) => world.replay_plan(start, &steps(json)?),
         Subject::Events(_)
         | Subject::Usage(_)
         | Subject::Date(_)
@@ -70,11 +72,11 @@ pub fn for_nodes(saved: &[u8]) -> io::Result<(String, ReplayPlan)> {
         ReplayPlanError::NoStart => ReplayError::NoStart(start),
         ReplayPlanError::Impossible(step) => ReplayError::Impossible(step),
     };
-    Ok((title, plot.map_err(error).map_err(io::Error::other)?))
+    Ok((title, plan.map_err(error).map_err(io::Error::other)?))
 }
 
-fn steps<A: DeserializeOwned>(saved: &[u8]) -> io::Result<Vec<A>> {
-    Ok(serde_json::from_slice::<Scenario<A>>(saved)?.steps)
+fn steps<A: DeserializeOwned>(json: &[u8]) -> io::Result<Vec<A>> {
+    Ok(serde_json::from_slice::<Scenario<A>>(json)?.steps)
 }
 
 impl Scenario {

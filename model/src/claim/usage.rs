@@ -1,4 +1,6 @@
 //! `usage`: an exact usage result reflects every acknowledged write and deletion.
+//!
+//! [`crate::operations::script`] explains the scripts, and [`crate::worlds::usage`] the world.
 
 use trellis_spec::flaw::Flaw;
 

@@ -1,8 +1,8 @@
 //! V1 to V7: object versioning and Object Lock.
 //!
-//! Every size of V1 to V5 and V7 checks all [guarantees](Guarantee), and is listed under the claim that it exercises most.
-//! A mutant is checked against only one guarantee. Its seed is that of a walk that detects it, so the search normally ends
-//! with the first walk. [`crate::worlds::versions::script`] explains the scripts, and
+//! Every size of V1 to V5 and V7 checks all [guarantees](Guarantee), and is listed under the claim that it exercises
+//! most. A mutant is checked against only one guarantee. Its seed is that of a walk that detects it, so the search
+//! normally ends with the first walk. [`crate::worlds::versions::script`] explains the scripts, and
 //! [`crate::worlds::versions::attempts`] those of V6.
 
 use trellis_spec::flaw::Flaw;
@@ -90,8 +90,9 @@ pub(super) fn v1() -> Claim {
             walks("CNM|CNM|R;L", TIMEOUTS, 41_464),
             walks("N:CM0|DN;R|AN;L", PURGES, 64_544),
             walks("INM+;D0|INM+;R|L", PURGES, 51_662),
-            hunt(Guarantee::AtomicListing, "W|W;L", SKEWED, 6).expects(Exception::ExtraVersion),
-            hunt(Guarantee::AtomicListing, "CNM|W;L;L", TIMEOUTS, 1_018).expects(Exception::OvertakenNullPut),
+            violation_search(Guarantee::AtomicListing, "W|W;L", SKEWED, 6).expects(Exception::ExtraVersion),
+            violation_search(Guarantee::AtomicListing, "CNM|W;L;L", TIMEOUTS, 1_018)
+                .expects(Exception::OvertakenNullPut),
             large(exhaustive("W:D0|R", ORDERED, 5, 114_593)),
             large(exhaustive("W:IM0|D0", ORDERED, 3, 205_297)),
             large(exhaustive("INM|INM", ORDERED, 3, 284_405)),
@@ -152,7 +153,7 @@ pub(super) fn v2() -> Claim {
             walks("W|W|L;T0;L", TIMEOUTS, 14_576),
             walks("INM|W|R;L", PURGES, 24_144),
             walks("W;IM0|D0;L|FC;F1|R", SYNCS, 72_632),
-            hunt(Guarantee::Durable, "N|V", GATES, 1).expects(Exception::LateUnversionedPut),
+            violation_search(Guarantee::Durable, "N|V", GATES, 1).expects(Exception::LateUnversionedPut),
             long_walks("W;M|W;T2|L;D0;L", PURGES, 1_627_754),
             long_walks("INM|INM|FC;F0|W;L", SYNCS, 1_764_099),
             long_walks("CMN;W|A1;R|FN;FC|L", legacy(3, SYNCS), 2_919_674),
@@ -307,8 +308,8 @@ pub(super) fn v7() -> Claim {
             walks("V;Q|W;R|Q;R", STALE, 13_729),
             walks("VMN;Q|IMN;R|L", legacy(3, STALE), 34_065),
             walks("V|N|Z;KN;GN|R", legacy(3, STALE), 25_178),
-            hunt(Guarantee::AtomicListing, "VNM|INM;L", STALE, 5).expects(Exception::LateUnversionedPut),
-            hunt(Guarantee::Linearizable, "W;N;R|V", GATES, 6).expects(Exception::OlderVersionCurrent),
+            violation_search(Guarantee::AtomicListing, "VNM|INM;L", STALE, 5).expects(Exception::LateUnversionedPut),
+            violation_search(Guarantee::Linearizable, "W;N;R|V", GATES, 6).expects(Exception::OlderVersionCurrent),
             long_walks("V|N;R|W;D3;L", STALE, 1_022_189),
             long_walks("CMN|V|Z;KN;R", legacy(3, STALE), 787_533),
         ],
@@ -379,11 +380,11 @@ fn large(size: Size) -> Size {
 }
 
 fn mutant(guarantee: Guarantee, flaw: Flaw, script: &'static str, setup: Setup, seed: u64) -> Mutant {
-    Mutant::rule(flaw, hunt(guarantee, script, setup, seed))
+    Mutant::rule(flaw, violation_search(guarantee, script, setup, seed))
 }
 
 /// Walks that search for a violation of one guarantee.
-fn hunt(guarantee: Guarantee, script: &'static str, setup: Setup, seed: u64) -> Size {
+fn violation_search(guarantee: Guarantee, script: &'static str, setup: Setup, seed: u64) -> Size {
     let (only, walks) = (Some(guarantee), 1_000_000);
     size(script, Setup { only, ..setup }, Search::Biased { seed, walks }, None)
 }

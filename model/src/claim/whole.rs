@@ -1,6 +1,9 @@
 //! `whole`: reads that fetch the body from only one replica never store or return a value without its body.
+//!
+//! [`crate::operations::script`] explains the scripts.
 
 use stateright::Property;
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 

@@ -1,7 +1,10 @@
 //! A common interface to the attempts of `trellis-spec`, so that a world can hold any operation in flight.
 //!
-//! An operation on one row is one attempt. A listing and a bucket deletion are sequences of attempts. Between two
-//! attempts, they take the same steps in the same order as the node's driver.
+//! An *attempt* is a state machine of the register protocol. An operation on one row is one attempt. A listing and a
+//! bucket deletion are sequences of attempts. Between two attempts, they take the same steps in the same order as the
+//! node's driver.
+//!
+//! `docs/concepts/glossary.md` defines *stamp*, *view*, *sync*, *gate* and *purge watermark*.
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -10,6 +13,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+
 use trellis_spec::digest::comparison::Summary;
 use trellis_spec::digest::leaves::Tree;
 use trellis_spec::layout::{GatedRow, Pulled, Refusal, Sources};
@@ -115,12 +119,17 @@ pub enum Move {
 
 impl Move {
     /// Returns the round, the recipients and the request, if the action is to send one.
-    pub fn into_question(self) -> Option<(u32, Audience, Call)> {
+    pub fn into_request(self) -> Option<(u32, Audience, Call)> {
         match self {
             Move::Ask { round, audience, call } => Some((round, audience, call)),
             Move::Wait | Move::Stamp { .. } | Move::Raise(_) | Move::Copy(_) => None,
             Move::Gated(_) | Move::Done(_) => None,
         }
+    }
+
+    #[doc(hidden)]
+    pub fn into_question(self) -> Option<(u32, Audience, Call)> {
+        self.into_request()
     }
 }
 
@@ -166,7 +175,7 @@ pub trait Coordinator: DynValue + Debug + Send + Sync {
     /// Continues with the stamp that [`Move::Stamp`] requested.
     fn stamped(&mut self, stamp: Stamp) -> Move;
     /// Handles a reply to the request of `round`.
-    fn on_answer(&mut self, round: u32, from: NodeId, answer: CallReply) -> Move;
+    fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move;
     /// Handles the straggler timeout: continues without the missing replies, if possible.
     fn on_patience(&mut self) -> Move;
     /// Handles a newer view. Replies from the older view no longer count.
@@ -286,7 +295,7 @@ impl<A, T> OnRow<A, T> {
     {
         match step {
             Step::Wait => Move::Wait,
-            Step::Ask(ask) => row_request(self.key, ask),
+            Step::Ask(round_request) => row_request(self.key, round_request),
             Step::Again { above } => Move::Stamp {
                 above,
                 why: StampReason::Competing,
@@ -312,11 +321,11 @@ pub fn uncontested(step: Move) -> Move {
 }
 
 /// Returns the action that sends an attempt's request for the row `key`.
-pub fn row_request(key: Key, ask: RoundRequest<RowValue>) -> Move {
+pub fn row_request(key: Key, round_request: RoundRequest<RowValue>) -> Move {
     Move::Ask {
-        round: ask.round,
-        audience: ask.audience,
-        call: Call::Row(key, ask.request),
+        round: round_request.round,
+        audience: round_request.audience,
+        call: Call::Row(key, round_request.request),
     }
 }
 
@@ -335,8 +344,8 @@ where
         self.next_move(step)
     }
 
-    fn on_answer(&mut self, round: u32, from: NodeId, answer: CallReply) -> Move {
-        match answer {
+    fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
+        match reply {
             CallReply::Row(reply) => {
                 let step = self.attempt.on_reply(round, from, reply);
                 self.next_move(step)

@@ -1,4 +1,7 @@
 //! The driver of a bucket deletion. [`Deletion`] chooses each step, and register attempts execute it.
+//!
+//! A deletion claims the bucket's row, closes the *gate* (a row that makes replicas reject writes), lists the bucket,
+//! and then records whether it was empty. See `docs/design/listing.md`.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -29,17 +32,18 @@ const GATE_OPENED: u8 = 101;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DropBucket<R> {
     sets: ReplicaSets,
-    me: OpIndex,
+    op: OpIndex,
     keys: u8,
     suspects: Suspects,
     deletion: Deletion,
     running: Running<R>,
     /// The number of rounds before those of the running attempt.
-    base: u32,
+    round_offset: u32,
     round: u32,
     attempts: u8,
 }
 
+/// The attempt or the listing that executes the current step of the deletion.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Running<R> {
     Nothing,
@@ -49,16 +53,16 @@ enum Running<R> {
 }
 
 impl<R: Rules> DropBucket<R> {
-    /// Creates the deletion that operation `me` performs in a world with `keys` objects.
-    pub fn new(sets: ReplicaSets, me: OpIndex, keys: u8, suspects: Suspects) -> Self {
+    /// Creates the deletion that operation `op` performs in a world with `keys` objects.
+    pub fn new(sets: ReplicaSets, op: OpIndex, keys: u8, suspects: Suspects) -> Self {
         DropBucket {
             sets,
-            me,
+            op,
             keys,
             suspects,
             deletion: Deletion::default(),
             running: Running::Nothing,
-            base: 0,
+            round_offset: 0,
             round: 0,
             attempts: 0,
         }
@@ -66,17 +70,17 @@ impl<R: Rules> DropBucket<R> {
 
     /// Starts the next step of the deletion. A compare-and-swap uses `stamp`, or requests a stamp if it is `None`.
     fn advance(&mut self, stamp: Option<Stamp>) -> Move {
-        self.base = self.round;
+        self.round_offset = self.round;
         match self.deletion.step() {
             DeletionStep::Claim => self.swap(None, stamp),
-            DeletionStep::Decide(fate) => self.swap(Some(fate), stamp),
+            DeletionStep::Decide(decision) => self.swap(Some(decision), stamp),
             DeletionStep::SetGate(gate) => self.set_gate(gate),
             DeletionStep::List(ballot) => {
                 let mut pages = Pages::new(
                     self.sets.clone(),
                     ReplyFilter::GateClosedUnder(ballot),
                     self.suspects,
-                    self.base,
+                    self.round_offset,
                 );
                 let step = pages.scan();
                 self.running = Running::Pages(pages);
@@ -87,7 +91,7 @@ impl<R: Rules> DropBucket<R> {
         }
     }
 
-    fn swap(&mut self, fate: Option<DeletionDecision>, stamp: Option<Stamp>) -> Move {
+    fn swap(&mut self, decision: Option<DeletionDecision>, stamp: Option<Stamp>) -> Move {
         let Some(stamp) = stamp else {
             self.running = Running::Nothing;
             return Move::Stamp {
@@ -97,11 +101,11 @@ impl<R: Rules> DropBucket<R> {
         };
         self.attempts += 1;
         let change = BucketChange {
-            me: op_id(self.me, 0),
-            fate,
+            me: op_id(self.op, 0),
+            fate: decision,
             rules: PhantomData,
         };
-        let mut swap = Conditional::new(self.sets.clone(), op_id(self.me, self.attempts), change, u64::MAX);
+        let mut swap = Conditional::new(self.sets.clone(), op_id(self.op, self.attempts), change, u64::MAX);
         let step = swap.start(stamp);
         self.running = Running::Swap(swap);
         self.on_swap(step)
@@ -110,8 +114,8 @@ impl<R: Rules> DropBucket<R> {
     fn set_gate(&mut self, gate: GateState) -> Move {
         // A repeated gate write keeps its operation ID. After a view change, the deletion closes the gate again.
         let op = match gate.gate {
-            Gate::Open | Gate::Enabled | Gate::Suspended => op_id(self.me, GATE_OPENED),
-            Gate::Closed | Gate::ClosedVersioned => op_id(self.me, GATE_CLOSED),
+            Gate::Open | Gate::Enabled | Gate::Suspended => op_id(self.op, GATE_OPENED),
+            Gate::Closed | Gate::ClosedVersioned => op_id(self.op, GATE_CLOSED),
         };
         let content = Content::Value(RowValue::Gate(gate.gate));
         let mut write = Write::new(WriteMode::Strict, self.sets.clone(), op, content, u64::MAX);
@@ -121,7 +125,7 @@ impl<R: Rules> DropBucket<R> {
     }
 
     fn on_swap(&mut self, step: Step<RowValue, ConditionalOutcome<RowValue>>) -> Move {
-        let swapped = match self.on_row(bucket_row(self.keys), step) {
+        let swap_outcome = match self.on_row(bucket_row(self.keys), step) {
             Ok(step) => return step,
             Err(ConditionalOutcome::Written(value)) => SwapOutcome::Under(value.ballot),
             Err(ConditionalOutcome::Refused(_)) => SwapOutcome::Lost,
@@ -129,17 +133,17 @@ impl<R: Rules> DropBucket<R> {
                 return Move::Done(Outcome::Unknown);
             }
         };
-        self.deletion = self.deletion.on_swapped(swapped);
+        self.deletion = self.deletion.on_swapped(swap_outcome);
         self.advance(None)
     }
 
     fn on_gate(&mut self, step: Step<RowValue, WriteOutcome>) -> Move {
-        let held = match self.on_row(gate_row(self.keys), step) {
+        let gate_outcome = match self.on_row(gate_row(self.keys), step) {
             Ok(step) => return step,
             Err(WriteOutcome::Written(_)) => GateOutcome::Set,
             Err(WriteOutcome::Gated | WriteOutcome::Unknown) => GateOutcome::Newer,
         };
-        self.deletion = self.deletion.on_gate(held);
+        self.deletion = self.deletion.on_gate(gate_outcome);
         self.advance(None)
     }
 
@@ -160,9 +164,9 @@ impl<R: Rules> DropBucket<R> {
     /// Decides whether the bucket is empty after the last page. With [`Suspects::Count`], each page was already checked
     /// on arrival.
     fn after_repair(&self, rows: &BTreeMap<Key, Accepted<RowValue>>) -> Emptiness {
-        let live = rows.values().any(|held| held.content.live().is_some());
+        let has_live_row = rows.values().any(|row| row.content.live().is_some());
         match self.suspects {
-            Suspects::ReadAgain if live => Emptiness::Live,
+            Suspects::ReadAgain if has_live_row => Emptiness::Live,
             Suspects::ReadAgain | Suspects::Count => Emptiness::Empty,
         }
     }
@@ -171,12 +175,12 @@ impl<R: Rules> DropBucket<R> {
     fn on_row<O>(&mut self, key: Key, step: Step<RowValue, O>) -> Result<Move, O> {
         Ok(match step {
             Step::Wait => Move::Wait,
-            Step::Ask(ask) => {
-                self.round = self.base + ask.round;
+            Step::Ask(round_request) => {
+                self.round = self.round_offset + round_request.round;
                 Move::Ask {
                     round: self.round,
-                    audience: ask.audience,
-                    call: Call::Row(key, ask.request),
+                    audience: round_request.audience,
+                    call: Call::Row(key, round_request.request),
                 }
             }
             Step::Again { above } => Move::Stamp {
@@ -211,18 +215,18 @@ impl<R: Rules + Send + Sync + 'static> Coordinator for DropBucket<R> {
         }
     }
 
-    fn on_answer(&mut self, round: u32, from: NodeId, answer: CallReply) -> Move {
-        match (&mut self.running, answer) {
-            (Running::Pages(pages), answer) => {
-                let step = pages.on_answer(round, from, answer);
+    fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
+        match (&mut self.running, reply) {
+            (Running::Pages(pages), reply) => {
+                let step = pages.on_answer(round, from, reply);
                 self.on_pages(step)
             }
-            (Running::Swap(swap), CallReply::Row(reply)) if round > self.base => {
-                let step = swap.on_reply(round - self.base, from, reply);
+            (Running::Swap(swap), CallReply::Row(reply)) if round > self.round_offset => {
+                let step = swap.on_reply(round - self.round_offset, from, reply);
                 self.on_swap(step)
             }
-            (Running::Gate(write), CallReply::Row(reply)) if round > self.base => {
-                let step = write.on_reply(round - self.base, from, reply);
+            (Running::Gate(write), CallReply::Row(reply)) if round > self.round_offset => {
+                let step = write.on_reply(round - self.round_offset, from, reply);
                 self.on_gate(step)
             }
             (Running::Nothing | Running::Swap(_) | Running::Gate(_), _) => Move::Wait,

@@ -1,4 +1,6 @@
 //! The driver of a listing. It reads one page at a time, and repairs the rows on which the replicas disagree.
+//!
+//! A row on which no majority agrees is a *suspect*. See `docs/design/listing.md`.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +23,7 @@ use super::value::{Key, RowValue, writer};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Pages<R> {
     sets: ReplicaSets,
-    counted: ReplyFilter,
+    reply_filter: ReplyFilter,
     suspects: Suspects,
     /// Whether to try to skip tombstones before each page.
     skips: bool,
@@ -29,19 +31,20 @@ pub struct Pages<R> {
     /// The exclusive end of the range, or `None` to read all objects.
     end: Option<Key>,
     round: u32,
-    found: BTreeMap<Key, Accepted<RowValue>>,
+    rows: BTreeMap<Key, Accepted<RowValue>>,
     phase: Phase<R>,
 }
 
+/// The progress of the current page.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Phase<R> {
     Scanning(Listing<Key, RowValue, R>),
-    /// Reading a suspect row again. The rounds of the read are numbered after `base`.
+    /// Reading a suspect row again. The rounds of the read are numbered after `round_offset`.
     Repairing {
         page: Page<Key, RowValue>,
         suspect: Key,
         read: Read<RowValue, R>,
-        base: u32,
+        round_offset: u32,
     },
     Skipping(Skip<Key, R>),
 }
@@ -49,7 +52,7 @@ enum Phase<R> {
 /// How a bucket deletion treats *suspects*: rows on which no majority agrees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Suspects {
-    /// Evaluates the rows as the counted replicas reported them.
+    /// Evaluates the rows as the replicas with a closed gate reported them.
     Count,
     /// Reads the suspects again first, as a client's listing does. Model checking showed that this violates C12.
     ReadAgain,
@@ -71,17 +74,17 @@ pub enum PagesMove {
 
 impl<R: Rules> Pages<R> {
     /// Creates a scan of all objects, whose rounds are numbered after `round`.
-    pub fn new(sets: ReplicaSets, counted: ReplyFilter, suspects: Suspects, round: u32) -> Self {
+    pub fn new(sets: ReplicaSets, reply_filter: ReplyFilter, suspects: Suspects, round: u32) -> Self {
         Pages {
-            phase: Phase::Scanning(Listing::new(sets.clone(), counted)),
+            phase: Phase::Scanning(Listing::new(sets.clone(), reply_filter)),
             sets,
-            counted,
+            reply_filter,
             suspects,
             skips: false,
             from: Key(0),
             end: None,
             round,
-            found: BTreeMap::new(),
+            rows: BTreeMap::new(),
         }
     }
 
@@ -93,16 +96,16 @@ impl<R: Rules> Pages<R> {
     /// Requests the next page.
     pub fn scan(&mut self) -> PagesMove {
         match self.skips {
-            true => self.ask(Phase::Skipping(Skip::new(self.sets.clone()))),
+            true => self.send_scan(Phase::Skipping(Skip::new(self.sets.clone()))),
             false => self.request_rows(),
         }
     }
 
     fn request_rows(&mut self) -> PagesMove {
-        self.ask(Phase::Scanning(Listing::new(self.sets.clone(), self.counted)))
+        self.send_scan(Phase::Scanning(Listing::new(self.sets.clone(), self.reply_filter)))
     }
 
-    fn ask(&mut self, phase: Phase<R>) -> PagesMove {
+    fn send_scan(&mut self, phase: Phase<R>) -> PagesMove {
         self.round += 1;
         self.phase = phase;
         PagesMove::Move(Move::Ask {
@@ -128,18 +131,18 @@ impl<R: Rules> Pages<R> {
                 }
             }
             (Phase::Skipping(skip), CallReply::Scanned(scanned)) if round == self.round => {
-                match skip.on((from, deleted(&scanned))) {
+                match skip.on((from, tombstone_run(&scanned))) {
                     SkipStep::Wait => PagesMove::Move(Move::Wait),
                     SkipStep::Differing { .. } => self.request_rows(),
-                    SkipStep::To(None) => PagesMove::All(self.found.clone()),
+                    SkipStep::To(None) => PagesMove::All(self.rows.clone()),
                     SkipStep::To(Some(key)) => {
                         self.from = key;
                         self.request_rows()
                     }
                 }
             }
-            (Phase::Repairing { read, base, .. }, CallReply::Row(reply)) if round > *base => {
-                let step = read.on_reply(round - *base, from, reply);
+            (Phase::Repairing { read, round_offset, .. }, CallReply::Row(reply)) if round > *round_offset => {
+                let step = read.on_reply(round - *round_offset, from, reply);
                 self.on_read_step(step)
             }
             (Phase::Scanning(_) | Phase::Skipping(_) | Phase::Repairing { .. }, _) => PagesMove::Move(Move::Wait),
@@ -164,7 +167,7 @@ impl<R: Rules> Pages<R> {
             page,
             suspect,
             read,
-            base: self.round,
+            round_offset: self.round,
         };
         self.on_read_step(step)
     }
@@ -172,32 +175,35 @@ impl<R: Rules> Pages<R> {
     fn finish_page(&mut self, page: Page<Key, RowValue>) -> PagesMove {
         let end = self.end;
         let is_in_range = |key: &Key| end.is_none_or(|end| *key < end);
-        self.found
+        self.rows
             .extend(page.rows.into_iter().filter(|(key, _)| is_in_range(key)));
         match page.bound.filter(is_in_range) {
             Some(bound) => {
                 self.from = bound;
                 self.scan()
             }
-            None => PagesMove::All(self.found.clone()),
+            None => PagesMove::All(self.rows.clone()),
         }
     }
 
     fn on_read_step(&mut self, step: Step<RowValue, ReadOutcome<RowValue>>) -> PagesMove {
         let Phase::Repairing {
-            page, suspect, base, ..
+            page,
+            suspect,
+            round_offset,
+            ..
         } = &mut self.phase
         else {
             return PagesMove::Move(Move::Wait);
         };
         match step {
             Step::Wait => PagesMove::Move(Move::Wait),
-            Step::Ask(ask) => {
-                self.round = *base + ask.round;
+            Step::Ask(round_request) => {
+                self.round = *round_offset + round_request.round;
                 PagesMove::Move(Move::Ask {
                     round: self.round,
-                    audience: ask.audience,
-                    call: Call::Row(*suspect, ask.request),
+                    audience: round_request.audience,
+                    call: Call::Row(*suspect, round_request.request),
                 })
             }
             Step::Again { above } => PagesMove::Move(Move::Stamp {
@@ -205,7 +211,7 @@ impl<R: Rules> Pages<R> {
                 why: StampReason::Competing,
             }),
             Step::Done(ReadOutcome::Found(found)) => {
-                page.repaired(suspect, found);
+                page.resolve_suspect(suspect, found);
                 let page = page.clone();
                 self.repair(page)
             }
@@ -250,9 +256,9 @@ impl<R: Rules> Pages<R> {
 }
 
 /// Computes the reply to a skip request from the page that the replica holds.
-fn deleted(page: &Scanned<Key, RowValue>) -> TombstoneRun<Key> {
+fn tombstone_run(page: &Scanned<Key, RowValue>) -> TombstoneRun<Key> {
     let (mut tombstones, mut rows) = (Tombstones::default(), page.rows.iter());
-    let until = rows.find(|(key, held)| !tombstones.take(&[key.0], held, u64::MAX));
+    let until = rows.find(|(key, row)| !tombstones.try_add(&[key.0], row, u64::MAX));
     let until = until.map(|(key, _)| *key).or(page.bound);
     TombstoneRun { tombstones, until }
 }
@@ -273,12 +279,12 @@ impl<R: Rules> List<R> {
     }
 }
 
-fn listed(step: PagesMove) -> Move {
+fn to_move(step: PagesMove) -> Move {
     match step {
         PagesMove::Move(step) => step,
         PagesMove::Live | PagesMove::Gated | PagesMove::Overtaken => Move::Done(Outcome::Nothing),
         PagesMove::All(rows) => {
-            let live = rows.iter().filter_map(|(key, held)| Some((*key, writer(Some(held))?)));
+            let live = rows.iter().filter_map(|(key, row)| Some((*key, writer(Some(row))?)));
             Move::Done(Outcome::Listed(live.collect()))
         }
     }
@@ -286,23 +292,23 @@ fn listed(step: PagesMove) -> Move {
 
 impl<R: Rules + Send + Sync + 'static> Coordinator for List<R> {
     fn start(&mut self, _: Stamp) -> Move {
-        listed(self.0.scan())
+        to_move(self.0.scan())
     }
 
     fn stamped(&mut self, stamp: Stamp) -> Move {
-        listed(self.0.stamped(stamp))
+        to_move(self.0.stamped(stamp))
     }
 
     fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
-        listed(self.0.on_answer(round, from, reply))
+        to_move(self.0.on_answer(round, from, reply))
     }
 
     fn on_patience(&mut self) -> Move {
-        listed(self.0.on_patience())
+        to_move(self.0.on_patience())
     }
 
     fn on_view(&mut self, change: &ViewChange) -> Move {
-        uncontested(listed(self.0.on_view(change.sets.clone())))
+        uncontested(to_move(self.0.on_view(change.sets.clone())))
     }
 
     fn on_deadline(&self) -> Completion {

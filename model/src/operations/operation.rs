@@ -1,4 +1,6 @@
 //! Builds the coordinator for each operation of a script from the attempts of `trellis-spec`.
+//!
+//! An *attempt* is a state machine of the register protocol, and a [`Coordinator`] drives it in a world.
 
 use trellis_spec::flaw::Rules;
 use trellis_spec::layout::{Election, Nomination};
@@ -6,6 +8,7 @@ use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::register::{
     Accepted, Conditional, ConditionalOutcome, Content, Fetch, OpId, Read, ReadOutcome, Write, WriteMode, WriteOutcome,
 };
+use trellis_spec::stamp::Stamp;
 
 use super::coordinator::{Completion, Coordinator, Evidence, OnRow, Outcome, OutcomeMapper};
 use super::deletion::DropBucket;
@@ -109,7 +112,9 @@ impl OutcomeMapper<ConditionalOutcome<RowValue>> for WriteMapper {
     fn tell(&self, outcome: ConditionalOutcome<RowValue>) -> Completion {
         match outcome {
             ConditionalOutcome::Written(value) => (Outcome::Wrote, Evidence::At(value.ballot)),
-            ConditionalOutcome::Refused(found) => (Outcome::Refused(writer(found.as_ref())), at(found.as_ref())),
+            ConditionalOutcome::Refused(found) => {
+                (Outcome::Refused(writer(found.as_ref())), evidence_of(found.as_ref()))
+            }
             ConditionalOutcome::Gated | ConditionalOutcome::Unknown => (Outcome::Unknown, Evidence::None),
             ConditionalOutcome::Unreached => (Outcome::Nothing, Evidence::None),
         }
@@ -126,14 +131,14 @@ impl OutcomeMapper<ReadOutcome<RowValue>> for ReadMapper {
             ReadOutcome::Found(Some(found)) if self.0 && !found.content.is_whole() => {
                 (Outcome::Found(writer(Some(&found))), Evidence::Bodiless)
             }
-            ReadOutcome::Found(found) => (Outcome::Found(writer(found.as_ref())), at(found.as_ref())),
+            ReadOutcome::Found(found) => (Outcome::Found(writer(found.as_ref())), evidence_of(found.as_ref())),
             ReadOutcome::Gated | ReadOutcome::Unreached => (Outcome::Nothing, Evidence::None),
         }
     }
 }
 
-fn at(found: Option<&Accepted<RowValue>>) -> Evidence {
-    Evidence::At(found.map_or(trellis_spec::stamp::Stamp::ZERO, |held| held.ballot))
+fn evidence_of(found: Option<&Accepted<RowValue>>) -> Evidence {
+    Evidence::At(found.map_or(Stamp::ZERO, |row| row.ballot))
 }
 
 // Released names.

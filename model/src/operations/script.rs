@@ -58,37 +58,42 @@ pub struct ScriptError(String);
 impl Script {
     /// Parses a script. The suffix `@1` applies an operation to key 1; the default is key 0.
     pub fn parse(text: &str) -> Result<Script, ScriptError> {
-        let mut deeds = Vec::new();
-        for (client, line) in (0u8..).zip(text.split('|')) {
-            for word in line.split(';') {
+        let mut ops = Vec::new();
+        for (client, client_text) in (0u8..).zip(text.split('|')) {
+            for word in client_text.split(';') {
                 let (name, key) = word.split_once('@').unwrap_or((word, "0"));
-                let key = Key(number(key)?);
-                for kind in kinds(name.trim())? {
-                    deeds.push(ScriptOp { client, kind, key });
+                let key = Key(parse_number(key)?);
+                for kind in parse_kinds(name.trim())? {
+                    ops.push(ScriptOp { client, kind, key });
                 }
             }
         }
-        resolve_conditions(&mut deeds);
-        for (op, operation) in deeds.iter().enumerate() {
-            if matches!(operation.kind, Kind::Again(first) if usize::from(first.0) >= op) {
+        resolve_conditions(&mut ops);
+        for (op, operation) in ops.iter().enumerate() {
+            if matches!(operation.kind, Kind::Again(original) if usize::from(original.0) >= op) {
                 return Err(ScriptError("only an earlier operation can be retried".to_owned()));
             }
         }
         Ok(Script {
-            deeds,
+            deeds: ops,
             text: text.to_owned(),
         })
     }
 
+    /// Returns the operations, in the order of the script's text.
+    pub fn ops(&self) -> &[ScriptOp] {
+        &self.deeds
+    }
+
     /// Returns the kind of an operation. For a retry, this is the kind of the original operation.
     pub fn kind(&self, op: OpIndex) -> Kind {
-        self.deeds[usize::from(self.author(op).0)].kind
+        self.ops()[usize::from(self.author(op).0)].kind
     }
 
     /// Returns the operation whose value `op` writes: the original operation for a retry, and otherwise `op` itself.
     pub fn author(&self, op: OpIndex) -> OpIndex {
-        if let Kind::Again(first) = self.deeds[usize::from(op.0)].kind {
-            self.author(first)
+        if let Kind::Again(original) = self.ops()[usize::from(op.0)].kind {
+            self.author(original)
         } else {
             op
         }
@@ -96,19 +101,21 @@ impl Script {
 
     /// Returns a label for each client, with its index and its operations.
     pub fn clients(&self) -> Vec<String> {
-        let deeds = || self.deeds.iter().enumerate();
-        let count = self.deeds.last().map_or(0, |operation| operation.client + 1);
+        let ops = || self.ops().iter().enumerate();
+        let count = self.ops().last().map_or(0, |operation| operation.client + 1);
         let client = |client: u8| {
-            let own = deeds().filter(|(_, operation)| operation.client == client);
-            let own: Vec<String> = own.map(|(op, operation)| format!("#{op} {}", operation.kind)).collect();
-            format!("client {client} ({})", own.join(", "))
+            let client_ops = ops().filter(|(_, operation)| operation.client == client);
+            let client_ops: Vec<String> = client_ops
+                .map(|(op, operation)| format!("#{op} {}", operation.kind))
+                .collect();
+            format!("client {client} ({})", client_ops.join(", "))
         };
         (0..count).map(client).collect()
     }
 
     /// Returns the number of objects.
     pub fn keys(&self) -> u8 {
-        self.deeds
+        self.ops()
             .iter()
             .map(|operation| operation.key.0 + 1)
             .max()
@@ -117,12 +124,12 @@ impl Script {
 
     /// Returns whether the script elects a layout.
     pub fn is_election(&self) -> bool {
-        self.deeds.iter().any(|operation| operation.kind == Kind::Elect)
+        self.ops().iter().any(|operation| operation.kind == Kind::Elect)
     }
 
     /// Returns whether a client deletes the bucket, in which case the world needs a gate.
     pub fn has_gate(&self) -> bool {
-        self.deeds.iter().any(|operation| operation.kind == Kind::DropBucket)
+        self.ops().iter().any(|operation| operation.kind == Kind::DropBucket)
     }
 }
 
@@ -137,7 +144,7 @@ impl Kind {
     }
 }
 
-fn kinds(name: &str) -> Result<Vec<Kind>, ScriptError> {
+fn parse_kinds(name: &str) -> Result<Vec<Kind>, ScriptError> {
     let unresolved = Condition::WrittenBy(OpIndex(u8::MAX));
     Ok(match name {
         "W" => vec![Kind::Write],
@@ -152,21 +159,21 @@ fn kinds(name: &str) -> Result<Vec<Kind>, ScriptError> {
         "H" => vec![Kind::Head],
         _ if !name.is_empty() && name.bytes().all(|letter| letter == b'R') => vec![Kind::Read; name.len()],
         _ => match name.strip_prefix("AGAIN") {
-            Some(first) => vec![Kind::Again(OpIndex(number(first)?))],
+            Some(original) => vec![Kind::Again(OpIndex(parse_number(original)?))],
             None => return Err(ScriptError(format!("`{name}` is not an operation"))),
         },
     })
 }
 
 /// Makes each `IM` and `CDEL` expect the value of the first other operation in the script that writes one.
-fn resolve_conditions(deeds: &mut [ScriptOp]) {
+fn resolve_conditions(ops: &mut [ScriptOp]) {
     let writes = |operation: &ScriptOp| matches!(operation.kind, Kind::Write | Kind::Put(_));
     let writers: Vec<u8> = (0u8..)
-        .zip(deeds.iter())
+        .zip(ops.iter())
         .filter(|(_, operation)| writes(operation))
         .map(|(op, _)| op)
         .collect();
-    for (op, operation) in (0u8..).zip(deeds.iter_mut()) {
+    for (op, operation) in (0u8..).zip(ops.iter_mut()) {
         if let Kind::Put(condition @ Condition::WrittenBy(_)) | Kind::Remove(condition @ Condition::WrittenBy(_)) =
             &mut operation.kind
         {
@@ -176,7 +183,7 @@ fn resolve_conditions(deeds: &mut [ScriptOp]) {
     }
 }
 
-fn number(text: &str) -> Result<u8, ScriptError> {
+fn parse_number(text: &str) -> Result<u8, ScriptError> {
     text.trim()
         .parse()
         .ok()
@@ -205,11 +212,11 @@ impl fmt::Display for Kind {
             Kind::Delete => f.write_str("delete"),
             Kind::Put(Condition::Absent) => f.write_str("write if absent"),
             Kind::Put(Condition::Present) => f.write_str("write if present"),
-            Kind::Put(Condition::WrittenBy(op)) => write!(f, "write if it is #{}'s", op.0),
+            Kind::Put(Condition::WrittenBy(op)) => write!(f, "write if written by #{}", op.0),
             Kind::Remove(Condition::Absent) => f.write_str("delete if absent"),
             Kind::Remove(Condition::Present) => f.write_str("delete if present"),
-            Kind::Remove(Condition::WrittenBy(op)) => write!(f, "delete if it is #{}'s", op.0),
-            Kind::Again(op) => write!(f, "#{} again at another coordinator", op.0),
+            Kind::Remove(Condition::WrittenBy(op)) => write!(f, "delete if written by #{}", op.0),
+            Kind::Again(op) => write!(f, "retry #{} at another coordinator", op.0),
             Kind::Read => f.write_str("read"),
             Kind::Head => f.write_str("read the metadata"),
             Kind::List => f.write_str("list"),

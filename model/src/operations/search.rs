@@ -1,4 +1,7 @@
 //! The driver of a search. It compares chunks in rounds, and reads ordinary pages for the disputed sections.
+//!
+//! A *chunk* is a replica's digest of a key range, with the matching keys in it. A *section* is a range of the merged
+//! result, which is *disputed* if no quorum has the same chunk for it. See `docs/design/search.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,10 +26,11 @@ pub struct Find<R> {
     /// The first key that no section has covered yet; `None` at the end of the range.
     next: Option<Key>,
     sections: VecDeque<Section<Key, OpIndex>>,
-    found: BTreeMap<Key, OpIndex>,
+    matches: BTreeMap<Key, OpIndex>,
     phase: Phase<R>,
 }
 
+/// Whether the search is comparing chunks, or reading a disputed section.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Phase<R> {
     Searching(Search<Key, OpIndex, R>),
@@ -43,22 +47,22 @@ impl<R: Rules> Find<R> {
             round: 0,
             next: Some(Key(0)),
             sections: VecDeque::new(),
-            found: BTreeMap::new(),
+            matches: BTreeMap::new(),
         }
     }
 
-    fn matched(&self, key: Key, held: &Accepted<RowValue>) -> Option<(Key, OpIndex)> {
-        (writer(Some(held)) == Some(self.matching)).then_some((key, self.matching))
+    fn as_match(&self, key: Key, row: &Accepted<RowValue>) -> Option<(Key, OpIndex)> {
+        (writer(Some(row)) == Some(self.matching)).then_some((key, self.matching))
     }
 
     /// The reply of the replica that holds this page. Odd keys start a chunk.
     fn chunks(&self, from: Key, page: &Scanned<Key, RowValue>) -> Vec<Chunk<Key, OpIndex>> {
         let mut chunker = Chunker::<_, _, R>::new(from);
-        for (key, held) in &page.rows {
+        for (key, row) in &page.rows {
             if key.0 % 2 == 1 {
                 chunker.cut(*key);
             }
-            chunker.add(&[key.0], held, self.matched(*key, held));
+            chunker.add(&[key.0], row, self.as_match(*key, row));
         }
         chunker.finish(page.bound)
     }
@@ -70,12 +74,12 @@ impl<R: Rules> Find<R> {
             let Some(matches) = matches else {
                 let pages = Pages::new(self.sets.clone(), ReplyFilter::All, Suspects::ReadAgain, self.round);
                 self.phase = Phase::Reading(Box::new(pages.between(from, end)));
-                return self.read(Pages::scan);
+                return self.drive_pages(Pages::scan);
             };
-            self.found.extend(matches);
+            self.matches.extend(matches);
         }
         let Some(from) = self.next else {
-            return Move::Done(Outcome::Listed(self.found.clone().into_iter().collect()));
+            return Move::Done(Outcome::Listed(self.matches.clone().into_iter().collect()));
         };
         self.round += 1;
         self.phase = Phase::Searching(Search::new(self.sets.clone(), from));
@@ -87,7 +91,7 @@ impl<R: Rules> Find<R> {
     }
 
     /// Passes an event to the pages of the disputed section that is being read.
-    fn read(&mut self, event: impl FnOnce(&mut Pages<R>) -> PagesMove) -> Move {
+    fn drive_pages(&mut self, event: impl FnOnce(&mut Pages<R>) -> PagesMove) -> Move {
         let Phase::Reading(pages) = &mut self.phase else {
             return Move::Wait;
         };
@@ -97,8 +101,8 @@ impl<R: Rules> Find<R> {
             PagesMove::Move(step) => step,
             PagesMove::Live | PagesMove::Gated | PagesMove::Overtaken => Move::Done(Outcome::Nothing),
             PagesMove::All(rows) => {
-                let matches: Vec<_> = rows.iter().filter_map(|(key, held)| self.matched(*key, held)).collect();
-                self.found.extend(matches);
+                let matches: Vec<_> = rows.iter().filter_map(|(key, row)| self.as_match(*key, row)).collect();
+                self.matches.extend(matches);
                 self.advance()
             }
         }
@@ -111,7 +115,7 @@ impl<R: Rules + Send + Sync + 'static> Coordinator for Find<R> {
     }
 
     fn stamped(&mut self, stamp: Stamp) -> Move {
-        self.read(|pages| pages.stamped(stamp))
+        self.drive_pages(|pages| pages.stamped(stamp))
     }
 
     fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
@@ -120,7 +124,7 @@ impl<R: Rules + Send + Sync + 'static> Coordinator for Find<R> {
             (CallReply::Scanned(_) | CallReply::Row(_) | CallReply::Pulled(_) | CallReply::Refused(_), _) => None,
         };
         let Phase::Searching(search) = &mut self.phase else {
-            return self.read(|pages| pages.on_answer(round, from, reply));
+            return self.drive_pages(|pages| pages.on_answer(round, from, reply));
         };
         match chunks.map(|chunks| search.on((from, chunks))) {
             Some(SearchStep::Done) => self.on_patience(),
@@ -130,7 +134,7 @@ impl<R: Rules + Send + Sync + 'static> Coordinator for Find<R> {
 
     fn on_patience(&mut self) -> Move {
         let Phase::Searching(search) = &self.phase else {
-            return self.read(Pages::on_patience);
+            return self.drive_pages(Pages::on_patience);
         };
         let Some(sections) = search.sections() else {
             return Move::Wait;
@@ -143,7 +147,7 @@ impl<R: Rules + Send + Sync + 'static> Coordinator for Find<R> {
         self.sets = change.sets.clone();
         uncontested(match self.phase {
             Phase::Searching(_) => self.advance(),
-            Phase::Reading(_) => self.read(|pages| pages.on_view(change.sets.clone())),
+            Phase::Reading(_) => self.drive_pages(|pages| pages.on_view(change.sets.clone())),
         })
     }
 

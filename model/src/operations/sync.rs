@@ -1,5 +1,8 @@
 //! The driver of a new owner's sync. It optionally compares digests with the sources, and then pulls the rows that
 //! differ.
+//!
+//! A *sync* copies a partition to a node that holds it in a new layout, from the *sources* that held it before. A
+//! digest is divided into *leaves*, and a *floor* is a purge watermark. See `docs/design/layouts.md`.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +32,7 @@ pub struct Syncer<R> {
 enum Comparison {
     /// Waiting for the digests of the sources.
     Comparing {
-        own: Tree,
+        own_digest: Tree,
         summaries: BTreeMap<NodeId, Summary>,
     },
     /// Raising the local purge watermark to that of the sources.
@@ -49,12 +52,12 @@ impl<R: Rules> Syncer<R> {
     /// Creates a sync in the given view.
     pub fn new(change: ViewChange) -> Self {
         Syncer {
-            comparison: Comparison::of(change.own),
+            comparison: Comparison::new(change.own),
             sync: Sync::new(change.sources),
         }
     }
 
-    fn begin(&mut self, pull: impl FnOnce(&mut Sync<Key, RowValue, R>) -> SyncStep<Key, RowValue>) -> Move {
+    fn compare_or_pull(&mut self, pull: impl FnOnce(&mut Sync<Key, RowValue, R>) -> SyncStep<Key, RowValue>) -> Move {
         match self.comparison {
             Comparison::Comparing { .. } => Move::Ask {
                 round: 0,
@@ -66,15 +69,15 @@ impl<R: Rules> Syncer<R> {
     }
 
     fn on_summary(&mut self, from: NodeId, summary: Summary) -> Move {
-        let Comparison::Comparing { own, summaries } = &mut self.comparison else {
+        let Comparison::Comparing { own_digest, summaries } = &mut self.comparison else {
             return Move::Wait;
         };
         summaries.insert(from, summary);
-        let Some(compared) = self.sync.sources().compare::<R>(own, summaries) else {
+        let Some(result) = self.sync.sources().compare::<R>(own_digest, summaries) else {
             return Move::Wait;
         };
-        let floor = compared.floor();
-        self.comparison = Comparison::Raising(Box::new(compared));
+        let floor = result.floor();
+        self.comparison = Comparison::Raising(Box::new(result));
         Move::Raise(floor)
     }
 
@@ -92,10 +95,10 @@ impl<R: Rules> Syncer<R> {
 }
 
 impl Comparison {
-    fn of(own: Option<Tree>) -> Self {
-        match own {
-            Some(own) => Comparison::Comparing {
-                own,
+    fn new(own_digest: Option<Tree>) -> Self {
+        match own_digest {
+            Some(own_digest) => Comparison::Comparing {
+                own_digest,
                 summaries: BTreeMap::new(),
             },
             None => Comparison::Done(Remaining::Everything),
@@ -113,7 +116,7 @@ fn to_move(step: SyncStep<Key, RowValue>) -> Move {
         },
         SyncStep::Raise(floor) => Move::Raise(floor),
         SyncStep::Copy(rows) => Move::Copy(rows),
-        SyncStep::Ask(key, ask) => row_request(key, ask),
+        SyncStep::Ask(key, round_request) => row_request(key, round_request),
         SyncStep::Again { above } => Move::Stamp {
             above,
             why: StampReason::Competing,
@@ -125,15 +128,15 @@ fn to_move(step: SyncStep<Key, RowValue>) -> Move {
 
 impl<R: Rules + Send + std::marker::Sync + 'static> Coordinator for Syncer<R> {
     fn start(&mut self, _: Stamp) -> Move {
-        self.begin(Sync::start)
+        self.compare_or_pull(Sync::start)
     }
 
     fn stamped(&mut self, stamp: Stamp) -> Move {
         to_move(self.sync.again(stamp))
     }
 
-    fn on_answer(&mut self, round: u32, from: NodeId, answer: CallReply) -> Move {
-        match answer {
+    fn on_answer(&mut self, round: u32, from: NodeId, reply: CallReply) -> Move {
+        match reply {
             CallReply::Pulled(PullReply::Summary(summary)) => self.on_summary(from, summary),
             CallReply::Pulled(PullReply::Rows(pulled)) => {
                 let pulled = self.retain_remaining(pulled);
@@ -149,19 +152,19 @@ impl<R: Rules + Send + std::marker::Sync + 'static> Coordinator for Syncer<R> {
     }
 
     fn on_view(&mut self, change: &ViewChange) -> Move {
-        self.comparison = Comparison::of(change.own.clone());
-        let pulling = self.sync.on_view(change.sources.clone());
-        uncontested(self.begin(|_| pulling))
+        self.comparison = Comparison::new(change.own.clone());
+        let pull_step = self.sync.on_view(change.sources.clone());
+        uncontested(self.compare_or_pull(|_| pull_step))
     }
 
     fn on_raised(&mut self) -> Move {
-        let Comparison::Raising(compared) = &self.comparison else {
+        let Comparison::Raising(result) = &self.comparison else {
             return to_move(self.sync.on_raised());
         };
-        if compared.on_raised().is_some() {
+        if result.on_raised().is_some() {
             return Move::Done(Outcome::Synced);
         }
-        self.comparison = Comparison::Done(Remaining::Leaves(Box::new(*compared.left())));
+        self.comparison = Comparison::Done(Remaining::Leaves(Box::new(*result.remaining_leaves())));
         to_move(self.sync.start())
     }
 

@@ -2,11 +2,14 @@
 //!
 //! Every write creates a distinct value, identified by its operation, so that a history shows which write a read
 //! returned.
+//!
+//! A bucket's *gate* is a row that makes replicas reject writes while the bucket is being deleted.
 
 use std::fmt;
 use std::marker::PhantomData;
 
 use serde::{Deserialize, Serialize};
+
 use trellis_spec::flaw::Rules;
 use trellis_spec::gate::{DeletionDecision, Gate, may_decide};
 use trellis_spec::register::{Accepted, Change, Content, Decision, OpId, Value};
@@ -62,7 +65,7 @@ pub enum Bucket {
 impl Value for RowValue {
     fn head(&self) -> Self {
         match *self {
-            RowValue::Object(by, Body::Here) => RowValue::Object(by, Body::Detached),
+            RowValue::Object(writer, Body::Here) => RowValue::Object(writer, Body::Detached),
             RowValue::Object(_, Body::Absent | Body::Detached) | RowValue::Gate(_) | RowValue::Bucket(_) => *self,
         }
     }
@@ -77,9 +80,9 @@ impl Value for RowValue {
 }
 
 /// Returns the operation that wrote the object in a row, or `None` if the row holds no object.
-pub fn writer(found: Option<&Accepted<RowValue>>) -> Option<OpIndex> {
-    match found?.content.live()? {
-        RowValue::Object(by, _) => Some(*by),
+pub fn writer(row: Option<&Accepted<RowValue>>) -> Option<OpIndex> {
+    match row?.content.live()? {
+        RowValue::Object(writer, _) => Some(*writer),
         RowValue::Gate(_) | RowValue::Bucket(_) => None,
     }
 }
@@ -138,16 +141,18 @@ pub struct BucketChange<R> {
 
 impl<R: Rules> Change<RowValue> for BucketChange<R> {
     fn decide(&self, current: Option<&Accepted<RowValue>>) -> Decision<RowValue> {
-        let state = match current.and_then(|held| held.content.live()) {
+        let state = match current.and_then(|row| row.content.live()) {
             Some(RowValue::Bucket(state)) => *state,
             Some(RowValue::Object(..) | RowValue::Gate(_)) | None => Bucket::Active,
         };
         let next = match (state, self.fate) {
             (Bucket::Active | Bucket::Deleting(_), None) => Some(Bucket::Deleting(self.me)),
-            (Bucket::Deleting(owner), Some(fate)) if may_decide::<R>(owner, self.me) => Some(match fate {
-                DeletionDecision::Active => Bucket::Active,
-                DeletionDecision::Deleted => Bucket::Deleted,
-            }),
+            (Bucket::Deleting(claimant), Some(decision)) if may_decide::<R>(claimant, self.me) => {
+                Some(match decision {
+                    DeletionDecision::Active => Bucket::Active,
+                    DeletionDecision::Deleted => Bucket::Deleted,
+                })
+            }
             (Bucket::Active | Bucket::Deleting(_), Some(_)) | (Bucket::Deleted, _) => None,
         };
         next.map_or(Decision::Refuse, |next| {

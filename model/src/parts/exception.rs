@@ -1,4 +1,4 @@
-//! Sizes that expect a violation.
+//! Sizes that expect a violation of their claim, because they demonstrate a documented [`Exception`].
 
 use super::Size;
 use crate::worlds::exception::Exception;

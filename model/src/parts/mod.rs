@@ -1,13 +1,14 @@
 //! The components of a claim: the sizes at which it is checked, and the mutants that it must detect.
 //!
 //! A [`Size`] is a bounded configuration of one world. A [`Mutant`] is a size with one guard removed, so its search
-//! must find a counterexample. This module builds the world for either of them, and runs the search.
+//! must find a counterexample. This module builds the [world](crate::worlds) for either of them, and runs the search.
 
 mod exception;
 mod mutant;
 mod size;
 
 use stateright::Path;
+
 use trellis_spec::flaw::Flaw;
 
 use crate::operations::script::Script;
@@ -81,7 +82,7 @@ pub enum WorldConfig {
     Usage(Layouts),
     /// The deletion of an encryption key.
     Keys,
-    /// Wrong clocks.
+    /// Clocks that are set to wrong dates.
     Date,
     /// A versioned key, with these faults.
     Versions(Setup),
@@ -128,7 +129,7 @@ pub enum Subject {
     Usage(UsageWorld),
     /// The deletion of an encryption key.
     Keys(KeyWorld),
-    /// Wrong clocks.
+    /// Clocks that are set to wrong dates.
     Date(DateWorld),
     /// A versioned key.
     Versions(VersionWorld),
@@ -203,8 +204,8 @@ impl Claim {
     pub fn subject(&self, name: &str) -> Option<Subject> {
         let size = self.sizes.iter().find(|size| size.title() == name);
         let mutant = self.mutants.iter().find(|mutant| mutant.name == name);
-        let sound = size.map(|size| size.subject(None));
-        sound.or_else(|| mutant.map(|mutant| mutant.size.subject(mutant.flaw)))
+        let unmutated = size.map(|size| size.subject(None));
+        unmutated.or_else(|| mutant.map(|mutant| mutant.size.subject(mutant.flaw)))
     }
 }
 
@@ -244,10 +245,10 @@ impl Size {
     /// Builds the size's world, with the guard of `flaw` disabled if one is given.
     pub fn subject(&self, flaw: Option<Flaw>) -> Subject {
         match self.particulars {
-            WorldConfig::Rows(set) => {
-                let mut world = self.rows(set).expecting(self.exception());
+            WorldConfig::Rows(configure) => {
+                let mut world = self.build_row_world(configure).expecting(self.exception());
                 if let Some(flaw) = flaw {
-                    world.protocol = world.protocol.less(flaw);
+                    world.protocol = world.protocol.without_guard(flaw);
                 }
                 Subject::Rows(Box::new(world))
             }
@@ -308,12 +309,12 @@ impl Size {
         }
     }
 
-    fn rows(&self, set: fn(&mut World)) -> World {
+    fn build_row_world(&self, configure: fn(&mut World)) -> World {
         let script = Script::parse(self.script).expect("a claim's script is valid");
         let mut world = World::new(script, self.replicas);
-        set(&mut world);
+        configure(&mut world);
         if self.search == Search::Strides {
-            world.apart()
+            world.with_separate_replies()
         } else {
             world
         }
@@ -329,29 +330,28 @@ impl Size {
         self.search_without(None, search)
     }
 
-    fn search_without(&self, flaw: Option<Flaw>, by: Search) -> Report {
+    fn search_without(&self, flaw: Option<Flaw>, strategy: Search) -> Report {
         match self.subject(flaw) {
-            Subject::Rows(world) => {
-                rows::search(&world, by).map(|path| path.map_or_else(Counterexample::Told, Counterexample::Walked))
-            }
-            Subject::Blocks(world) => blocks::search(world, by).map(Counterexample::Blocks),
-            Subject::Events(world) => events::search(world, by).map(Counterexample::Told),
-            Subject::Date(world) => date::search(world, by).map(Counterexample::Told),
-            Subject::Keys(world) => key_deletion::search(world, by).map(Counterexample::Told),
-            Subject::OlderPeer(world) => older_peers::search(world, by).map(Counterexample::Told),
-            Subject::SoleReplica(world) => sole_replica::search(world, by).map(Counterexample::Told),
-            Subject::StaleCopy(world) => stale_copy::search(world, by).map(Counterexample::Told),
-            Subject::Annotations(world) => annotations::search(world, by).map(Counterexample::Told),
-            Subject::DerivedRow(world) => derived_rows::search(world, by).map(Counterexample::Told),
-            Subject::Lifecycle(world) => lifecycle_pause::search(world, by).map(Counterexample::Told),
-            Subject::Attempts(world) => attempts::search(world, by).map(Counterexample::Told),
-            Subject::Versions(world) => versions::search(world, by).map(Counterexample::Told),
-            Subject::Causal(world) => causal::search(world, by).map(Counterexample::Told),
-            Subject::ItemIndex(world) => index::search(world, by).map(Counterexample::Told),
-            Subject::Shards(world) => shards::search(world, by).map(Counterexample::Told),
-            Subject::Recovery(world) => recovery::search(world, by).map(Counterexample::Told),
-            Subject::Usage(world) => usage::search(world, by).map(Counterexample::Told),
-            Subject::Bench(case) => case.search(by).map(Counterexample::Bench),
+            Subject::Rows(world) => rows::search(&world, strategy)
+                .map(|path| path.map_or_else(Counterexample::Told, Counterexample::Walked)),
+            Subject::Blocks(world) => blocks::search(world, strategy).map(Counterexample::Blocks),
+            Subject::Events(world) => events::search(world, strategy).map(Counterexample::Told),
+            Subject::Date(world) => date::search(world, strategy).map(Counterexample::Told),
+            Subject::Keys(world) => key_deletion::search(world, strategy).map(Counterexample::Told),
+            Subject::OlderPeer(world) => older_peers::search(world, strategy).map(Counterexample::Told),
+            Subject::SoleReplica(world) => sole_replica::search(world, strategy).map(Counterexample::Told),
+            Subject::StaleCopy(world) => stale_copy::search(world, strategy).map(Counterexample::Told),
+            Subject::Annotations(world) => annotations::search(world, strategy).map(Counterexample::Told),
+            Subject::DerivedRow(world) => derived_rows::search(world, strategy).map(Counterexample::Told),
+            Subject::Lifecycle(world) => lifecycle_pause::search(world, strategy).map(Counterexample::Told),
+            Subject::Attempts(world) => attempts::search(world, strategy).map(Counterexample::Told),
+            Subject::Versions(world) => versions::search(world, strategy).map(Counterexample::Told),
+            Subject::Causal(world) => causal::search(world, strategy).map(Counterexample::Told),
+            Subject::ItemIndex(world) => index::search(world, strategy).map(Counterexample::Told),
+            Subject::Shards(world) => shards::search(world, strategy).map(Counterexample::Told),
+            Subject::Recovery(world) => recovery::search(world, strategy).map(Counterexample::Told),
+            Subject::Usage(world) => usage::search(world, strategy).map(Counterexample::Told),
+            Subject::Bench(case) => case.search(strategy).map(Counterexample::Bench),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Creating and searching mutants.
+//! The constructors and the search of a [`Mutant`]: the protocol without one guard, which a claim must detect.
 
 use std::sync::LazyLock;
 

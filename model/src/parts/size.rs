@@ -1,4 +1,7 @@
-//! The constructors of sizes.
+//! The constructors of a [`Size`]: a bounded configuration in which a claim is checked.
+//!
+//! In all of them, `description` becomes part of the title, `unique` is the expected number of distinct states, and
+//! `configure` adjusts the [`World`] that is built from the script.
 
 use super::{Effort, Size, WorldConfig};
 use crate::search::check::Search;
@@ -6,13 +9,18 @@ use crate::worlds::rows::World;
 use crate::worlds::usage::Layouts;
 
 impl Size {
-    /// Three replicas, searched exhaustively under every ordering of the clocks.
-    pub(crate) fn small(script: &'static str, about: &'static str, unique: usize, set: fn(&mut World)) -> Self {
+    /// A size with three replicas, which is searched exhaustively under every ordering of the clocks.
+    pub(crate) fn small(
+        script: &'static str,
+        description: &'static str,
+        unique: usize,
+        configure: fn(&mut World),
+    ) -> Self {
         Size {
             script,
-            about,
+            about: description,
             replicas: 3,
-            particulars: WorldConfig::Rows(set),
+            particulars: WorldConfig::Rows(configure),
             search: Search::Exhaustive,
             unique: Some(unique),
             took_s: None,
@@ -20,58 +28,71 @@ impl Size {
         }
     }
 
-    /// Changes of one row, each through the node of its letter, searched exhaustively.
-    pub(crate) fn events(script: &'static str, about: &'static str, unique: impl Into<Option<usize>>) -> Self {
+    /// A size for event notifications. Each letter is a change of one row through that node. The search is exhaustive.
+    pub(crate) fn events(script: &'static str, description: &'static str, unique: impl Into<Option<usize>>) -> Self {
         Size {
             particulars: WorldConfig::Events,
             unique: unique.into(),
-            ..Size::small(script, about, 0, |_| ())
+            ..Size::small(script, description, 0, |_| ())
         }
     }
 
-    /// A key deletion concurrent with writes, each through the node of its letter, searched exhaustively.
-    pub(crate) fn keys(script: &'static str, about: &'static str, unique: impl Into<Option<usize>>) -> Self {
+    /// A size in which an encryption key is deleted during writes. Each letter is a write through that node. The search
+    /// is exhaustive.
+    pub(crate) fn keys(script: &'static str, description: &'static str, unique: impl Into<Option<usize>>) -> Self {
         Size {
             particulars: WorldConfig::Keys,
-            ..Size::events(script, about, unique)
+            ..Size::events(script, description, unique)
         }
     }
 
-    /// A deletion by an older peer concurrent with the writes of an upgraded node, searched exhaustively.
-    pub(crate) fn older_peer(script: &'static str, about: &'static str, unique: impl Into<Option<usize>>) -> Self {
+    /// A size in which an older peer decides a deletion while an upgraded node writes. The search is exhaustive.
+    pub(crate) fn older_peer(
+        script: &'static str,
+        description: &'static str,
+        unique: impl Into<Option<usize>>,
+    ) -> Self {
         Size {
             particulars: WorldConfig::OlderPeer,
-            ..Size::events(script, about, unique)
+            ..Size::events(script, description, unique)
         }
     }
 
-    /// A version with one replica for each letter, searched exhaustively.
-    pub(crate) fn sole_replica(script: &'static str, about: &'static str, unique: impl Into<Option<usize>>) -> Self {
+    /// A size with a corrupt version, which has one replica for each letter. The search is exhaustive.
+    pub(crate) fn sole_replica(
+        script: &'static str,
+        description: &'static str,
+        unique: impl Into<Option<usize>>,
+    ) -> Self {
         Size {
             replicas: script.len() as _,
             particulars: WorldConfig::SoleReplica,
-            ..Size::events(script, about, unique)
+            ..Size::events(script, description, unique)
         }
     }
 
-    /// The restarts and other events of one node, in any order, searched exhaustively.
-    pub(crate) fn stale_copy(script: &'static str, about: &'static str, unique: impl Into<Option<usize>>) -> Self {
+    /// A size in which the restarts and other events of one node happen in any order. The search is exhaustive.
+    pub(crate) fn stale_copy(
+        script: &'static str,
+        description: &'static str,
+        unique: impl Into<Option<usize>>,
+    ) -> Self {
         Size {
             particulars: WorldConfig::StaleCopy,
-            ..Size::events(script, about, unique)
+            ..Size::events(script, description, unique)
         }
     }
 
-    /// A usage query concurrent with the writes of the script, searched exhaustively.
+    /// A size in which a usage query runs concurrently with the writes of the script. The search is exhaustive.
     pub(crate) fn usage(
         script: &'static str,
-        about: &'static str,
+        description: &'static str,
         unique: impl Into<Option<usize>>,
         layouts: Layouts,
     ) -> Self {
         Size {
             particulars: WorldConfig::Usage(layouts),
-            ..Size::events(script, about, unique)
+            ..Size::events(script, description, unique)
         }
     }
 
@@ -86,19 +107,19 @@ impl Size {
     /// As [`Size::small`], for a search that is run manually.
     pub(crate) fn large(
         script: &'static str,
-        about: &'static str,
+        description: &'static str,
         unique: impl Into<Option<usize>>,
-        set: fn(&mut World),
+        configure: fn(&mut World),
     ) -> Self {
         Size {
             unique: unique.into(),
             effort: Effort::Large,
-            ..Size::small(script, about, 0, set)
+            ..Size::small(script, description, 0, configure)
         }
     }
 
-    /// Random walks over five replicas.
-    pub(crate) fn five_replicas(script: &'static str, about: &'static str, set: fn(&mut World)) -> Self {
+    /// A size with five replicas, which is searched by random walks.
+    pub(crate) fn five_replicas(script: &'static str, description: &'static str, configure: fn(&mut World)) -> Self {
         Size {
             replicas: 5,
             search: Search::Walks {
@@ -107,74 +128,83 @@ impl Size {
             },
             unique: None,
             effort: Effort::Large,
-            ..Size::small(script, about, 0, set)
+            ..Size::small(script, description, 0, configure)
         }
     }
 
-    /// Random walks during layout changes, and the number of states that they visit.
+    /// A size with layout changes, which is searched by random walks. They are expected to visit `visited` states.
     pub(crate) fn walk(
         script: &'static str,
-        about: &'static str,
+        description: &'static str,
         walks: usize,
         visited: usize,
-        set: fn(&mut World),
+        configure: fn(&mut World),
     ) -> Self {
         Size {
             search: Search::Biased { seed: 6, walks },
-            ..Size::small(script, about, visited, set)
+            ..Size::small(script, description, visited, configure)
         }
     }
 
     /// As [`Size::walk`], with 50,000 walks that are run manually.
     pub(crate) fn long_walk(
         script: &'static str,
-        about: &'static str,
+        description: &'static str,
         visited: impl Into<Option<usize>>,
-        set: fn(&mut World),
+        configure: fn(&mut World),
     ) -> Self {
         Size {
             unique: visited.into(),
             effort: Effort::Large,
-            ..Size::walk(script, about, 50_000, 0, set)
+            ..Size::walk(script, description, 50_000, 0, configure)
         }
     }
 
     /// An exhaustive search of layout changes by [`Search::Strides`].
-    pub(crate) fn strides(script: &'static str, about: &'static str, unique: usize, set: fn(&mut World)) -> Self {
+    pub(crate) fn strides(
+        script: &'static str,
+        description: &'static str,
+        unique: usize,
+        configure: fn(&mut World),
+    ) -> Self {
         Size {
             search: Search::Strides,
-            ..Size::small(script, about, unique, set)
+            ..Size::small(script, description, unique, configure)
         }
     }
 
     /// As [`Size::strides`], for a search that is run manually.
     pub(crate) fn long_strides(
         script: &'static str,
-        about: &'static str,
+        description: &'static str,
         unique: impl Into<Option<usize>>,
-        set: fn(&mut World),
+        configure: fn(&mut World),
     ) -> Self {
         Size {
             search: Search::Strides,
-            ..Size::large(script, about, unique, set)
+            ..Size::large(script, description, unique, configure)
         }
     }
 
     /// A breadth-first search of a limited number of states, which is run manually.
-    pub(crate) fn long_breadth_first(script: &'static str, about: &'static str, set: fn(&mut World)) -> Self {
-        const NEAREST: usize = 2_000_000;
+    pub(crate) fn long_breadth_first(
+        script: &'static str,
+        description: &'static str,
+        configure: fn(&mut World),
+    ) -> Self {
+        const STATES_MAX: usize = 2_000_000;
         Size {
-            search: Search::Nearest(NEAREST),
+            search: Search::Nearest(STATES_MAX),
             unique: None,
-            ..Size::large(script, about, None, set)
+            ..Size::large(script, description, None, configure)
         }
     }
 
     /// Random walks, for a mutant whose counterexamples are too deep for a breadth-first search.
-    pub(crate) fn deep_walk(script: &'static str, about: &'static str, set: fn(&mut World)) -> Self {
+    pub(crate) fn deep_walk(script: &'static str, description: &'static str, configure: fn(&mut World)) -> Self {
         Size {
             unique: None,
-            ..Size::walk(script, about, 1_000_000, 0, set)
+            ..Size::walk(script, description, 1_000_000, 0, configure)
         }
     }
 
@@ -189,12 +219,12 @@ impl Size {
     }
 
     /// A breadth-first search for a mutant's counterexample.
-    pub(crate) fn breadth_first(script: &'static str, about: &'static str, set: fn(&mut World)) -> Self {
+    pub(crate) fn breadth_first(script: &'static str, description: &'static str, configure: fn(&mut World)) -> Self {
         const STATES_MAX: usize = 60_000_000;
         Size {
             search: Search::Nearest(STATES_MAX),
             unique: None,
-            ..Size::small(script, about, 0, set)
+            ..Size::small(script, description, 0, configure)
         }
     }
 }

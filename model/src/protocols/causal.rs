@@ -1,8 +1,11 @@
 //! K2V items and last-writer-wins, on the replicas and coordinators of [`trellis_spec::causal`].
 //!
-//! The two differ only in what a write replaces. In K2V it is the values that the client has read. Workbench clients keep
-//! no state between operations, so their writes replace nothing; claims K1 to K5 cover tokens. Under last-writer-wins it is
-//! every write with an earlier timestamp, whether or not the client has seen it. Clocks are in the order of the script.
+//! The two differ only in what a write replaces. In K2V, the key-value API of Trellis, it is the values that the client
+//! has read. Workbench clients keep no state between operations, so their writes replace nothing; claims K1 to K5 cover
+//! causality tokens. Under last-writer-wins it is every write with an earlier timestamp, whether or not the client has
+//! seen it. Clocks are in the order of the script.
+//!
+//! The [parent module](super) explains the notation of the claims and mutants at the end of this file.
 
 use trellis_spec::causal::{
     self, Command, Dot, Entry, Input, ItemRows, Operation, Replica, Request, Response, Step, Value,
@@ -59,7 +62,7 @@ pub enum Message {
     Response(u32, Response<Bytes>),
 }
 
-/// The dot of an operation's write. Its number is also the timestamp.
+/// The dot (the unique name) of an operation's write. Its number is also the timestamp.
 fn dot(op: u8) -> Dot {
     Dot {
         by: Incarnation(1),
@@ -226,7 +229,7 @@ impl Protocol for Causal {
             Message::Request(_, Request::Write(_)) => format!("write {values}"),
             Message::Request(_, Request::Read(_)) => "read".to_owned(),
             Message::Request(_, Request::Offer(offer) | Request::Watch(_, offer)) => {
-                format!("offer {values}, gone {}", show(&offer.gone))
+                format!("offer {values}, replaced {}", show(&offer.gone))
             }
             Message::Response(_, Response::Values(_)) => format!("has {values}"),
             Message::Response(_, response) => workbench::show::words(response),
@@ -237,7 +240,7 @@ impl Protocol for Causal {
         let item = &node.rows.item;
         vec![
             ("values".to_owned(), show(item.entries.keys())),
-            ("early".to_owned(), show(&item.early)),
+            ("replaced before arrival".to_owned(), show(&item.early)),
         ]
     }
 

@@ -13,6 +13,8 @@
 //! The service also adds nodes at the end ("Extending a Chain" in the paper). A new node first fetches the history from
 //! its predecessor, which remains the tail in the meantime and forwards later updates. Once the new node has the
 //! history, the predecessor stops acting as the tail, and then notifies the new node to take over.
+//!
+//! The [parent module](super) explains the notation of the claims and mutants at the end of this file.
 
 use super::log::{Log, Record};
 use super::{breaks, keeps, mutant};
@@ -34,7 +36,7 @@ enum Flaw {
     None,
     HeadResponds,
     InFlightIsDropped,
-    HeadStartsAfresh,
+    HeadResets,
     NewTailServesAtOnce,
     OldTailStays,
 }
@@ -107,11 +109,11 @@ impl Chain {
         self.forward(node, node.log.len() - 1, ctx);
     }
 
-    /// Forwards the updates from position `place` to the successor. The tail also responds to their clients.
-    fn forward(&self, node: &mut Node, place: usize, ctx: &mut Context<'_, Message>) {
-        for (place, record) in node.log.from(place) {
+    /// Forwards the updates from `position` to the successor. The tail also responds to their clients.
+    fn forward(&self, node: &mut Node, position: usize, ctx: &mut Context<'_, Message>) {
+        for (position, record) in node.log.records_from(position) {
             if let Some(next) = ctx.config.after(ctx.me) {
-                ctx.send(next, Message::Forward(place, record.clone()));
+                ctx.send(next, Message::Forward(position, record.clone()));
             }
             if node.is_tail(ctx) || (self.flaw == Flaw::HeadResponds && ctx.config.is_head(ctx.me)) {
                 ctx.send(Party::Client(record.op), Message::Answer(record.outcome.clone()));
@@ -163,8 +165,8 @@ impl Protocol for Chain {
                 ctx.store();
                 self.forward(node, node.log.len() - 1, ctx);
             }
-            Message::Forward(place, record) if Some(from) == ctx.config.before(ctx.me) => {
-                if place == node.log.len() {
+            Message::Forward(position, record) if Some(from) == ctx.config.before(ctx.me) => {
+                if position == node.log.len() {
                     self.apply(node, record, ctx);
                 } else if node.is_tail(ctx) {
                     Self::acknowledge(node, node.log.len(), ctx);
@@ -204,7 +206,7 @@ impl Protocol for Chain {
     }
 
     fn reconfigured(&self, node: &mut Node, old: &Config, ctx: &mut Context<'_, Message>) {
-        if self.flaw == Flaw::HeadStartsAfresh && ctx.config.is_head(ctx.me) && !old.is_head(ctx.me) {
+        if self.flaw == Flaw::HeadResets && ctx.config.is_head(ctx.me) && !old.is_head(ctx.me) {
             *node = Node::default();
         }
         if !old.has(ctx.me) && self.flaw != Flaw::NewTailServesAtOnce {
@@ -248,9 +250,7 @@ pub(crate) fn claim() -> Claim {
     const NO_RESEND: Chain = Chain {
         flaw: Flaw::InFlightIsDropped,
     };
-    const HEAD_RESETS: Chain = Chain {
-        flaw: Flaw::HeadStartsAfresh,
-    };
+    const HEAD_RESETS: Chain = Chain { flaw: Flaw::HeadResets };
     const EMPTY_TAIL_SERVES: Chain = Chain {
         flaw: Flaw::NewTailServesAtOnce,
     };

@@ -1,8 +1,8 @@
 //! ChainReaction: causal+ consistency with reads from a prefix of the chain.
 //!
-//! *Almeida, Leitão, Rodrigues: ChainReaction: a Causal+ Consistent Datastore based on Chain Replication, EuroSys 2013.*
-//! Each key has a chain in each data centre. A write is acknowledged by the k-th node of the local chain, and continues
-//! to the tail in the background. It is *stable* in a data centre once it has reached the tail there.
+//! *Almeida, Leitão, Rodrigues: ChainReaction: a Causal+ Consistent Datastore based on Chain Replication, EuroSys
+//! 2013.* Each key has a chain in each data centre. A write is acknowledged by the k-th node of the local chain, and
+//! continues to the tail in the background. It is *stable* in a data centre once it has reached the tail there.
 //!
 //! For each key, a client records the prefix of the chain that holds the newest version it has seen, and reads from any
 //! node in that prefix. It reads other keys from any node. This is safe because a write is applied only when its
@@ -10,16 +10,18 @@
 //! centre, where the same rule applies and the last writer wins.
 //!
 //! Simplifications:
-//! - Every node of a data centre is in each of its chains, so a head learns from acknowledgements which dependencies are
-//!   stable. No proxy has to query the tails.
+//! - Every node of a data centre is in each of its chains, so a head learns from acknowledgements which dependencies
+//!   are stable. No proxy has to query the tails.
 //! - Dependencies are exact sets instead of Bloom filters. A counter and the data centre order the versions of a key,
 //!   instead of version vectors and physical clocks.
 //! - A client stays in the data centre of its first operation.
 //! - There are no deletes, multi-key read transactions or chain repairs.
+//!
+//! The [parent module](super) explains the notation of the claims and mutants at the end of this file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{breaks, keeps, large, mutant, on};
+use super::{breaks, keeps, large, mutant, with_nodes};
 use crate::operations::coordinator::Outcome;
 use crate::operations::script::Script;
 use crate::operations::value::{Key, OpIndex};
@@ -141,11 +143,11 @@ impl ChainReaction {
     }
 
     fn is_ready(&self, node: &Node, write: &Write) -> bool {
-        let unchecked = match write.remote {
+        let skipping_flaw = match write.remote {
             None => Flaw::LocalWriteDoesNotWait,
             Some(_) => Flaw::RemoteWriteDoesNotWait,
         };
-        write.dependencies.is_subset(&node.stable) || self.flaw == unchecked
+        write.dependencies.is_subset(&node.stable) || self.flaw == skipping_flaw
     }
 
     /// Applies a write at the head. A local write gets its version here, and is sent to the other data centre.
@@ -272,11 +274,11 @@ impl Protocol for ChainReaction {
         match message {
             Message::Found(_, None) => Some(Outcome::Found(None)),
             Message::Found(key, Some(mut prefix)) => {
-                let known = session.prefixes.entry(key).or_insert(prefix);
-                if known.write == prefix.write || self.flaw == Flaw::PrefixNeverShrinks {
-                    prefix.length = prefix.length.max(known.length);
+                let recorded = session.prefixes.entry(key).or_insert(prefix);
+                if recorded.write == prefix.write || self.flaw == Flaw::PrefixNeverShrinks {
+                    prefix.length = prefix.length.max(recorded.length);
                 }
-                *known = prefix;
+                *recorded = prefix;
                 if self.flaw != Flaw::ReadsAreNotDependencies {
                     session.dependencies.insert(prefix.write);
                 }
@@ -329,19 +331,19 @@ const TWO_KEYS: &str = "W;W@1|R@1;R";
 const THREE_CLIENTS: &str = "W|R;W@1|R@1;R";
 
 pub(crate) fn local() -> Claim {
-    let sound = &CHAIN_REACTION;
+    let protocol = &CHAIN_REACTION;
     Claim {
         name: "chainreaction",
         sentence: "Reads from a prefix of the chain are causal+ consistent if a write waits until its dependencies have \
                    reached their tails. A read may miss another client's acknowledged write.",
         source: SOURCE,
         sizes: vec![
-            keeps(sound, CAUSAL, TWO_KEYS, NO_CRASHES, 1_034),
-            keeps(sound, CAUSAL, "W;R|W;RR", NO_CRASHES, 3_856),
-            keeps(sound, CONVERGES, "W;W@1|W@1;W", NO_CRASHES, 6_689),
-            large(keeps(sound, CAUSAL, THREE_CLIENTS, NO_CRASHES, 29_593)),
-            breaks(sound, ReadAfterWrite, "W|R", NO_CRASHES),
-            breaks(sound, MonotonicReads, "W|R|R", NO_CRASHES),
+            keeps(protocol, CAUSAL, TWO_KEYS, NO_CRASHES, 1_034),
+            keeps(protocol, CAUSAL, "W;R|W;RR", NO_CRASHES, 3_856),
+            keeps(protocol, CONVERGES, "W;W@1|W@1;W", NO_CRASHES, 6_689),
+            large(keeps(protocol, CAUSAL, THREE_CLIENTS, NO_CRASHES, 29_593)),
+            breaks(protocol, ReadAfterWrite, "W|R", NO_CRASHES),
+            breaks(protocol, MonotonicReads, "W|R|R", NO_CRASHES),
         ],
         mutants: vec![
             mutant(
@@ -394,29 +396,38 @@ pub(crate) fn local() -> Claim {
 }
 
 pub(crate) fn geo_replicated() -> Claim {
-    const FOUR: (u8, &str) = (4, "two data centres of two nodes, k = 1");
-    const SIX: (u8, &str) = (6, "two data centres of three nodes, k = 2");
-    let sound = &SHORT_CHAINS;
+    const FOUR_NODES: (u8, &str) = (4, "two data centres of two nodes, k = 1");
+    const SIX_NODES: (u8, &str) = (6, "two data centres of three nodes, k = 2");
+    let protocol = &SHORT_CHAINS;
     Claim {
         name: "chainreaction-geo",
         sentence: "Two data centres that replicate asynchronously stay causal+ consistent and converge if a remote write \
                    waits until its dependencies are stable locally.",
         source: SOURCE,
         sizes: vec![
-            on(FOUR, keeps(sound, CAUSAL, TWO_KEYS, NO_CRASHES, 8_344)),
-            on(FOUR, keeps(sound, CONVERGES, "W|W", NO_CRASHES, 2_983)),
-            large(on(FOUR, keeps(sound, CAUSAL, "W;R|W;RR", NO_CRASHES, 55_925))),
-            large(on(FOUR, keeps(sound, CONVERGES, "W;W@1|W@1", NO_CRASHES, 27_869))),
-            large(on(SIX, keeps(&CHAIN_REACTION, CAUSAL, TWO_KEYS, NO_CRASHES, 51_800))),
-            on(FOUR, breaks(sound, ReadAfterWrite, "W|R", NO_CRASHES)),
-            on(FOUR, breaks(sound, MonotonicReads, "W|R|R", NO_CRASHES)),
+            with_nodes(FOUR_NODES, keeps(protocol, CAUSAL, TWO_KEYS, NO_CRASHES, 8_344)),
+            with_nodes(FOUR_NODES, keeps(protocol, CONVERGES, "W|W", NO_CRASHES, 2_983)),
+            large(with_nodes(
+                FOUR_NODES,
+                keeps(protocol, CAUSAL, "W;R|W;RR", NO_CRASHES, 55_925),
+            )),
+            large(with_nodes(
+                FOUR_NODES,
+                keeps(protocol, CONVERGES, "W;W@1|W@1", NO_CRASHES, 27_869),
+            )),
+            large(with_nodes(
+                SIX_NODES,
+                keeps(&CHAIN_REACTION, CAUSAL, TWO_KEYS, NO_CRASHES, 51_800),
+            )),
+            with_nodes(FOUR_NODES, breaks(protocol, ReadAfterWrite, "W|R", NO_CRASHES)),
+            with_nodes(FOUR_NODES, breaks(protocol, MonotonicReads, "W|R|R", NO_CRASHES)),
         ],
         mutants: vec![
             mutant(
                 "chainreaction-remote-write-does-not-wait",
                 "a write from the other data centre waits until its dependencies are stable locally",
-                on(
-                    FOUR,
+                with_nodes(
+                    FOUR_NODES,
                     breaks(
                         flawed!(SHORT_CHAINS, RemoteWriteDoesNotWait),
                         CAUSAL,
@@ -428,8 +439,8 @@ pub(crate) fn geo_replicated() -> Claim {
             mutant(
                 "chainreaction-last-arrival-wins",
                 "both data centres resolve concurrent writes in the same way",
-                on(
-                    FOUR,
+                with_nodes(
+                    FOUR_NODES,
                     breaks(flawed!(SHORT_CHAINS, LastArrivalWins), CONVERGES, "W|W", NO_CRASHES),
                 ),
             ),

@@ -1,4 +1,6 @@
 //! Tables that compare the checked guarantees and the measured costs of all protocols.
+//!
+//! A *trial* checks one guarantee of a protocol under some faults, and a *sheet* holds the protocol's measured costs.
 
 use std::io::{self, Write};
 
@@ -80,7 +82,7 @@ fn joins(trial: &Trial) -> bool {
 }
 
 fn assumptions(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
-    head(out, "", &["protocol", "source", "message order", "members"])?;
+    write_header(out, "", &["protocol", "source", "message order", "members"])?;
     for row in rows {
         let links = match row.sheet.links {
             Links::Unordered => "any",
@@ -93,7 +95,7 @@ fn assumptions(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
             Membership::Shards => "removed by another shard",
         };
         let cells = [row.claim.source, links, members].map(str::to_owned);
-        line(out, row.claim.name, &cells)?;
+        write_row(out, row.claim.name, &cells)?;
     }
     Ok(())
 }
@@ -106,7 +108,7 @@ fn guarantees(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
         "live nodes are removed",
         "a new node joins",
     ];
-    head(out, "Guarantees", &titles)?;
+    write_header(out, "Guarantees", &titles)?;
     for row in rows {
         let no_removals = |trial: &Trial| trial.harm.removals == 0 && !joins(trial);
         let removes = |trial: &Trial, suspicion| trial.harm.removals > 0 && trial.harm.suspicion == suspicion;
@@ -129,19 +131,19 @@ fn guarantees(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
                 row.guarantee_names(Verdict::Broken, joins),
             ),
         ];
-        line(
+        write_row(
             out,
             row.claim.name,
-            &cells.map(|(kept, broken)| guarantee_cell(&kept, &broken)),
+            &cells.map(|(satisfied, violated)| guarantee_cell(&satisfied, &violated)),
         )?;
     }
     Ok(())
 }
 
-fn guarantee_cell(kept: &[&str], broken: &[&str]) -> String {
-    let kept = kept.iter().map(|name| (*name).to_owned());
-    let all: Vec<String> = kept
-        .chain(broken.iter().map(|name| format!("**not** {name}")))
+fn guarantee_cell(satisfied: &[&str], violated: &[&str]) -> String {
+    let satisfied = satisfied.iter().map(|name| (*name).to_owned());
+    let all: Vec<String> = satisfied
+        .chain(violated.iter().map(|name| format!("**not** {name}")))
         .collect();
     if all.is_empty() {
         "–".to_owned()
@@ -165,7 +167,7 @@ fn costs(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
         &["conditional write: round trips"],
     ]
     .concat();
-    head(out, "Cost of a write (left) and of a read (right)", &titles)?;
+    write_header(out, "Cost of a write (left) and of a read (right)", &titles)?;
     for row in rows {
         let cells = |costs: &Costs| {
             [
@@ -179,7 +181,7 @@ fn costs(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
         let conditional = row.sheet.conditional.as_ref().map(Costs::round_trips);
         let mut all = [cells(&row.sheet.write), cells(&row.sheet.read)].concat();
         all.push(conditional.map_or("not offered".to_owned(), |trips| trips.to_string()));
-        line(out, row.claim.name, &all)?;
+        write_row(out, row.claim.name, &all)?;
     }
     writeln!(
         out,
@@ -196,17 +198,17 @@ fn latencies(out: &mut impl Write, rows: &[Row], zones: &Zones) -> io::Result<()
         }
     }
     let titles: Vec<&str> = titles.iter().map(String::as_str).collect();
-    head(out, "Latency in milliseconds", &titles)?;
+    write_header(out, "Latency in milliseconds", &titles)?;
     for row in rows {
-        let both = row.sheet.write.zones_us.iter().chain(&row.sheet.read.zones_us);
-        let cells: Vec<String> = both.copied().map(milliseconds).collect();
-        line(out, row.claim.name, &cells)?;
+        let latencies_us = row.sheet.write.zones_us.iter().chain(&row.sheet.read.zones_us);
+        let cells: Vec<String> = latencies_us.copied().map(milliseconds).collect();
+        write_row(out, row.claim.name, &cells)?;
     }
     writeln!(out, "\nRound trips: {}.", round_trips(zones).join(", "))?;
     if *zones != Zones::default() {
-        let homes = zones.homes().enumerate();
-        let homes: Vec<String> = homes.map(|(node, zone)| format!("{node} in {zone}")).collect();
-        writeln!(out, "Nodes: {}.", homes.join(", "))?;
+        let node_zones = zones.node_zones().enumerate();
+        let node_zones: Vec<String> = node_zones.map(|(node, zone)| format!("{node} in {zone}")).collect();
+        writeln!(out, "Nodes: {}.", node_zones.join(", "))?;
     }
     Ok(())
 }
@@ -221,7 +223,7 @@ fn round_trips(zones: &Zones) -> Vec<String> {
     let mut within: Vec<String> = (0..names.len()).map(|zone| round_trip_ms(zone, zone)).collect();
     within.dedup();
     match within.as_slice() {
-        [alike] => all.push(format!("{alike} within a zone")),
+        [common] => all.push(format!("{common} within a zone")),
         _ => all.extend((0..names.len()).map(|zone| format!("{} within {}", round_trip_ms(zone, zone), names[zone]))),
     }
     all
@@ -234,26 +236,26 @@ fn milliseconds(us: u64) -> String {
 fn availability(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
     let titles = [
         "protocol",
-        "1 dead: writes",
+        "1 failed: writes",
         "reads",
         "once removed",
-        "2 dead: writes",
+        "2 failed: writes",
         "reads",
         "once removed",
     ];
-    head(
+    write_header(
         out,
         "Failure combinations of three nodes in which operations still finish",
         &titles,
     )?;
     for row in rows {
         let cells = |availability: &Availability| {
-            let of = |count: usize| format!("{count} of {}", availability.choices);
-            let removed = availability.removed.map_or("–".to_owned(), of);
-            [of(availability.writes), of(availability.reads), removed]
+            let fraction = |count: usize| format!("{count} of {}", availability.choices);
+            let removed = availability.removed.map_or("–".to_owned(), fraction);
+            [fraction(availability.writes), fraction(availability.reads), removed]
         };
-        let both: Vec<String> = row.sheet.survives.iter().flat_map(cells).collect();
-        line(out, row.claim.name, &both)?;
+        let all_cells: Vec<String> = row.sheet.survives.iter().flat_map(cells).collect();
+        write_row(out, row.claim.name, &all_cells)?;
     }
     Ok(())
 }
@@ -266,7 +268,7 @@ fn group_thousands(number: usize) -> String {
     }
 }
 
-fn head(out: &mut impl Write, caption: &str, titles: &[&str]) -> io::Result<()> {
+fn write_header(out: &mut impl Write, caption: &str, titles: &[&str]) -> io::Result<()> {
     if !caption.is_empty() {
         writeln!(out, "\n### {caption}\n")?;
     }
@@ -274,6 +276,6 @@ fn head(out: &mut impl Write, caption: &str, titles: &[&str]) -> io::Result<()> 
     writeln!(out, "|{}", "---|".repeat(titles.len()))
 }
 
-fn line(out: &mut impl Write, name: &str, cells: &[String]) -> io::Result<()> {
+fn write_row(out: &mut impl Write, name: &str, cells: &[String]) -> io::Result<()> {
     writeln!(out, "| {name} | {} |", cells.join(" | "))
 }

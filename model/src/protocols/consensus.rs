@@ -8,6 +8,8 @@
 //!
 //! A rejected proposer retries under a higher ballot. A writer that has already proposed a value does not retry,
 //! because its proposal may have been accepted and then replaced. The paper leaves such retries to the client.
+//!
+//! The [parent module](super) explains the notation of the claims and mutants at the end of this file.
 
 use std::fmt::{self, Debug, Formatter};
 

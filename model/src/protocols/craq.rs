@@ -7,6 +7,8 @@
 //!
 //! Section 2.4 adds two weaker modes. An *eventual* read returns the newest version that the node knows. A *bounded*
 //! read returns a version that is at most a fixed number of versions ahead of the newest clean one.
+//!
+//! The [parent module](super) explains the notation of the claims and mutants at the end of this file.
 
 use super::chain::{self, CHAIN, Joins};
 use super::{breaks, keeps, mutant};
@@ -71,14 +73,14 @@ impl Craq {
         }
         let newest = node.log.len();
         let clean = if node.is_tail(ctx) { newest } else { node.acknowledged };
-        let served = match (&self.reads, &self.flaw) {
+        let length_served = match (&self.reads, &self.flaw) {
             (Reads::Strong | Reads::Eventual, Flaw::CleanIsReturned) => clean,
             (Reads::Strong, Flaw::DirtyIsReturned) | (Reads::Eventual, _) => newest,
             (Reads::Strong, _) if clean == newest => newest,
             (Reads::Strong, _) => return query_tail(node, request.op, ctx),
             (Reads::Bounded(_), _) => self.bounded(newest, clean),
         };
-        respond(node, request.op, served, ctx);
+        respond(node, request.op, length_served, ctx);
     }
 
     fn bounded(&self, newest: usize, clean: usize) -> usize {
@@ -162,8 +164,8 @@ impl Protocol for Craq {
         let committed = state.members().rfind(|member| member.kept.joins != Joins::This);
         let committed = committed.map_or(0, |tail| tail.kept.log.len());
         state.members().all(|member| {
-            let served = self.bounded(member.kept.log.len(), member.kept.acknowledged);
-            served <= committed + 1
+            let length_served = self.bounded(member.kept.log.len(), member.kept.acknowledged);
+            length_served <= committed + 1
         })
     }
 

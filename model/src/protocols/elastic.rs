@@ -13,6 +13,8 @@
 //!
 //! The world's configuration service provides the configurations. The paper's second idea is that another shard decides
 //! them, which requires only a linearizable register. [`super::ring`] builds that on this module.
+//!
+//! The [parent module](super) explains the notation of the claims and mutants at the end of this file.
 
 use super::log::{Log, Record};
 use super::{breaks, keeps, large, mutant};
@@ -107,14 +109,14 @@ impl Elastic {
 
     /// Responds to the operations that all replicas have confirmed.
     fn release(&self, node: &mut Node, ctx: &mut Context<'_, Message>) {
-        let fewer = usize::from(self.flaw == Flaw::AllButOne);
-        let all = ctx.config.members.len() - fewer;
+        let skipped = usize::from(self.flaw == Flaw::AllButOne);
+        let required = ctx.config.members.len() - skipped;
         node.waiting.retain(|waiting| {
-            let waits = waiting.confirmed.count() < all;
-            if !waits {
+            let is_waiting = waiting.confirmed.count() < required;
+            if !is_waiting {
                 ctx.send(Party::Client(waiting.op), Message::Answer(waiting.outcome.clone()));
             }
-            waits
+            is_waiting
         });
     }
 }
@@ -161,8 +163,8 @@ impl Protocol for Elastic {
             }
             Message::Confirm(op) => ctx.send(from, Message::Confirmed(op)),
             Message::Confirmed(op) => {
-                let of = |waiting: &&mut Waiting| waiting.op == op;
-                if let Some(waiting) = node.waiting.iter_mut().find(of) {
+                let is_for_op = |waiting: &&mut Waiting| waiting.op == op;
+                if let Some(waiting) = node.waiting.iter_mut().find(is_for_op) {
                     waiting.confirmed.add(from);
                 }
                 self.release(node, ctx);

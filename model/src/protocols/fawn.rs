@@ -6,26 +6,28 @@
 //! throughout:
 //!
 //! 1. *Pre-copy.* The tail sends its log to the new node.
-//! 2. *Log flush.* The front end sends a membership message down the old chain, behind the writes in flight. A node that
-//!    has received it uses the new chain. The new node stores these later writes in a temporary log. The old tail sends
-//!    it the writes since the pre-copy, and it then appends the temporary log. Until then, a new tail's predecessor
-//!    serves the reads.
+//! 2. *Log flush.* The front end sends a membership message down the old chain, behind the writes in flight. A node
+//!    that has received it uses the new chain. The new node stores these later writes in a temporary log. The old tail
+//!    sends it the writes since the pre-copy, and it then appends the temporary log. Until then, a new tail's
+//!    predecessor serves the reads.
 //!
-//! When a node leaves or fails, the chain is repaired as in [`super::chain`]. The next node on the ring then joins as the
-//! tail in the same two phases, and no node drops out.
+//! When a node leaves or fails, the chain is repaired as in [`super::chain`]. The next node on the ring then joins as
+//! the tail in the same two phases, and no node drops out.
 //!
-//! The model needs two further guards to be linearizable and to converge. The new node's successor holds back its writes
-//! until the membership message arrives, and an interim tail sends its responses through the new tail.
+//! The model needs two further guards to be linearizable and to converge. The new node's successor holds back its
+//! writes until the membership message arrives, and an interim tail sends its responses through the new tail.
 //!
 //! Simplifications:
 //! - There is one key, so ranges are neither split nor merged. A log is sent in one message.
 //! - The front end runs on the first node of the old chain and has no cache. Responses go directly to the client.
 //! - No node fails during or after a join. A node that leaves stops serving first, which is equivalent to a crash.
+//!
+//! The [parent module](super) explains the notation of the claims and mutants at the end of this file.
 
 use std::mem;
 
 use super::log::Record;
-use super::{breaks, keeps, large, mutant, on};
+use super::{breaks, keeps, large, mutant, with_nodes};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::OpIndex;
 use crate::parts::Claim;
@@ -93,7 +95,7 @@ pub struct Node {
     /// On the new node: the writes that arrived before the flush.
     temporary: Vec<Record>,
     /// On its successor: the writes that arrived before the membership message.
-    held: Vec<Record>,
+    held_back: Vec<Record>,
 }
 
 /// A message.
@@ -177,13 +179,14 @@ impl Fawn {
     }
 
     fn get(&self, node: &Node, op: OpIndex, ctx: &mut Context<'_, Message>) {
-        let found = Outcome::Found(Self::value(node));
-        // The next read may go to the new tail, so the response must not overtake the writes that are on their way there.
+        let outcome = Outcome::Found(Self::value(node));
+        // The next read may go to the new tail, so the response must not overtake the writes that are on their way
+        // there.
         let is_interim = self.chain(node, ctx).after(ctx.me) == Some(self.joiner());
         if is_interim && self.flaw != Flaw::InterimTailResponds {
-            ctx.send(self.joiner(), Message::Relay(op, found));
+            ctx.send(self.joiner(), Message::Relay(op, outcome));
         } else {
-            ctx.send(Party::Client(op), Message::Response(found));
+            ctx.send(Party::Client(op), Message::Response(outcome));
         }
     }
 
@@ -229,7 +232,7 @@ impl Fawn {
             None if self.flaw == Flaw::NothingFlushed => ctx.send(self.joiner(), Message::Flush(Vec::new())),
             None => ctx.send(self.joiner(), Message::Flush(node.log[node.copied..].to_vec())),
         }
-        for record in mem::take(&mut node.held) {
+        for record in mem::take(&mut node.held_back) {
             self.put(node, record, ctx);
         }
     }
@@ -254,8 +257,8 @@ impl Protocol for Fawn {
         match message {
             Message::Request(request) => self.route(node, request, ctx),
             Message::Get(op) => self.get(node, op, ctx),
-            Message::Relay(op, found) => ctx.send(Party::Client(op), Message::Response(found)),
-            Message::Put(record) if is_early && self.flaw != Flaw::NewChainOvertakes => node.held.push(record),
+            Message::Relay(op, outcome) => ctx.send(Party::Client(op), Message::Response(outcome)),
+            Message::Put(record) if is_early && self.flaw != Flaw::NewChainOvertakes => node.held_back.push(record),
             Message::Put(record) => self.put(node, record, ctx),
             Message::Acknowledged(op) => self.acknowledge(node, op, ctx),
             Message::StartPreCopy => {
@@ -324,7 +327,7 @@ impl Protocol for Fawn {
     fn invariant(&self, state: &State<Self>) -> bool {
         let chain = self.new_chain(state.newest());
         let nodes: Vec<&Node> = chain.members.iter().filter_map(|node| state.node(*node)).collect();
-        let agrees = |node: &&Node| node.log == nodes[0].log && node.temporary.is_empty() && node.held.is_empty();
+        let agrees = |node: &&Node| node.log == nodes[0].log && node.temporary.is_empty() && node.held_back.is_empty();
         !state.is_quiescent() || nodes.iter().all(agrees)
     }
 
@@ -344,11 +347,11 @@ pub(crate) fn claim() -> Claim {
     const AS_HEAD: Fawn = joining_at(0, 3);
     const IN_MIDDLE: Fawn = joining_at(1, 3);
     const PAIR: Fawn = joining_at(1, 2);
-    let head = |size| on((4, "a node joins a chain of 3 as its head"), size);
-    let middle = |size| on((4, "a node joins a chain of 3 in the middle"), size);
-    let tail = |size| on((4, "a node joins a chain of 3 as its tail"), size);
-    let leave = |size| on((4, "a node leaves a chain of 3 and is replaced"), size);
-    let pair = |size| on((3, "a node leaves a chain of 2 and is replaced"), size);
+    let head = |size| with_nodes((4, "a node joins a chain of 3 as its head"), size);
+    let middle = |size| with_nodes((4, "a node joins a chain of 3 in the middle"), size);
+    let tail = |size| with_nodes((4, "a node joins a chain of 3 as its tail"), size);
+    let leave = |size| with_nodes((4, "a node leaves a chain of 3 and is replaced"), size);
+    let pair = |size| with_nodes((3, "a node leaves a chain of 2 and is replaced"), size);
     Claim {
         name: "fawn-kv",
         sentence: "A chain stays linearizable and keeps serving while a node joins it at any position, or replaces a node \

@@ -19,9 +19,11 @@
 //! - The key is resent when a head changes, instead of after a timeout. The destination ignores a duplicate. Hibari's
 //!   code instead has the source delay requests, by forwarding them to itself, until the sweep is confirmed.
 //! - Failed bricks are removed but not repaired.
+//!
+//! The [parent module](super) explains the notation of the claims and mutants at the end of this file.
 
 use super::log::Record;
-use super::{breaks, keeps, large, mutant, on};
+use super::{breaks, keeps, large, mutant, with_nodes};
 use crate::operations::coordinator::Outcome;
 use crate::operations::script::Script;
 use crate::operations::value::OpIndex;
@@ -166,9 +168,9 @@ impl Hibari {
             Side::Source => has_handover(&brick.log) && self.flaw != Flaw::SourceKeepsServing,
             Side::Destination => has_handover(&brick.log) || self.flaw == Flaw::DestinationServesAtOnce,
         };
-        let owner = if has_moved { Side::Destination } else { Side::Source };
+        let responsible = if has_moved { Side::Destination } else { Side::Source };
         let (op, (value, outcome)) = (request.op, request.apply(Self::value(brick)));
-        match self.server(owner, request, ctx.config) {
+        match self.server(responsible, request, ctx.config) {
             Some(server) if server != ctx.me => {
                 let hops = hops.saturating_add(u8::from(self.flaw != Flaw::HopsNotCounted));
                 ctx.send(server, Message::Call(Call { request, hops }));
@@ -255,8 +257,8 @@ impl Protocol for Hibari {
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
         let has_moved = self.has_destination(ctx.config);
-        let owner = if has_moved { Side::Destination } else { Side::Source };
-        if let Some(server) = self.server(owner, request, ctx.config) {
+        let responsible = if has_moved { Side::Destination } else { Side::Source };
+        if let Some(server) = self.server(responsible, request, ctx.config) {
             ctx.send(server, Message::Call(Call { request, hops: 0 }));
         }
     }
@@ -379,11 +381,11 @@ pub(crate) fn claim() -> Claim {
         newcomers: 2,
         ..FAILOVER
     };
-    let three_to_one = |size| on((4, "migration from 3 bricks to 1"), size);
-    let two_to_one = |size| on((3, "migration from 2 bricks to 1"), size);
-    let two_to_one_failover = |size| on((3, "migration from 2 bricks to 1, one crashes"), size);
-    let two_to_two = |size| on((4, "migration from 2 bricks to 2"), size);
-    let two_to_two_failover = |size| on((4, "migration from 2 bricks to 2, one crashes"), size);
+    let three_to_one = |size| with_nodes((4, "migration from 3 bricks to 1"), size);
+    let two_to_one = |size| with_nodes((3, "migration from 2 bricks to 1"), size);
+    let two_to_one_failover = |size| with_nodes((3, "migration from 2 bricks to 1, one crashes"), size);
+    let two_to_two = |size| with_nodes((4, "migration from 2 bricks to 2"), size);
+    let two_to_two_failover = |size| with_nodes((4, "migration from 2 bricks to 2, one crashes"), size);
     Claim {
         name: "hibari",
         sentence: "A key stays linearizable while it migrates to another chain, even if a brick crashes. The hop counter \

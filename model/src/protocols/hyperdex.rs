@@ -1,12 +1,14 @@
 //! HyperDex: value-dependent chaining.
 //!
-//! *Escriva, Wong, Sirer: HyperDex: A Distributed, Searchable Key-Value Store, SIGCOMM 2012.* An object is stored on its
-//! *point leader*, which its key selects, and in one region of each *subspace*, which its attributes select. The point
-//! leader orders the writes and serves reads by key. A search (`LIST` in scripts) queries the regions of one subspace.
+//! *Escriva, Wong, Sirer: HyperDex: A Distributed, Searchable Key-Value Store, SIGCOMM 2012.* An object is stored on
+//! its *point leader*, which its key selects, and in one region of each *subspace*, which its attributes select. The
+//! point leader orders the writes and serves reads by key. A search (`LIST` in scripts) queries the regions of one
+//! subspace.
 //!
-//! The chain of an update depends on the old and the new value: the point leader, then the old and the new region of each
-//! subspace. Nodes commit as the acknowledgement travels back, so the new region stores the object before the old one
-//! deletes it. Updates on different chains can overtake each other, so each update names the version that it replaces.
+//! The chain of an update depends on the old and the new value: the point leader, then the old and the new region of
+//! each subspace. Nodes commit as the acknowledgement travels back, so the new region stores the object before the old
+//! one deletes it. Updates on different chains can overtake each other, so each update names the version that it
+//! replaces.
 //!
 //! Node 0 is the point leader. Subspace `s` has two regions, nodes `2s + 1` and `2s + 2`, and bit `s` of an operation's
 //! number selects the region of its value.
@@ -15,11 +17,13 @@
 //! - There is one object, and a search matches all of its values.
 //! - A region is one node instead of a chain of replicas, so failed nodes are not replaced.
 //! - Only the point leader delays the writes that follow a delete. In HyperDex, every node does.
+//!
+//! The [parent module](super) explains the notation of the claims and mutants at the end of this file.
 
 use std::ops::Range;
 
 use super::log::Log;
-use super::{breaks, keeps, large, mutant, on};
+use super::{breaks, keeps, large, mutant, with_nodes};
 use crate::operations::coordinator::Outcome;
 use crate::operations::script::{Kind, Script};
 use crate::operations::value::{Key, OpIndex};
@@ -190,7 +194,7 @@ impl HyperDex {
         ctx.store();
         if let Some(previous) = self.chain(update, ctx.config).before(ctx.me) {
             ctx.send(previous, Message::Acknowledged(update.op));
-        } else if let Some((_, record)) = node.log.from(0).find(|(_, record)| record.op == update.op) {
+        } else if let Some((_, record)) = node.log.records_from(0).find(|(_, record)| record.op == update.op) {
             ctx.send(Party::Client(update.op), Message::Response(record.outcome.clone()));
         }
     }
@@ -302,8 +306,8 @@ impl Protocol for HyperDex {
                 return matches.len() <= 1;
             }
             let moves = subspaces(state.newest()).any(|subspace| {
-                let place = |value: &Option<OpIndex>| value.map(|value| region(subspace, value));
-                possible.iter().any(|value| place(value) != place(&possible[0]))
+                let region_of = |value: &Option<OpIndex>| value.map(|value| region(subspace, value));
+                possible.iter().any(|value| region_of(value) != region_of(&possible[0]))
             });
             let may_miss = possible.contains(&None) || (moves && invariant != FINDS_MOVING.name());
             matches.iter().all(|value| possible.contains(&Some(*value))) && (may_miss || !matches.is_empty())
@@ -332,10 +336,10 @@ fn searches(state: &State<HyperDex>) -> impl Iterator<Item = FinishedSearch> {
             let mut earlier = ops.clone().filter(|op| follows(search, *op));
             earlier.any(|op| op == write || state.outcome(op) == Some(&Outcome::Found(Some(write))))
         };
-        let observed = log.from(0).filter(|(_, record)| is_observed(record.op));
-        let committed = observed.last().map_or(0, |(place, _)| place + 1);
+        let observed = log.records_from(0).filter(|(_, record)| is_observed(record.op));
+        let committed = observed.last().map_or(0, |(position, _)| position + 1);
         let concurrent = log
-            .from(committed)
+            .records_from(committed)
             .take_while(|(_, record)| !follows(record.op, search));
         let mut possible = vec![log.value_at(committed)];
         possible.extend(concurrent.map(|(_, record)| record.value));
@@ -353,24 +357,27 @@ const ONE_VERSION: Guarantee = Guarantee::Invariant("searches return one version
 const INDEXED: Guarantee = Guarantee::Invariant("every subspace holds the object");
 
 pub(crate) fn claim() -> Claim {
-    const FIVE: (u8, &str) = (5, "two subspaces");
-    let sound = &HYPERDEX;
+    const FIVE_NODES: (u8, &str) = (5, "two subspaces");
+    let protocol = &HYPERDEX;
     Claim {
         name: "hyperdex",
         sentence: "Operations by key are linearizable, and a search returns the committed version or a concurrent one. \
                    While the object moves between two regions, a search of both may return both versions or neither.",
         source: "Escriva, Wong, Sirer 2012",
         sizes: vec![
-            keeps(sound, Linearizable, "W|INM|DEL|RR", NO_CRASHES, 14_160),
-            keeps(sound, SEARCHES, "W;W|W|LIST", NO_CRASHES, 5_466),
-            keeps(sound, SEARCHES, "W;DEL|W|R;LIST", NO_CRASHES, 13_283),
-            keeps(sound, INDEXED, "W;W|DEL|W", NO_CRASHES, 1_778),
-            on(FIVE, keeps(sound, SEARCHES, "W;W|LIST", NO_CRASHES, 515)),
-            on(FIVE, keeps(sound, INDEXED, "W;W|DEL|W", NO_CRASHES, 3_884)),
-            large(keeps(sound, SEARCHES, "W|W|W|LIST", NO_CRASHES, 27_944)),
-            large(on(FIVE, keeps(sound, SEARCHES, "W;W|W|LIST", NO_CRASHES, 17_123))),
-            breaks(sound, FINDS_MOVING, "W;W|LIST", NO_CRASHES),
-            breaks(sound, ONE_VERSION, "W;W|LIST", NO_CRASHES),
+            keeps(protocol, Linearizable, "W|INM|DEL|RR", NO_CRASHES, 14_160),
+            keeps(protocol, SEARCHES, "W;W|W|LIST", NO_CRASHES, 5_466),
+            keeps(protocol, SEARCHES, "W;DEL|W|R;LIST", NO_CRASHES, 13_283),
+            keeps(protocol, INDEXED, "W;W|DEL|W", NO_CRASHES, 1_778),
+            with_nodes(FIVE_NODES, keeps(protocol, SEARCHES, "W;W|LIST", NO_CRASHES, 515)),
+            with_nodes(FIVE_NODES, keeps(protocol, INDEXED, "W;W|DEL|W", NO_CRASHES, 3_884)),
+            large(keeps(protocol, SEARCHES, "W|W|W|LIST", NO_CRASHES, 27_944)),
+            large(with_nodes(
+                FIVE_NODES,
+                keeps(protocol, SEARCHES, "W;W|W|LIST", NO_CRASHES, 17_123),
+            )),
+            breaks(protocol, FINDS_MOVING, "W;W|LIST", NO_CRASHES),
+            breaks(protocol, ONE_VERSION, "W;W|LIST", NO_CRASHES),
         ],
         mutants: vec![
             mutant(

@@ -78,9 +78,14 @@ impl Log {
         self.0.is_empty()
     }
 
-    /// The records from position `place` onwards, with their positions.
-    pub fn from(&self, place: usize) -> impl Iterator<Item = (usize, &Record)> {
-        self.0.iter().enumerate().skip(place)
+    /// The records from `position` onwards, with their positions.
+    pub fn records_from(&self, position: usize) -> impl Iterator<Item = (usize, &Record)> {
+        self.0.iter().enumerate().skip(position)
+    }
+
+    #[doc(hidden)]
+    pub fn from(&self, position: usize) -> impl Iterator<Item = (usize, &Record)> {
+        self.records_from(position)
     }
 
     /// Whether `shorter` is a prefix of this log.

@@ -2,6 +2,15 @@
 //!
 //! Each protocol is one file of pure state machines. A claim lists both the guarantees that the protocol keeps and
 //! those that it is known to violate, and the model checker verifies both.
+//!
+//! # Notation of the claims
+//!
+//! - A *size* is one search of the model checker: a protocol, a guarantee, a script and the faults that can occur.
+//!   `keeps` declares a size in which the guarantee holds, with its expected number of states, and `breaks` one in
+//!   which it is violated.
+//! - A [script](crate::operations::script), such as `W;R|W`, lists the operations of the clients, which `|` separates.
+//! - A *guard* is a condition that a guarantee depends on. A *mutant* is the protocol with one guard removed, selected
+//!   by a variant of the file's `Flaw` type. The model checker must find a violation in every mutant.
 
 /// A static reference to a copy of a protocol constant with one variant of its `Flaw` type.
 macro_rules! flawed {
@@ -66,16 +75,16 @@ fn keeps(
     subject: &'static dyn Subject,
     guarantee: Guarantee,
     script: &'static str,
-    harm: FaultProfile,
+    faults: FaultProfile,
     unique: usize,
 ) -> Size {
     Size {
         script,
-        about: harm.about(),
+        about: faults.description(),
         replicas: 3,
         particulars: WorldConfig::Bench(Trial {
             subject,
-            harm,
+            harm: faults,
             guarantee,
             verdict: Verdict::Kept,
             reductions: Reductions::All,
@@ -88,7 +97,7 @@ fn keeps(
 }
 
 /// The size with another number of nodes, and with a description of their arrangement for its title.
-fn on((replicas, about): (u8, &'static str), size: Size) -> Size {
+fn with_nodes((replicas, about): (u8, &'static str), size: Size) -> Size {
     Size {
         replicas,
         about,
@@ -105,19 +114,19 @@ fn large(size: Size) -> Size {
 }
 
 /// A size in which the guarantee is known to be violated. A breadth-first search finds the shortest counterexample.
-fn breaks(subject: &'static dyn Subject, guarantee: Guarantee, script: &'static str, harm: FaultProfile) -> Size {
+fn breaks(subject: &'static dyn Subject, guarantee: Guarantee, script: &'static str, faults: FaultProfile) -> Size {
     const STATES_MAX: usize = 20_000_000;
     Size {
         particulars: WorldConfig::Bench(Trial {
             subject,
-            harm,
+            harm: faults,
             guarantee,
             verdict: Verdict::Broken,
             reductions: Reductions::All,
         }),
         search: Search::Nearest(STATES_MAX),
         unique: None,
-        ..keeps(subject, guarantee, script, harm, 0)
+        ..keeps(subject, guarantee, script, faults, 0)
     }
 }
 

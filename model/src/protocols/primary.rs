@@ -8,6 +8,8 @@
 //!
 //! The register stays available with a single node, but failure detection must be accurate. A primary that is removed
 //! while it is alive does not notice, and continues to serve reads.
+//!
+//! The [parent module](super) explains the notation of the claims and mutants at the end of this file.
 
 use std::collections::BTreeMap;
 
@@ -75,21 +77,24 @@ impl PrimaryBackup {
             ctx.store();
             ctx.send_others(&Message::Update(node.version));
         }
-        let at_once = match self.flaw {
+        let responds_immediately = match self.flaw {
             Flaw::RespondsBeforeBackups => true,
             Flaw::ReadsDoNotWait => request.is_read(),
             Flaw::None | Flaw::TakesOverSilently => false,
         };
-        let number = if at_once { 0 } else { node.version.number };
+        let number = if responds_immediately { 0 } else { node.version.number };
         node.waiting.push((number, request.op, outcome));
         Self::release(node, ctx);
     }
 
     /// Sends the pending responses whose version all backups hold.
     fn release(node: &mut Node, ctx: &mut Context<'_, Message>) {
-        let held = |backup: u8| node.backed_up.get(&backup).copied().unwrap_or(0);
-        let everywhere = ctx.config.others(ctx.me).map(held).min().unwrap_or(u8::MAX);
-        let (ready, waiting) = node.waiting.drain(..).partition(|(number, ..)| *number <= everywhere);
+        let acknowledged_by = |backup: u8| node.backed_up.get(&backup).copied().unwrap_or(0);
+        let on_all_backups = ctx.config.others(ctx.me).map(acknowledged_by).min().unwrap_or(u8::MAX);
+        let (ready, waiting) = node
+            .waiting
+            .drain(..)
+            .partition(|(number, ..)| *number <= on_all_backups);
         node.waiting = waiting;
         for (_, op, outcome) in Vec::from_iter::<Vec<_>>(ready) {
             ctx.send(Party::Client(op), Message::Answer(outcome));

@@ -8,6 +8,8 @@
 //!
 //! Dynamo-style stores, including Garage, omit the write-back or perform it after the response. A read then observes
 //! all acknowledged writes, but may return an older value than an earlier read.
+//!
+//! The [parent module](super) explains the notation of the claims and mutants at the end of this file.
 
 use std::mem;
 
@@ -28,8 +30,8 @@ pub struct Quorum {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Reads {
-    AtOnce,
-    WrittenBack,
+    WithoutWriteBack,
+    WithWriteBack,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -40,9 +42,9 @@ enum Flaw {
     NewestNotKept,
 }
 
-const PLAIN: Quorum = Quorum::new(Reads::AtOnce, Flaw::None);
+const PLAIN: Quorum = Quorum::new(Reads::WithoutWriteBack, Flaw::None);
 /// The published protocol.
-pub const ABD: Quorum = Quorum::new(Reads::WrittenBack, Flaw::None);
+pub const ABD: Quorum = Quorum::new(Reads::WithWriteBack, Flaw::None);
 
 /// A value and its tag: a number, and the writer to break ties.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -88,7 +90,7 @@ impl Quorum {
     fn store(&self, client: &mut Client, ctx: &mut Context<'_, Message>) -> Option<Outcome> {
         let (value, outcome) = client.request.apply(client.newest.value);
         let is_read = client.request.is_read();
-        if is_read && self.reads == Reads::AtOnce {
+        if is_read && self.reads == Reads::WithoutWriteBack {
             return Some(outcome);
         }
         if !is_read {
@@ -101,11 +103,11 @@ impl Quorum {
     }
 
     fn is_enough(&self, client: &Client, ctx: &Context<'_, Message>) -> bool {
-        let fewer = match (&client.phase, &self.flaw) {
+        let skipped = match (&client.phase, &self.flaw) {
             (Phase::Querying, Flaw::QueriedBelowMajority) | (Phase::Storing(_), Flaw::StoredBelowMajority) => 1,
             (_, Flaw::None | Flaw::QueriedBelowMajority | Flaw::StoredBelowMajority | Flaw::NewestNotKept) => 0,
         };
-        client.responded.count() >= ctx.config.majority() - fewer
+        client.responded.count() >= ctx.config.majority() - skipped
     }
 }
 
@@ -178,8 +180,8 @@ impl Protocol for Quorum {
 }
 
 pub(crate) fn plain() -> Claim {
-    const BELOW_MAJORITY: Quorum = Quorum::new(Reads::AtOnce, Flaw::QueriedBelowMajority);
-    const OVERWRITES_NEWER: Quorum = Quorum::new(Reads::AtOnce, Flaw::NewestNotKept);
+    const BELOW_MAJORITY: Quorum = Quorum::new(Reads::WithoutWriteBack, Flaw::QueriedBelowMajority);
+    const OVERWRITES_NEWER: Quorum = Quorum::new(Reads::WithoutWriteBack, Flaw::NewestNotKept);
     Claim {
         name: "quorums",
         sentence: "Read and write quorums without write-back: a read returns the last acknowledged write or a later one, \
@@ -207,7 +209,7 @@ pub(crate) fn plain() -> Claim {
 }
 
 pub(crate) fn abd() -> Claim {
-    const BELOW_MAJORITY: Quorum = Quorum::new(Reads::WrittenBack, Flaw::StoredBelowMajority);
+    const BELOW_MAJORITY: Quorum = Quorum::new(Reads::WithWriteBack, Flaw::StoredBelowMajority);
     Claim {
         name: "abd",
         sentence: "A register on majorities whose reads write back what they return is linearizable.",

@@ -1,11 +1,13 @@
 //! The Trellis register on the workbench, for comparison with the other protocols.
 //!
 //! This module is only an adapter. As in a real cluster, nodes run `register::Cell::serve`, and clients run the
-//! attempts of `trellis_spec::register`. An operation can retry once with a new stamp, and clocks follow the order of
-//! the script.
+//! attempts of `trellis_spec::register`. An operation can retry once with a new stamp (its Paxos ballot), and clocks
+//! follow the order of the script.
 //!
 //! `docs/design/register.md` describes the protocol and its claims. Those are checked in a much richer world, with
 //! coordinator crashes, timeouts, restarts and layout changes.
+//!
+//! The [parent module](super) explains the notation of the claims and mutants at the end of this file.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -26,7 +28,7 @@ use crate::parts::Claim;
 use crate::workbench::guarantee::Guarantee::Linearizable;
 use crate::workbench::trial::NO_CRASHES;
 use crate::workbench::{Conditions, Context, Links, Membership, Party, Protocol, State};
-use crate::worlds::rows::show::{show_answer, show_call, show_cell};
+use crate::worlds::rows::show::{show_call, show_cell, show_reply};
 
 /// The register, with the guards that the rules `R` enable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -92,8 +94,8 @@ fn send_first_request(round: u32, call: Call, ctx: &mut Context<'_, Message>) {
 }
 
 /// Whether an accepted value includes an object's body.
-fn has_body(held: Option<&Accepted<RowValue>>) -> bool {
-    held.is_some_and(|held| matches!(held.content.live(), Some(RowValue::Object(_, Body::Here))))
+fn has_body(accepted: Option<&Accepted<RowValue>>) -> bool {
+    accepted.is_some_and(|accepted| matches!(accepted.content.live(), Some(RowValue::Object(_, Body::Here))))
 }
 
 impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
@@ -107,7 +109,7 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
 
     fn begin(&self, request: crate::workbench::Request, ctx: &mut Context<'_, Message>) -> Client {
         const GAP: u64 = 100;
-        let order = OperationSpec {
+        let spec = OperationSpec {
             kind: request.kind,
             key: Key(0),
             author: request.op,
@@ -119,10 +121,10 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
             matching: None,
         };
         let members = ctx.config.members.iter().map(|member| NodeId(u64::from(*member)));
-        let mut attempt = coordinator::<R>(&order, ReplicaSets::new(vec![members.collect()]));
+        let mut attempt = coordinator::<R>(&spec, ReplicaSets::new(vec![members.collect()]));
         let clock = (u64::from(request.op.0) + 1) * GAP;
         let step = attempt.start(Stamp::new(clock, u64::from(request.op.0) + 1));
-        let (round, _, call) = step.into_question().expect("every operation starts with a request");
+        let (round, _, call) = step.into_request().expect("every operation starts with a request");
         send_first_request(round, call, ctx);
         Client {
             attempt: SharedCoordinator::from(attempt),
@@ -150,11 +152,11 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
         message: Message,
         ctx: &mut Context<'_, Message>,
     ) -> Option<Outcome> {
-        let (Message::Answer(round, answer), Party::Node(node)) = (message, from) else {
+        let (Message::Answer(round, reply), Party::Node(node)) = (message, from) else {
             return None;
         };
         let mut attempt = client.attempt.fork();
-        let step = attempt.on_answer(round, NodeId(u64::from(node)), answer);
+        let step = attempt.on_answer(round, NodeId(u64::from(node)), reply);
         let outcome = client.advance(&mut *attempt, step, ctx);
         client.attempt = SharedCoordinator::from(attempt);
         outcome
@@ -165,7 +167,7 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
     }
 
     fn payload(message: &Message) -> usize {
-        let carries = match message {
+        let has_value = match message {
             Message::Ask(_, Call::Row(_, request)) => match request {
                 Request::Write(new) | Request::WriteBack(new) | Request::Accept(new) => has_body(Some(new)),
                 Request::Read(_) | Request::Prepare { .. } => false,
@@ -177,7 +179,7 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
             Message::Ask(_, Call::Scan(_) | Call::Pull(_)) => false,
             Message::Answer(_, CallReply::Scanned(_) | CallReply::Pulled(_) | CallReply::Refused(_)) => false,
         };
-        usize::from(carries)
+        usize::from(has_value)
     }
 
     fn invariant(&self, state: &State<Self>) -> bool {
@@ -187,7 +189,7 @@ impl<R: Rules + Eq + Hash + Send + Sync + 'static> Protocol for Register<R> {
     fn show_message(message: &Message) -> String {
         match message {
             Message::Ask(_, call) => show_call(call),
-            Message::Answer(_, answer) => show_answer(answer),
+            Message::Answer(_, reply) => show_reply(reply),
         }
     }
 

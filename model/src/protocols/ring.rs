@@ -12,6 +12,8 @@
 //! In this model, a shard has two replicas: shard 0 is on nodes 0 and 1, shard 1 on nodes 1 and 2, and shard 2 on nodes
 //! 2 and 0. The clients' register is in shard 0. A shard with a failed replica can commit nothing until its own
 //! sequencer has reconfigured it. At least one shard must therefore be intact, or none can be reconfigured.
+//!
+//! The [parent module](super) explains the notation of the claims and mutants at the end of this file.
 
 use super::elastic::{self, ELASTIC, Elastic};
 use super::{breaks, keeps, large, mutant};
@@ -103,7 +105,7 @@ impl Ring {
     /// remain.
     fn sequence(&self, node: &mut Node, shard: u8, ctx: &mut Context<'_, Message>) {
         let replica = &node.0[usize::from(shard)];
-        let under = replica.removed;
+        let sent_under = replica.removed;
         let next = (shard + 1) % self.shards;
         let decided = Elastic::value(&replica.next).map_or(0, |name| name.0);
         let is_trusted = |member: u8| Party::Node(member) == ctx.me || ctx.config.members.contains(&member);
@@ -113,13 +115,13 @@ impl Ring {
             .filter(|member| !is_trusted(*member));
         let removed = decided | suspects.map(|member| 1 << member).sum::<Removed>();
         let leaves_a_member = !config(next, removed).members.is_empty();
-        if config(shard, under).is_head(ctx.me) && removed != 0 && leaves_a_member {
+        if config(shard, sent_under).is_head(ctx.me) && removed != 0 && leaves_a_member {
             let request = Request {
                 op: OpIndex(removed),
                 kind: Kind::Write,
             };
-            self.run_on_register(node, Register::Next(shard), under, ctx, |elastic, kept, ctx| {
-                elastic.serve(kept, ctx.me, elastic::Message::Ask(request), ctx);
+            self.run_on_register(node, Register::Next(shard), sent_under, ctx, |elastic, state, ctx| {
+                elastic.serve(state, ctx.me, elastic::Message::Ask(request), ctx);
             });
         }
     }
@@ -133,8 +135,8 @@ impl Ring {
         }
         replica.removed = removed;
         for register in [Register::Clients(shard), Register::Next(shard)] {
-            self.run_on_register(node, register, removed, ctx, |elastic, kept, ctx| {
-                elastic.reconfigured(kept, &old, ctx);
+            self.run_on_register(node, register, removed, ctx, |elastic, state, ctx| {
+                elastic.reconfigured(state, &old, ctx);
             });
         }
         if self.inheritance == Inheritance::Finished {
@@ -142,18 +144,18 @@ impl Ring {
         }
     }
 
-    /// Runs a handler on a register, for a message that was sent under the configuration `under` of its shard.
+    /// Runs a handler on a register, for a message that was sent under the configuration `sent_under` of its shard.
     fn run_on_register(
         &self,
         node: &mut Node,
         register: Register,
-        under: Removed,
+        sent_under: Removed,
         ctx: &mut Context<'_, Message>,
         handler: impl FnOnce(&Elastic, &mut elastic::Node, &mut Context<'_, elastic::Message>),
     ) {
         let replica = &mut node.0[usize::from(register.shard())];
         let config = config(register.shard(), replica.removed);
-        let mut inner = Context::new(ctx.me, &config, epoch(under), ctx.nearest);
+        let mut inner = Context::new(ctx.me, &config, epoch(sent_under), ctx.nearest);
         match register {
             Register::Clients(_) => handler(&ELASTIC, &mut replica.clients, &mut inner),
             Register::Next(_) => handler(&self.sequencer, &mut replica.next, &mut inner),
@@ -163,8 +165,12 @@ impl Ring {
             (Register::Next(shard), Party::Client(name)) => self.announce((shard + 1) % self.shards, name.0, ctx),
             (Register::Next(_), Party::Node(_)) | (Register::Clients(_), _) => {
                 // Only a mutant sends messages under another configuration than its own.
-                let speaks_for = if sent.epoch == config.epoch { removed } else { under };
-                send(ctx, sent.to, Message::About(register, speaks_for, sent.message));
+                let outgoing_config = if sent.epoch == config.epoch {
+                    removed
+                } else {
+                    sent_under
+                };
+                send(ctx, sent.to, Message::About(register, outgoing_config, sent.message));
             }
         });
     }
@@ -237,8 +243,8 @@ impl Protocol for Ring {
         match message {
             Message::About(register, removed, message) => {
                 self.enter(node, register.shard(), removed, ctx);
-                self.run_on_register(node, register, removed, ctx, |elastic, kept, ctx| {
-                    elastic.serve(kept, from, message, ctx);
+                self.run_on_register(node, register, removed, ctx, |elastic, state, ctx| {
+                    elastic.serve(state, from, message, ctx);
                 });
             }
             Message::Decided(shard, removed) => self.enter(node, shard, removed, ctx),
@@ -272,12 +278,12 @@ impl Protocol for Ring {
 
     /// Once all live nodes know of all crashes and nothing is in flight, no shard has a crashed member.
     fn invariant(&self, state: &State<Self>) -> bool {
-        let living = || state.nodes.iter().flatten();
+        let alive = || state.nodes.iter().flatten();
         let newest = state.newest();
-        let is_informed = living().count() == newest.members.len() && living().all(|node| node.epoch == newest.epoch);
+        let is_informed = alive().count() == newest.members.len() && alive().all(|node| node.epoch == newest.epoch);
         let is_intact = |shard: u8| {
-            let known = living().map(|node| node.kept.0[usize::from(shard)].removed);
-            let removed = known.max_by_key(|removed| epoch(*removed)).unwrap_or(0);
+            let removed_sets = alive().map(|node| node.kept.0[usize::from(shard)].removed);
+            let removed = removed_sets.max_by_key(|removed| epoch(*removed)).unwrap_or(0);
             config(shard, removed)
                 .members
                 .iter()
@@ -307,9 +313,9 @@ impl Protocol for Ring {
             let clients = fields(&replica.clients).into_iter();
             let next = fields(&replica.next).into_iter();
             let next = next.map(|(name, words)| (format!("next {name}"), name_configurations(words)));
-            let kept = clients.chain(next).filter(|(_, words)| !words.is_empty());
-            let kept = kept.map(|(name, words)| format!("; {name} {words}"));
-            let shown = without(replica.removed) + &kept.collect::<String>();
+            let cells = clients.chain(next).filter(|(_, words)| !words.is_empty());
+            let cells = cells.map(|(name, words)| format!("; {name} {words}"));
+            let shown = without(replica.removed) + &cells.collect::<String>();
             (
                 format!("shard {shard}"),
                 shown.trim_start_matches([';', ' ']).to_owned(),

@@ -46,13 +46,18 @@ pub enum Engine {
 
 impl Engine {
     /// Returns the equivalent of `search` on this engine.
-    pub fn of(self, search: Search) -> Search {
+    pub fn equivalent(self, search: Search) -> Search {
         match (self, search) {
             (Engine::Own, Search::Exhaustive) => Search::Plain(usize::MAX),
-            (Engine::Own, Search::Nearest(most)) => Search::Plain(most),
+            (Engine::Own, Search::Nearest(max_states)) => Search::Plain(max_states),
             (Engine::Own, Search::Walks { .. } | Search::Biased { .. } | Search::Strides | Search::Plain(_)) => search,
             (Engine::Stateright, _) => search,
         }
+    }
+
+    #[doc(hidden)]
+    pub fn of(self, search: Search) -> Search {
+        self.equivalent(search)
     }
 }
 
@@ -84,25 +89,25 @@ pub struct Failure<W> {
 
 impl<W> Report<W> {
     /// Converts the counterexample, if there is one, to another representation.
-    pub fn map<V>(self, way: impl FnOnce(W) -> V) -> Report<V> {
+    pub fn map<V>(self, convert: impl FnOnce(W) -> V) -> Report<V> {
         let Report {
             unique,
             met,
             depth,
             failure,
-            never,
+            never: unreached,
             complete,
         } = self;
         let failure = failure.map(|failure| Failure {
             property: failure.property,
-            way: way(failure.way),
+            way: convert(failure.way),
         });
         Report {
             unique,
             met,
             depth,
             failure,
-            never,
+            never: unreached,
             complete,
         }
     }
@@ -111,12 +116,12 @@ impl<W> Report<W> {
         checker: &impl Checker<M>,
         search: Search,
         failure: Option<Failure<W>>,
-        never: Vec<&'static str>,
+        unreached: Vec<&'static str>,
     ) -> Self {
         let complete = failure.is_none()
             && match search {
                 Search::Exhaustive | Search::Strides => true,
-                Search::Nearest(most) => checker.state_count() < most,
+                Search::Nearest(max_states) => checker.state_count() < max_states,
                 Search::Walks { .. } | Search::Biased { .. } | Search::Plain(_) => false,
             };
         Report {
@@ -124,74 +129,74 @@ impl<W> Report<W> {
             met: checker.state_count(),
             depth: checker.max_depth(),
             failure,
-            never,
+            never: unreached,
             complete,
         }
     }
 }
 
-/// Searches any model. `way` converts the path of a counterexample for the report.
+/// Searches any model. `convert` converts the path of a counterexample for the report.
 ///
 /// A generic model has no weights for its actions, so [`Search::Biased`] takes uniformly random walks.
-pub(crate) fn explore<M, W>(model: M, search: Search, way: impl Fn(Path<M::State, M::Action>) -> W) -> Report<W>
+pub(crate) fn explore<M, W>(model: M, search: Search, convert: impl Fn(Path<M::State, M::Action>) -> W) -> Report<W>
 where
     M: Model + Send + Sync + 'static,
     M::State: Clone + Debug + PartialEq + Hash + Send + Sync,
     M::Action: Clone + Debug + PartialEq + Send + Sync,
 {
-    if let Search::Plain(most) = search {
-        return plain(&model, engine::search(&model, most), way);
+    if let Search::Plain(max_states) = search {
+        return report_of_builtin_engine(&model, engine::search(&model, max_states), convert);
     }
     let properties = model.properties();
     let builder = model.checker().threads(1).finish_when(HasDiscoveries::AnyFailures);
     match search {
         Search::Exhaustive | Search::Strides | Search::Plain(_) => {
-            report(&properties, search, &builder.spawn_dfs().join(), way)
+            report_of_checker(&properties, search, &builder.spawn_dfs().join(), convert)
         }
-        Search::Nearest(most) => {
-            let nearest = builder.target_state_count(most);
-            report(&properties, search, &nearest.spawn_bfs().join(), way)
+        Search::Nearest(max_states) => {
+            let nearest = builder.target_state_count(max_states);
+            report_of_checker(&properties, search, &nearest.spawn_bfs().join(), convert)
         }
         Search::Walks { seed, states } | Search::Biased { seed, walks: states } => {
             let walks = builder.target_state_count(states);
-            report(
+            report_of_checker(
                 &properties,
                 search,
                 &walks.spawn_simulation(seed, UniformChooser).join(),
-                way,
+                convert,
             )
         }
     }
 }
 
 /// Converts a result of the built-in engine into a report. A counterexample is replayed to obtain its path.
-fn plain<M: Model, W>(
+fn report_of_builtin_engine<M: Model, W>(
     model: &M,
-    found: Found<M::State, M::Action>,
-    way: impl Fn(Path<M::State, M::Action>) -> W,
+    result: Found<M::State, M::Action>,
+    convert: impl Fn(Path<M::State, M::Action>) -> W,
 ) -> Report<W>
 where
     M::State: PartialEq,
     M::Action: PartialEq,
 {
-    let walked = |Violation {
-                      property,
-                      start,
-                      actions,
-                  }| {
+    let to_failure = |Violation {
+                          property,
+                          start,
+                          actions,
+                      }| {
         let path = Path::from_actions(model, start, &actions).expect("the engine found this path");
         Failure {
             property,
-            way: way(path),
+            way: convert(path),
         }
     };
     Report {
-        unique: found.unique,
-        met: found.starts + found.transitions,
-        depth: found.depth,
-        failure: found.violation.map(walked),
-        never: found.never,
-        complete: found.complete,
+        unique: result.unique,
+        met: result.starts + result.transitions,
+        depth: result.depth,
+        failure: result.violation.map(to_failure),
+        never: result.never,
+        complete: result.complete,
     }
 }
 
@@ -211,30 +216,30 @@ impl Rng {
     }
 }
 
-fn report<M: Model, W>(
+fn report_of_checker<M: Model, W>(
     properties: &[Property<M>],
     search: Search,
     checker: &impl Checker<M>,
-    way: impl Fn(Path<M::State, M::Action>) -> W,
+    convert: impl Fn(Path<M::State, M::Action>) -> W,
 ) -> Report<W>
 where
     M::State: Clone + PartialEq,
     M::Action: Clone + PartialEq,
 {
     let mut failure = None;
-    let mut never = Vec::new();
+    let mut unreached = Vec::new();
     for property in properties {
-        let found = checker.discovery(property.name);
-        match (property.expectation.discovery_is_failure(), found) {
+        let discovery = checker.discovery(property.name);
+        match (property.expectation.discovery_is_failure(), discovery) {
             (true, Some(path)) => {
                 failure = failure.or(Some(Failure {
                     property: property.name,
-                    way: way(path),
+                    way: convert(path),
                 }));
             }
-            (false, None) => never.push(property.name),
+            (false, None) => unreached.push(property.name),
             (true, None) | (false, Some(_)) => {}
         }
     }
-    Report::new(checker, search, failure, never)
+    Report::new(checker, search, failure, unreached)
 }

@@ -55,58 +55,58 @@ pub struct Violation<S, A> {
     pub actions: Vec<A>,
 }
 
-/// Checks up to `most` states breadth first, and stops at the first one that violates an `always` property.
-pub fn search<M>(model: &M, most: usize) -> Found<M::State, M::Action>
+/// Checks up to `max_states` states breadth first, and stops at the first one that violates an `always` property.
+pub fn search<M>(model: &M, max_states: usize) -> Found<M::State, M::Action>
 where
     M: Model,
     M::State: Clone + PartialEq + Hash,
     M::Action: Clone,
 {
     let properties = model.properties();
-    let mut held = vec![false; properties.len()];
-    let mut seen = Visited::default();
+    let mut has_held = vec![false; properties.len()];
+    let mut visited = Visited::default();
     model.init_states().into_iter().for_each(|state| {
         if model.within_boundary(&state) {
-            seen.visit(state, None);
+            visited.visit(state, None);
         }
     });
-    let (starts, mut depth, mut violation, mut next) = (seen.met, 0, None, 0);
-    while violation.is_none() && next < seen.states.len().min(most) {
-        depth = depth.max(seen.states[next].depth);
-        match check_properties(model, &properties, &mut held, &seen.states[next].state) {
-            Some(property) => violation = Some(seen.path_to(property, next)),
-            None => seen.expand(model, next),
+    let (starts, mut depth, mut violation, mut next) = (visited.visits, 0, None, 0);
+    while violation.is_none() && next < visited.states.len().min(max_states) {
+        depth = depth.max(visited.states[next].depth);
+        match check_properties(model, &properties, &mut has_held, &visited.states[next].state) {
+            Some(property) => violation = Some(visited.path_to(property, next)),
+            None => visited.expand(model, next),
         }
         next += 1;
     }
-    let never = properties.iter().zip(held).filter(|(_, held)| !held);
+    let unreached = properties.iter().zip(has_held).filter(|(_, has_held)| !has_held);
     Found {
         starts,
-        unique: seen.states.len(),
-        transitions: seen.met - starts,
+        unique: visited.states.len(),
+        transitions: visited.visits - starts,
         depth,
-        alike: seen.alike,
-        complete: violation.is_none() && next == seen.states.len(),
-        never: never.map(|(property, _)| property.name).collect(),
+        alike: visited.collisions,
+        complete: violation.is_none() && next == visited.states.len(),
+        never: unreached.map(|(property, _)| property.name).collect(),
         violation,
     }
 }
 
-/// Returns the first `always` property that `state` violates. Sets the entry in `held` of each property that holds.
+/// Returns the first `always` property that `state` violates. Sets the entry in `has_held` of each property that holds.
 fn check_properties<M: Model>(
     model: &M,
     properties: &[Property<M>],
-    held: &mut [bool],
+    has_held: &mut [bool],
     state: &M::State,
 ) -> Option<&'static str> {
-    for (property, held) in properties.iter().zip(held) {
+    for (property, has_held) in properties.iter().zip(has_held) {
         let holds = match property.expectation {
             // One example is enough for a `sometimes` property.
-            Expectation::Sometimes if *held => continue,
+            Expectation::Sometimes if *has_held => continue,
             Expectation::Always | Expectation::Sometimes => (property.condition)(model, state),
             Expectation::Eventually => true,
         };
-        *held |= holds;
+        *has_held |= holds;
         if property.expectation == Expectation::Always && !holds {
             return Some(property.name);
         }
@@ -119,15 +119,15 @@ struct Visited<S, A> {
     states: Vec<VisitedState<S, A>>,
     /// The indices in `states` for each hash.
     by_hash: HashMap<u64, Vec<usize>>,
-    met: usize,
-    alike: usize,
+    visits: usize,
+    collisions: usize,
 }
 
 struct VisitedState<S, A> {
     state: S,
     depth: usize,
     /// The index of the preceding state and the action taken there, or `None` for an initial state.
-    from: Option<(usize, A)>,
+    parent: Option<(usize, A)>,
 }
 
 impl<S, A> Default for Visited<S, A> {
@@ -135,53 +135,53 @@ impl<S, A> Default for Visited<S, A> {
         Visited {
             states: Vec::new(),
             by_hash: HashMap::new(),
-            met: 0,
-            alike: 0,
+            visits: 0,
+            collisions: 0,
         }
     }
 }
 
 impl<S: Clone + PartialEq + Hash, A: Clone> Visited<S, A> {
-    fn visit(&mut self, state: S, from: Option<(usize, A)>) {
-        self.met += 1;
+    fn visit(&mut self, state: S, parent: Option<(usize, A)>) {
+        self.visits += 1;
         let mut hasher = DefaultHasher::new();
         state.hash(&mut hasher);
         let by_hash = self.by_hash.entry(hasher.finish()).or_default();
-        if by_hash.iter().any(|place| self.states[*place].state == state) {
+        if by_hash.iter().any(|index| self.states[*index].state == state) {
             return;
         }
-        self.alike += usize::from(!by_hash.is_empty());
+        self.collisions += usize::from(!by_hash.is_empty());
         by_hash.push(self.states.len());
-        let before = from.as_ref().map_or(0, |(before, _)| self.states[*before].depth);
+        let parent_depth = parent.as_ref().map_or(0, |(index, _)| self.states[*index].depth);
         self.states.push(VisitedState {
             state,
-            depth: before + 1,
-            from,
+            depth: parent_depth + 1,
+            parent,
         });
     }
 
-    fn expand<M: Model<State = S, Action = A>>(&mut self, model: &M, at: usize) {
+    fn expand<M: Model<State = S, Action = A>>(&mut self, model: &M, index: usize) {
         let mut actions = Vec::new();
-        model.actions(&self.states[at].state, &mut actions);
+        model.actions(&self.states[index].state, &mut actions);
         for action in actions {
-            let next = model.next_state(&self.states[at].state, action.clone());
+            let next = model.next_state(&self.states[index].state, action.clone());
             if let Some(next) = next.filter(|next| model.within_boundary(next)) {
-                self.visit(next, Some((at, action)));
+                self.visit(next, Some((index, action)));
             }
         }
     }
 
-    /// Returns the path on which the state at index `at` was first reached.
-    fn path_to(&self, property: &'static str, mut at: usize) -> Violation<S, A> {
+    /// Returns the path on which the state at index `index` was first reached.
+    fn path_to(&self, property: &'static str, mut index: usize) -> Violation<S, A> {
         let mut actions = Vec::new();
-        while let Some((before, action)) = &self.states[at].from {
+        while let Some((parent, action)) = &self.states[index].parent {
             actions.push(action.clone());
-            at = *before;
+            index = *parent;
         }
         actions.reverse();
         Violation {
             property,
-            start: self.states[at].state.clone(),
+            start: self.states[index].state.clone(),
             actions,
         }
     }

@@ -7,6 +7,8 @@
 //! Real time matters only in determining which operations returned before others started. A history is valid if its
 //! operations have a total order in which each sees the state that its predecessors left, and in which all effects of
 //! an operation precede every operation that started after it returned. The checker tries every order.
+//!
+//! *Strict mode* is [`WriteMode::Strict`]. `docs/design/register.md` describes the register.
 
 use trellis_spec::register::WriteMode;
 
@@ -34,18 +36,23 @@ pub struct Entry {
 }
 
 /// Returns whether a history satisfies the specification.
-pub fn holds(entries: &[Entry], keys: u8, mode: WriteMode) -> bool {
+pub fn is_valid(entries: &[Entry], keys: u8, mode: WriteMode) -> bool {
     (0..keys).all(|key| {
-        let on_key: Vec<Event> = entries
+        let events: Vec<Event> = entries
             .iter()
-            .filter_map(|entry| event(entry, Key(key), mode))
+            .filter_map(|entry| event_on_key(entry, Key(key), mode))
             .collect();
-        let order = Order {
-            events: &on_key,
-            applied: vec![0; on_key.len()],
+        let order = Linearization {
+            events: &events,
+            applied: vec![0; events.len()],
         };
-        order.exists(None, Bucket::Active)
+        order.can_complete(None, Bucket::Active)
     })
+}
+
+#[doc(hidden)]
+pub fn holds(entries: &[Entry], keys: u8, mode: WriteMode) -> bool {
+    is_valid(entries, keys, mode)
 }
 
 /// An operation, restricted to one key.
@@ -74,18 +81,20 @@ enum Bucket {
     Deleted,
 }
 
-fn event(entry: &Entry, key: Key, mode: WriteMode) -> Option<Event> {
-    let everywhere = matches!(entry.kind, Kind::List | Kind::DropBucket);
-    if entry.key != key && !everywhere {
+fn event_on_key(entry: &Entry, key: Key, mode: WriteMode) -> Option<Event> {
+    let affects_all_keys = matches!(entry.kind, Kind::List | Kind::DropBucket);
+    if entry.key != key && !affects_all_keys {
         return None;
     }
     let written = Some(entry.author);
     let effect = match (entry.kind, &entry.outcome) {
         (_, Some(Outcome::Nothing)) => return None,
         (_, Some(Outcome::Found(found))) => Effect::Find(*found),
-        (_, Some(Outcome::Listed(rows))) => {
-            Effect::Find(rows.iter().find(|(listed, _)| *listed == key).map(|(_, by)| *by))
-        }
+        (_, Some(Outcome::Listed(rows))) => Effect::Find(
+            rows.iter()
+                .find(|(listed, _)| *listed == key)
+                .map(|(_, writer)| *writer),
+        ),
         (Kind::Put(condition) | Kind::Remove(condition), Some(Outcome::Refused(found))) => {
             Effect::Refuse(condition, *found)
         }
@@ -110,15 +119,16 @@ fn event(entry: &Entry, key: Key, mode: WriteMode) -> Option<Event> {
     })
 }
 
-struct Order<'a> {
+/// A prefix of a total order of the events.
+struct Linearization<'a> {
     events: &'a [Event],
     /// How often each event appears in the order so far.
     applied: Vec<u8>,
 }
 
-impl Order<'_> {
+impl Linearization<'_> {
     /// Returns whether the order can be completed, given the current object and the state of the bucket.
-    fn exists(&self, object: Option<OpIndex>, bucket: Bucket) -> bool {
+    fn can_complete(&self, object: Option<OpIndex>, bucket: Bucket) -> bool {
         let is_placed = |(event, applied): (&Event, &u8)| !event.certain || *applied > 0;
         if self.events.iter().zip(&self.applied).all(is_placed) {
             return true;
@@ -126,17 +136,17 @@ impl Order<'_> {
         (0..self.events.len()).any(|next| {
             self.may_follow(next)
                 && self
-                    .results(next, object, bucket)
+                    .successors(next, object, bucket)
                     .into_iter()
                     .flatten()
                     .any(|(object, bucket)| {
                         let mut applied = self.applied.clone();
                         applied[next] += 1;
-                        let rest = Order {
+                        let rest = Linearization {
                             events: self.events,
                             applied,
                         };
-                        rest.exists(object, bucket)
+                        rest.can_complete(object, bucket)
                     })
         })
     }
@@ -144,22 +154,27 @@ impl Order<'_> {
     /// Returns whether real-time order and the limit on repetitions allow `next` as the next event.
     fn may_follow(&self, next: usize) -> bool {
         let event = &self.events[next];
-        let is_over = self
+        let is_too_late = self
             .events
             .iter()
             .zip(&self.applied)
             .any(|(later, applied)| *applied > 0 && later.after & bit(event.op) != 0);
-        let waits = self
+        let is_too_early = self
             .events
             .iter()
             .zip(&self.applied)
             .any(|(earlier, applied)| *applied == 0 && earlier.certain && event.after & bit(earlier.op) != 0);
-        self.applied[next] < event.max_applications && !is_over && !waits
+        self.applied[next] < event.max_applications && !is_too_late && !is_too_early
     }
 
     /// Returns the states that can result from `next`. There are none if the event is inconsistent with the current
     /// state.
-    fn results(&self, next: usize, object: Option<OpIndex>, bucket: Bucket) -> [Option<(Option<OpIndex>, Bucket)>; 2] {
+    fn successors(
+        &self,
+        next: usize,
+        object: Option<OpIndex>,
+        bucket: Bucket,
+    ) -> [Option<(Option<OpIndex>, Bucket)>; 2] {
         let event = &self.events[next];
         let is_active = bucket == Bucket::Active;
         let result = match &event.effect {

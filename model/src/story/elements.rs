@@ -1,4 +1,6 @@
 //! The elements from which transcripts and diagrams are built: node names, events and state tables.
+//!
+//! A *column* is the position of a replica in a state.
 
 use std::fmt::{self, Display};
 
@@ -11,8 +13,13 @@ pub struct Names(Vec<char>);
 
 impl Names {
     /// Names the replicas A, B, C, … in column order.
-    pub fn plain(replicas: u8) -> Self {
+    pub fn letters(replicas: u8) -> Self {
         Names(('A'..).take(replicas.into()).collect())
+    }
+
+    #[doc(hidden)]
+    pub fn plain(replicas: u8) -> Self {
+        Self::letters(replicas)
     }
 
     /// Names the nodes 0, 1, 2, …, for worlds whose messages refer to nodes by number.
@@ -25,10 +32,10 @@ impl Names {
         self.0.get(usize::from(column)).copied().unwrap_or('?')
     }
 
-    /// Returns the names in the order that results from sorting the columns in `moved`.
-    pub fn sorted<T: Ord>(&self, moved: &[T]) -> Self {
-        let mut order: Vec<usize> = (0..moved.len()).collect();
-        order.sort_by(|left, right| moved[*left].cmp(&moved[*right]));
+    /// Returns the names in the order that results from sorting the columns in `columns`.
+    pub fn sorted<T: Ord>(&self, columns: &[T]) -> Self {
+        let mut order: Vec<usize> = (0..columns.len()).collect();
+        order.sort_by(|left, right| columns[*left].cmp(&columns[*right]));
         Names(order.into_iter().map(|column| self.0[column]).collect())
     }
 
@@ -103,11 +110,11 @@ pub struct Table {
 /// Fits each column to its content. If a line would be too long, the widest columns are wrapped.
 impl Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const BETWEEN: &str = " | ";
+        const SEPARATOR: &str = " | ";
         let lines = || std::iter::once(&self.head).chain(&self.rows);
         let widths = (0..self.head.len()).map(|column| lines().map(|line| line[column].chars().count()).max());
         let mut widths: Vec<usize> = widths.map(Option::unwrap_or_default).collect();
-        while widths.iter().map(|width| width + BETWEEN.len()).sum::<usize>() > WIDTH + BETWEEN.len() {
+        while widths.iter().map(|width| width + SEPARATOR.len()).sum::<usize>() > WIDTH + SEPARATOR.len() {
             let Some(widest) = widths.iter_mut().max().filter(|widest| **widest > 0) else {
                 break;
             };
@@ -119,24 +126,24 @@ impl Display for Table {
                 .zip(&widths)
                 .map(|(cell, width)| wrap_words(cell, *width))
                 .collect();
-            for at in 0..cells.iter().map(Vec::len).max().unwrap_or_default() {
-                let pieces = cells.iter().zip(&widths).map(|(cell, width)| {
-                    let piece = cell.get(at).map_or("", String::as_str);
-                    format!("{piece:<width$}")
+            for line_index in 0..cells.iter().map(Vec::len).max().unwrap_or_default() {
+                let fragments = cells.iter().zip(&widths).map(|(cell, width)| {
+                    let fragment = cell.get(line_index).map_or("", String::as_str);
+                    format!("{fragment:<width$}")
                 });
-                writeln!(f, "{}", pieces.collect::<Vec<_>>().join(BETWEEN).trim_end())?;
+                writeln!(f, "{}", fragments.collect::<Vec<_>>().join(SEPARATOR).trim_end())?;
             }
         }
         f.write_str(&self.below.join("\n"))
     }
 }
 
-/// Wraps text into lines of at most `letters` characters. A longer word gets its own line.
-pub(crate) fn wrap_words(text: &str, letters: usize) -> Vec<String> {
+/// Wraps text into lines of at most `max_chars` characters. A longer word gets its own line.
+pub(crate) fn wrap_words(text: &str, max_chars: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         match lines.last_mut() {
-            Some(line) if line.chars().count() + 1 + word.chars().count() <= letters => {
+            Some(line) if line.chars().count() + 1 + word.chars().count() <= max_chars => {
                 line.push(' ');
                 line.push_str(word);
             }

@@ -51,8 +51,8 @@ impl Diagram {
     }
 
     /// Returns the participants to draw. The one for delayed messages is omitted if there are no such messages.
-    pub(crate) fn drawn(&self) -> impl Iterator<Item = &(Party, String)> {
-        let is_late = |event: &Event| {
+    pub(crate) fn visible_parties(&self) -> impl Iterator<Item = &(Party, String)> {
+        let is_delayed = |event: &Event| {
             matches!(
                 event,
                 Event::Message {
@@ -61,14 +61,14 @@ impl Diagram {
                 }
             )
         };
-        let any_late = self.events.iter().any(is_late);
-        let drawn = move |(party, _): &&(Party, String)| any_late || *party != Party::UnderWay;
-        self.parties.iter().filter(drawn)
+        let any_delayed = self.events.iter().any(is_delayed);
+        let is_visible = move |(party, _): &&(Party, String)| any_delayed || *party != Party::UnderWay;
+        self.parties.iter().filter(is_visible)
     }
 
-    fn over(&self, over: NoteScope) -> String {
-        let ends = (self.drawn().next(), self.drawn().last());
-        match (over, ends) {
+    fn note_span(&self, scope: NoteScope) -> String {
+        let ends = (self.visible_parties().next(), self.visible_parties().last());
+        match (scope, ends) {
             (NoteScope::One(party), _) => id(party),
             (NoteScope::All, (Some((first, _)), Some((last, _)))) => format!("{},{}", id(*first), id(*last)),
             (NoteScope::All, (None, _) | (_, None)) => String::new(),
@@ -79,7 +79,7 @@ impl Diagram {
 impl fmt::Display for Diagram {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "sequenceDiagram\n    title {}", escaped(&self.title))?;
-        for (party, name) in self.drawn() {
+        for (party, name) in self.visible_parties() {
             writeln!(f, "    participant {} as {}", id(*party), escaped(name))?;
         }
         for event in &self.events {
@@ -87,7 +87,7 @@ impl fmt::Display for Diagram {
                 Event::Message { from, to, line, text } => {
                     writeln!(f, "    {}{}{}: {}", id(*from), arrow(*line), id(*to), escaped(text))?;
                 }
-                Event::Note(over, text) => writeln!(f, "    Note over {}: {}", self.over(*over), escaped(text))?,
+                Event::Note(scope, text) => writeln!(f, "    Note over {}: {}", self.note_span(*scope), escaped(text))?,
             }
         }
         Ok(())

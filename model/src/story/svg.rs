@@ -45,7 +45,7 @@ impl<'a> Picture<'a> {
 
 impl Display for Picture<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let mut canvas = Canvas::of(self.diagram);
+        let mut canvas = Canvas::new(self.diagram);
         canvas.heading(self.diagram.title());
         let (top, lifelines) = (canvas.y, canvas.parties());
         for event in self.diagram.events() {
@@ -64,26 +64,27 @@ impl Display for Picture<'_> {
             f,
             "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" viewBox=\"0 0 {width} \
              {height}\"><style>{STYLE}</style>{MARKERS}{lines}{}</svg>",
-            canvas.drawn
+            canvas.markup
         )
     }
 }
 
+/// An SVG image that is being drawn from top to bottom.
 struct Canvas {
     parties: Vec<(Party, String)>,
-    drawn: String,
+    markup: String,
     width: usize,
     /// The vertical position in pixels at which drawing continues.
     y: usize,
 }
 
 impl Canvas {
-    fn of(diagram: &Diagram) -> Self {
-        let parties: Vec<(Party, String)> = diagram.drawn().cloned().collect();
+    fn new(diagram: &Diagram) -> Self {
+        let parties: Vec<(Party, String)> = diagram.visible_parties().cloned().collect();
         Canvas {
             width: 2 * MARGIN_PX + parties.len() * COLUMN_PX,
             parties,
-            drawn: String::new(),
+            markup: String::new(),
             y: MARGIN_PX,
         }
     }
@@ -97,24 +98,24 @@ impl Canvas {
     /// Draws the participants, and returns the x coordinates of their lifelines.
     fn parties(&mut self) -> Vec<usize> {
         let names: Vec<String> = self.parties.iter().map(|(_, name)| name.clone()).collect();
-        let middles: Vec<usize> = (0..names.len()).map(middle).collect();
+        let centers: Vec<usize> = (0..names.len()).map(column_center).collect();
         let lines = names.iter().map(|name| wrapped(name, COLUMN_PX - 30).len()).max();
         let height = lines.unwrap_or(1) * LINE_PX + 8;
-        for (name, x) in names.iter().zip(&middles) {
-            self.boxed("party", (x - COLUMN_PX / 2 + 8, COLUMN_PX - 16, height), name);
+        for (name, x) in names.iter().zip(&centers) {
+            self.text_box("party", (x - COLUMN_PX / 2 + 8, COLUMN_PX - 16, height), name);
         }
         self.y += height + 8;
-        middles
+        centers
     }
 
     fn event(&mut self, event: &Event) {
         match event {
             Event::Message { from, to, line, text } => {
-                let (from, to) = (self.place(*from), self.place(*to));
+                let (from, to) = (self.lifeline_x(*from), self.lifeline_x(*to));
                 self.message(from, to, *line, text);
             }
             Event::Note(NoteScope::One(party), text) => {
-                let x = self.place(*party) - COLUMN_PX / 2 + 8;
+                let x = self.lifeline_x(*party) - COLUMN_PX / 2 + 8;
                 self.note(x, COLUMN_PX - 16, text);
             }
             Event::Note(NoteScope::All, text) => self.note(MARGIN_PX, self.width - 2 * MARGIN_PX, text),
@@ -128,9 +129,9 @@ impl Canvas {
             Line::LostAnswer => ("lost", "cross"),
         };
         let width = from.abs_diff(to).max(COLUMN_PX) - 10;
-        for piece in wrapped(text, width) {
+        for text_line in wrapped(text, width) {
             self.y += LINE_PX;
-            self.text("label", "middle", from.midpoint(to), self.y, &piece);
+            self.text("label", "middle", from.midpoint(to), self.y, &text_line);
         }
         self.y += 5;
         let y = self.y;
@@ -141,14 +142,14 @@ impl Canvas {
         } else {
             format!("M{from} {y}H{to}")
         };
-        self.drawn += &format!("<path class=\"{class}\" d=\"{path_data}\" marker-end=\"url(#{marker})\"/>");
+        self.markup += &format!("<path class=\"{class}\" d=\"{path_data}\" marker-end=\"url(#{marker})\"/>");
         self.y += 5;
     }
 
     fn note(&mut self, x: usize, width: usize, text: &str) {
         self.y += 4;
         let height = wrapped(text, width - 14).len() * LINE_PX + 8;
-        self.boxed("note", (x, width, height), text);
+        self.text_box("note", (x, width, height), text);
         self.y += height + 4;
     }
 
@@ -160,41 +161,47 @@ impl Canvas {
             let lines = row.iter().map(|cell| wrapped(cell, width - 14).len()).max();
             let height = lines.unwrap_or(1) * LINE_PX + 8;
             for (index, cell) in row.iter().enumerate() {
-                self.boxed(class, (MARGIN_PX + index * width, width, height), cell);
+                self.text_box(class, (MARGIN_PX + index * width, width, height), cell);
             }
             self.y += height;
         }
         for line in &table.below {
-            for piece in wrapped(line, self.width - 2 * MARGIN_PX) {
+            for text_line in wrapped(line, self.width - 2 * MARGIN_PX) {
                 self.y += LINE_PX;
-                self.text("label", "start", MARGIN_PX, self.y, &piece);
+                self.text("label", "start", MARGIN_PX, self.y, &text_line);
             }
         }
     }
 
     /// Draws a box with text, whose top edge is at the current vertical position.
-    fn boxed(&mut self, class: &str, (x, width, height): (usize, usize, usize), text: &str) {
+    fn text_box(&mut self, class: &str, (x, width, height): (usize, usize, usize), text: &str) {
         let top = self.y;
-        self.drawn +=
+        self.markup +=
             &format!("<rect class=\"{class}\" x=\"{x}\" y=\"{top}\" width=\"{width}\" height=\"{height}\" rx=\"2\"/>");
-        for (index, piece) in wrapped(text, width - 14).into_iter().enumerate() {
-            self.text("label", "middle", x + width / 2, top + (index + 1) * LINE_PX, &piece);
+        for (index, text_line) in wrapped(text, width - 14).into_iter().enumerate() {
+            self.text(
+                "label",
+                "middle",
+                x + width / 2,
+                top + (index + 1) * LINE_PX,
+                &text_line,
+            );
         }
     }
 
     fn text(&mut self, class: &str, anchor: &str, x: usize, y: usize, text: &str) {
         let text = escaped(text);
-        self.drawn += &format!("<text class=\"{class}\" text-anchor=\"{anchor}\" x=\"{x}\" y=\"{y}\">{text}</text>");
+        self.markup += &format!("<text class=\"{class}\" text-anchor=\"{anchor}\" x=\"{x}\" y=\"{y}\">{text}</text>");
     }
 
     /// Returns the x coordinate of a participant's lifeline.
-    fn place(&self, party: Party) -> usize {
-        let index = self.parties.iter().position(|(found, _)| *found == party);
-        middle(index.unwrap_or_default())
+    fn lifeline_x(&self, party: Party) -> usize {
+        let index = self.parties.iter().position(|(other, _)| *other == party);
+        column_center(index.unwrap_or_default())
     }
 }
 
-fn middle(index: usize) -> usize {
+fn column_center(index: usize) -> usize {
     MARGIN_PX + index * COLUMN_PX + COLUMN_PX / 2
 }
 
@@ -205,11 +212,11 @@ pub fn wrapped(text: &str, width_px: usize) -> Vec<String> {
 
 /// Escapes text for XML, and replaces control characters with spaces.
 pub fn escaped(text: &str) -> String {
-    let plain = text
+    let printable = text
         .chars()
-        .map(|letter| if letter.is_control() { ' ' } else { letter });
-    let plain: String = plain.collect();
-    plain
+        .map(|character| if character.is_control() { ' ' } else { character });
+    let printable: String = printable.collect();
+    printable
         .replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")

@@ -1,4 +1,7 @@
 //! Scenarios: paths through a world that can be saved and replayed.
+//!
+//! A [world](crate::worlds) is a model that the checker explores. Each belongs to a size or a mutant of a
+//! [claim](crate::parts).
 
 use std::fmt::{self, Debug, Display, Write as _};
 
@@ -108,14 +111,14 @@ pub fn walk<W: Replayable>(
             return Err(ReplayError::Impossible(index));
         }
         diagram.step(index + 1, world.events(&state, *step, &names));
-        let (line, next, renamed) = world.step(&state, *step, &names);
+        let (line, next, next_names) = world.step(&state, *step, &names);
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{:>3}. {line}", index + 1);
-        (state, names) = (next, renamed);
+        (state, names) = (next, next_names);
     }
     let (table, verdict) = (world.table(&state, &names), world.verdict(&state));
     let _ = writeln!(text, "\n{table}");
-    let violated = violated(world, &state);
+    let violated = violated_properties(world, &state);
     if violated.is_empty() {
         diagram.conclude(verdict.to_string());
     } else {
@@ -131,7 +134,7 @@ pub fn walk<W: Replayable>(
 }
 
 /// Lists the `always` properties that the state violates. A violation need not be visible in any client's result.
-fn violated<W: Replayable>(world: &W, state: &W::State) -> String {
+fn violated_properties<W: Replayable>(world: &W, state: &W::State) -> String {
     let mut properties = world.properties();
     properties.retain(|property| property.expectation == Expectation::Always && !(property.condition)(world, state));
     let names: Vec<&str> = properties.iter().map(|property| property.name).collect();

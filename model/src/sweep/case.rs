@@ -1,9 +1,13 @@
 //! One configuration of a sweep: a script, an initial state, a write mode and an assumption about clocks.
+//!
+//! A [sweep](super) searches every short script in the [world of rows](crate::worlds::rows), whose *columns* are its
+//! replicas.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
 
 use stateright::Model;
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
@@ -16,7 +20,7 @@ use crate::worlds::rows::{Action, Clocks, Collection, World};
 pub const MAX_OPERATIONS: usize = 3;
 const REPLICAS: u8 = 3;
 /// Separates a case from the name of its mutant in the title of a saved scenario.
-const WITHOUT: &str = " without a guard: ";
+const MUTANT_SEPARATOR: &str = " without a guard: ";
 
 /// Two replicas acknowledge the first write. Columns are sorted, so column 0 is a different replica each time.
 static FIRST_WRITE: [Action; 2] = [Action::Deliver { op: 0, column: 0 }; 2];
@@ -53,17 +57,17 @@ pub struct RemovedGuard {
 impl Case {
     /// Returns all cases of up to `max_operations` operations, shortest scripts first.
     ///
-    /// The cases with clocks in any order include the behaviours of those with ordered clocks. The latter have up to 24 times
-    /// fewer states, so the same budget searches them to a greater depth.
+    /// The cases with clocks in any order include the behaviours of those with ordered clocks. The latter have up to 24
+    /// times fewer states, so the same budget searches them to a greater depth.
     pub fn all(max_operations: usize) -> Vec<Case> {
-        let of_length = |length| {
-            let ordered = Case::of(scripts(length), Clocks::InOrder);
-            [ordered, Case::of(distinct_scripts(length), Clocks::AnyOrder)].concat()
+        let cases_of_length = |length| {
+            let ordered = Case::for_scripts(scripts(length), Clocks::InOrder);
+            [ordered, Case::for_scripts(distinct_scripts(length), Clocks::AnyOrder)].concat()
         };
-        (1..=max_operations).flat_map(of_length).collect()
+        (1..=max_operations).flat_map(cases_of_length).collect()
     }
 
-    fn of(scripts: Vec<String>, clocks: Clocks) -> Vec<Case> {
+    fn for_scripts(scripts: Vec<String>, clocks: Clocks) -> Vec<Case> {
         let mut cases = Vec::new();
         for script in scripts {
             // The mode affects only unconditional writes and deletes.
@@ -112,7 +116,7 @@ impl Case {
         let mut world = World::new(script, REPLICAS);
         (world.mode, world.clocks, world.collection) = (self.mode, self.clocks, Collection::On);
         if let Some(removed) = removed {
-            world.protocol = world.protocol.less(removed.flaw);
+            world.protocol = world.protocol.without_guard(removed.flaw);
         }
         if self.initial_state == InitialState::PartlyReplicated {
             complete_first_write(&mut world);
@@ -124,7 +128,7 @@ impl Case {
     pub(super) fn title(&self, removed: Option<RemovedGuard>) -> String {
         removed.map_or_else(
             || self.to_string(),
-            |removed| format!("{self}{WITHOUT}{}", removed.name),
+            |removed| format!("{self}{MUTANT_SEPARATOR}{}", removed.name),
         )
     }
 }
@@ -143,7 +147,7 @@ fn complete_first_write(world: &mut World) {
 
 /// Returns the world that a saved scenario of a sweep names.
 pub(crate) fn world_named(title: &str) -> Option<World> {
-    let (title, removed) = match title.split_once(WITHOUT) {
+    let (title, removed) = match title.split_once(MUTANT_SEPARATOR) {
         Some((title, mutant)) => (title, Some(RemovedGuard::named(mutant).ok()?)),
         None => (title, None),
     };
@@ -158,8 +162,8 @@ impl RemovedGuard {
     pub fn named(name: &str) -> Result<Self, String> {
         let claims = claim::all();
         let mutants = claims.iter().flat_map(|claim| &claim.mutants);
-        let of_rows = mutants.filter(|mutant| matches!(mutant.size.particulars, claim::WorldConfig::Rows(_)));
-        let mut guards = of_rows.filter_map(|mutant| {
+        let row_mutants = mutants.filter(|mutant| matches!(mutant.size.particulars, claim::WorldConfig::Rows(_)));
+        let mut guards = row_mutants.filter_map(|mutant| {
             let (name, flaw) = (mutant.name, mutant.flaw?);
             Some(RemovedGuard { name, flaw })
         });

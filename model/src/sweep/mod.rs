@@ -1,4 +1,6 @@
 //! `trellis-model sweep`: checks every short client script on one key, instead of hand-picked ones.
+//!
+//! A *case* combines a [script](crate::operations::script) with an initial state, a write mode and an order of clocks.
 
 mod case;
 mod report;
@@ -60,7 +62,8 @@ struct Slice {
     count: usize,
 }
 
-/// Runs a sweep until it finds a violation, has searched everything, or has used its budget, and prints what it covered.
+/// Runs a sweep until it finds a violation, has searched everything, or has used its budget, and prints what it
+/// covered.
 pub fn run(out: &mut impl Write, options: &Options) -> io::Result<Outcome> {
     let all = Case::all(options.operations.into());
     let (total, Slice { index, count }) = (all.len(), options.slice);

@@ -1,4 +1,4 @@
-//! Prints what a sweep covered.
+//! Prints what a [sweep](super) covered.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};

@@ -1,7 +1,7 @@
-//! Divides a time budget among the cases of a sweep.
+//! Divides a time budget among the cases of a [sweep](super).
 //!
-//! A few cases have millions of states, so searching them one after another would spend the budget before most were started.
-//! Instead, each pass searches every unfinished case up to a state limit, and the next pass raises the limit.
+//! A few cases have millions of states, so searching them one after another would spend the budget before most were
+//! started. Instead, each pass searches every unfinished case up to a state limit, and the next pass raises the limit.
 
 use std::cmp::Reverse;
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -60,6 +60,7 @@ pub(super) struct Violation {
     pub(super) trace: Trace,
 }
 
+/// Runs the passes of a sweep, and records the first violation.
 pub(super) struct Schedule<'a> {
     options: &'a Options,
     started: Instant,
@@ -75,8 +76,8 @@ impl<'a> Schedule<'a> {
         }
     }
 
-    /// Orders the cases. Among scripts of one length, the cheaper cases with ordered clocks come first, and then those that mix
-    /// more kinds of operation, because they combine more rules.
+    /// Orders the cases. Among scripts of one length, the cheaper cases with ordered clocks come first, and then those
+    /// that mix more kinds of operation, because they combine more rules.
     pub(super) fn plan(mut cases: Vec<Case>) -> Vec<Progress> {
         cases.sort_by_key(|case| {
             (
@@ -139,22 +140,22 @@ impl<'a> Schedule<'a> {
 
     fn search(&self, progress: &mut Progress, limit: usize) {
         let (started, world) = (now(), progress.case.world(self.options.without));
-        let nearest = match limit < STATERIGHT_BLOCK {
+        let report = match limit < STATERIGHT_BLOCK {
             true => search(&world, Search::Plain(limit)),
             false => search(&world, Search::Nearest(limit)),
         };
-        let (states, mut failure) = (nearest.unique, nearest.failure);
+        let (states, mut failure) = (report.unique, report.failure);
         let mut walks = match progress.coverage {
             Coverage::Partial { walks, .. } => walks,
             Coverage::NotStarted | Coverage::Exhaustive { .. } => 0,
         };
-        if !nearest.complete && failure.is_none() {
+        if !report.complete && failure.is_none() {
             // A different seed in each pass, so that no walk is repeated.
-            let (seed, more) = (limit as u64, limit.div_ceil(STATES_PER_WALK));
-            failure = search(&world, Search::Biased { seed, walks: more }).failure;
-            walks += more;
+            let (seed, new_walks) = (limit as u64, limit.div_ceil(STATES_PER_WALK));
+            failure = search(&world, Search::Biased { seed, walks: new_walks }).failure;
+            walks += new_walks;
         }
-        progress.coverage = match nearest.complete {
+        progress.coverage = match report.complete {
             true => Coverage::Exhaustive { states },
             false => Coverage::Partial { states, walks },
         };

@@ -1,4 +1,4 @@
-//! The enumeration of client scripts.
+//! Enumerates client [scripts](crate::operations::script).
 
 use std::collections::BTreeSet;
 
@@ -26,28 +26,32 @@ pub fn distinct_scripts(length: usize) -> Vec<String> {
 
 /// Appends each operation to the last client, and as a new client.
 fn extensions(text: &str) -> Vec<String> {
-    let with = |separator| OPERATIONS.map(|operation| format!("{text}{separator}{operation}"));
-    [with(';'), with('|')].concat()
+    let extend_with = |separator| OPERATIONS.map(|operation| format!("{text}{separator}{operation}"));
+    [extend_with(';'), extend_with('|')].concat()
 }
 
 /// Describes a script without reference to the order of its clients.
 ///
 /// Sorting the clients is not enough, because `IM` and `CDEL` expect the value of the first other write in the text.
 fn canonical_form(text: &str) -> Vec<(&str, Vec<(&str, usize)>)> {
-    let deeds = Script::parse(text).expect("enumerated scripts are well formed").deeds;
+    let script = Script::parse(text).expect("enumerated scripts are well formed");
+    let ops = script.ops();
     let clients: Vec<&str> = text.split('|').collect();
     let expected_write = |operation: &ScriptOp| {
         let (Kind::Put(Condition::WrittenBy(write)) | Kind::Remove(Condition::WrittenBy(write))) = operation.kind
         else {
             return None;
         };
-        let (earlier, client) = (&deeds[..usize::from(write.0)], deeds[usize::from(write.0)].client);
+        let (earlier, client) = (&ops[..usize::from(write.0)], ops[usize::from(write.0)].client);
         let position = earlier.iter().filter(|operation| operation.client == client).count();
         Some((clients[usize::from(client)], position))
     };
     let describe = |client: u8| {
-        let own = deeds.iter().filter(|operation| operation.client == client);
-        (clients[usize::from(client)], own.filter_map(expected_write).collect())
+        let client_ops = ops.iter().filter(|operation| operation.client == client);
+        (
+            clients[usize::from(client)],
+            client_ops.filter_map(expected_write).collect(),
+        )
     };
     let mut form: Vec<_> = (0..).take(clients.len()).map(describe).collect();
     form.sort();

@@ -1,4 +1,6 @@
 //! Counts the records that a replay has checked.
+//!
+//! [`crate::trace`] defines *attempt*, *sync*, *elector* and *epoch fencing*.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -47,14 +49,14 @@ pub struct ReplayCounts {
     pub cut_off: u64,
     /// Records that the nodes dropped.
     pub lost: u64,
-    /// Missing parts, and parts that end in an incomplete record.
+    /// Missing files, and files that end in an incomplete record.
     pub gaps: u64,
 }
 
 /// The counts for the replay of one state machine.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct MachineCounts {
-    pub(super) told: u64,
+    pub(super) inputs: u64,
     pub(super) sent: u64,
     pub(super) cut_off: u64,
 }
@@ -71,26 +73,26 @@ type Count = fn(&mut ReplayCounts) -> &mut u64;
 
 impl ReplayCounts {
     /// Returns the counter for this kind of record, if there is one.
-    pub(super) fn kind(record: &Record) -> Option<Count> {
+    pub(super) fn counter_for(record: &Record) -> Option<Count> {
         let count: Count = match record {
-            Record::Attempt(_) => |tally| &mut tally.attempts,
-            Record::Listing(_) => |tally| &mut tally.listings,
-            Record::Sync(_) => |tally| &mut tally.syncs,
-            Record::Election(_) => |tally| &mut tally.elections,
-            Record::Elector(_) => |tally| &mut tally.electors,
-            Record::Deletion(_) => |tally| &mut tally.deletions,
-            Record::Refused(_) => |tally| &mut tally.refused,
-            Record::Page(_) => |tally| &mut tally.pages,
-            Record::Layouts(_) | Record::Cleared(_) => |tally| &mut tally.layouts,
+            Record::Attempt(_) => |counts| &mut counts.attempts,
+            Record::Listing(_) => |counts| &mut counts.listings,
+            Record::Sync(_) => |counts| &mut counts.syncs,
+            Record::Election(_) => |counts| &mut counts.elections,
+            Record::Elector(_) => |counts| &mut counts.electors,
+            Record::Deletion(_) => |counts| &mut counts.deletions,
+            Record::Refused(_) => |counts| &mut counts.refused,
+            Record::Page(_) => |counts| &mut counts.pages,
+            Record::Layouts(_) | Record::Cleared(_) => |counts| &mut counts.layouts,
             Record::Reported(_) | Record::Judged(_) | Record::Forgotten(_) | Record::Raised(_) => {
-                |tally| &mut tally.forgetting
+                |counts| &mut counts.forgetting
             }
             Record::Kept(_)
             | Record::Placed(_)
             | Record::Pulled(_)
             | Record::Released(_)
             | Record::Deleted(_)
-            | Record::Fate(_) => |tally| &mut tally.blocks,
+            | Record::Fate(_) => |counts| &mut counts.blocks,
             Record::Row(_)
             | Record::Opened(_)
             | Record::Closed
@@ -102,25 +104,25 @@ impl ReplayCounts {
     }
 
     /// Adds the counts for one record.
-    pub(super) fn add(&mut self, checked: MachineCounts, kind: Option<Count>) {
-        if let Some(kind) = kind {
-            *kind(self) += 1;
+    pub(super) fn add(&mut self, checked: MachineCounts, counter: Option<Count>) {
+        if let Some(counter) = counter {
+            *counter(self) += 1;
         }
-        self.told += checked.told;
+        self.told += checked.inputs;
         self.sent += checked.sent;
         self.cut_off += checked.cut_off;
     }
 
     /// Returns whether any record was checked.
     pub(super) fn has_checked_any(&self) -> bool {
-        let nothing = ReplayCounts {
+        let unchecked = ReplayCounts {
             files: self.files,
             lives: self.lives,
             lost: self.lost,
             gaps: self.gaps,
             ..ReplayCounts::default()
         };
-        *self != nothing
+        *self != unchecked
     }
 }
 
@@ -128,7 +130,7 @@ impl Display for ReplayCounts {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let ReplayCounts {
             files,
-            lives,
+            lives: starts,
             steps,
             linked,
             attempts,
@@ -137,26 +139,26 @@ impl Display for ReplayCounts {
             elections,
             electors,
             deletions,
-            told,
+            told: inputs,
             sent,
-            cut_off,
+            cut_off: truncated,
             lost,
             gaps,
-            refused,
-            doors,
+            refused: rejected,
+            doors: with_layout_state,
             layouts,
             pages,
-            forgetting,
+            forgetting: purge_decisions,
             blocks,
         } = self;
-        let unknown = (steps + refused + pages).saturating_sub(*doors);
+        let unknown = (steps + rejected + pages).saturating_sub(*with_layout_state);
         write!(
             f,
-            "{files} files from {lives} node starts: {steps} replica steps ({linked} on previously seen rows), \
-             {refused} rejected requests and {pages} returned pages, {unknown} of all these without the node's layout \
+            "{files} files from {starts} node starts: {steps} replica steps ({linked} on previously seen rows), \
+             {rejected} rejected requests and {pages} returned pages, {unknown} of all these without the node's layout \
              state; {layouts} layout state changes; {attempts} attempts on rows, {listings} listing pages, {syncs} \
-             syncs, {deletions} bucket deletions, {blocks} block decisions, {forgetting} tombstone decisions, \
-             {elections} candidacies and {electors} elector steps, with {told} steps and {sent} requests; {cut_off} \
+             syncs, {deletions} bucket deletions, {blocks} block decisions, {purge_decisions} tombstone decisions, \
+             {elections} candidacies and {electors} elector steps, with {inputs} steps and {sent} requests; {truncated} \
              truncated records, {lost} dropped records, {gaps} gaps"
         )
     }

@@ -1,4 +1,7 @@
 //! Human-readable descriptions of records.
+//!
+//! A record refers to each row value by a *name*. A *stamp* is a version number that also serves as a ballot, and a
+//! *view* is a range of active layouts. A node's *tenure* is the range of layouts in which it holds a partition.
 
 use std::fmt::Debug;
 
@@ -17,14 +20,14 @@ pub(super) trait ValueNames {
     /// The representation of a value in the record.
     type Name;
     /// Describes the value, or states that it is missing.
-    fn name(&self, of: &Self::Name) -> String;
+    fn name(&self, name: &Self::Name) -> String;
 }
 
 impl ValueNames for Values {
     type Name = ValueRef;
 
-    fn name(&self, of: &ValueRef) -> String {
-        let row = self.get(*of);
+    fn name(&self, name: &ValueRef) -> String {
+        let row = self.get(*name);
         row.map_or("a value that is missing from the record".to_owned(), |row| value(&row))
     }
 }
@@ -35,8 +38,8 @@ pub(super) struct Layouts;
 impl ValueNames for Layouts {
     type Name = Candidate;
 
-    fn name(&self, of: &Candidate) -> String {
-        format!("the layout {:016x}", of.0.0)
+    fn name(&self, name: &Candidate) -> String {
+        format!("the layout {:016x}", name.0.0)
     }
 }
 
@@ -44,7 +47,7 @@ impl ValueNames for Layouts {
 pub(super) struct Describer<'a, N>(pub(super) &'a N);
 
 /// The description of a value.
-struct Named(String);
+struct Description(String);
 
 pub(super) fn node(node: NodeId) -> String {
     format!("node {:016x}", node.0)
@@ -67,10 +70,10 @@ pub(super) fn sets(sets: &ReplicaSets) -> String {
 }
 
 pub(super) fn fencing_state(state: FencingState) -> String {
-    let part = state.part().map_or("no role".to_owned(), |part| {
-        format!("a role from layout {} to {}", part.entered.0, part.last.0)
+    let tenure = state.tenure().map_or("no role".to_owned(), |tenure| {
+        format!("a role from layout {} to {}", tenure.entered.0, tenure.last.0)
     });
-    format!("{}, {part}", view(state.view()))
+    format!("{}, {tenure}", view(state.view()))
 }
 
 /// Describes a row's key, including its table prefix, with non-printable bytes escaped.
@@ -83,21 +86,21 @@ pub(super) fn key(key: &[u8]) -> String {
     format!("row `{text}`")
 }
 
-pub(super) fn cell(of: &Cell<Row>) -> String {
-    show_cell(&trace::cell(of, &mut |row| Named(value(row))))
+pub(super) fn cell(cell: &Cell<Row>) -> String {
+    show_cell(&trace::cell(cell, &mut |row| Description(value(row))))
 }
 
 impl<N: ValueNames> Describer<'_, N> {
-    pub(super) fn cell(&self, of: &Cell<N::Name>) -> String {
-        show_cell(&trace::cell(of, &mut |mention| self.named(mention)))
+    pub(super) fn cell(&self, cell: &Cell<N::Name>) -> String {
+        show_cell(&trace::cell(cell, &mut |name| self.describe_name(name)))
     }
 
-    pub(super) fn request(&self, of: &Request<N::Name>) -> String {
-        match trace::request(of, &mut |mention| self.named(mention)) {
+    pub(super) fn request(&self, request: &Request<N::Name>) -> String {
+        match trace::request(request, &mut |name| self.describe_name(name)) {
             Request::Read(fetch) => format!("read ({fetch:?})"),
-            Request::Write(new) => format!("write {}", show(&new)),
-            Request::WriteBack(new) => format!("write back {}", show(&new)),
-            Request::Accept(new) => format!("accept {}", show(&new)),
+            Request::Write(new) => format!("write {}", show_accepted(&new)),
+            Request::WriteBack(new) => format!("write back {}", show_accepted(&new)),
+            Request::Accept(new) => format!("accept {}", show_accepted(&new)),
             Request::Prepare { ballot, purpose } => {
                 let purpose = match purpose {
                     Purpose::Propose => "to propose",
@@ -108,14 +111,14 @@ impl<N: ValueNames> Describer<'_, N> {
         }
     }
 
-    pub(super) fn reply(&self, of: &Reply<N::Name>) -> String {
-        match trace::reply(of, &mut |mention| self.named(mention)) {
-            Reply::Row { accepted } => format!("holds {}", show_some(accepted.as_ref())),
+    pub(super) fn reply(&self, reply: &Reply<N::Name>) -> String {
+        match trace::reply(reply, &mut |name| self.describe_name(name)) {
+            Reply::Row { accepted } => format!("holds {}", show_optional(accepted.as_ref())),
             Reply::Accept => "accepted".to_owned(),
             Reply::Promise { accepted, floor } => {
                 format!(
-                    "promised; holds {}, floor {}",
-                    show_some(accepted.as_ref()),
+                    "promised; holds {}, purge watermark {}",
+                    show_optional(accepted.as_ref()),
                     stamp(floor)
                 )
             }
@@ -125,8 +128,8 @@ impl<N: ValueNames> Describer<'_, N> {
         }
     }
 
-    pub(super) fn input(&self, of: &Input<N::Name>) -> String {
-        match of {
+    pub(super) fn input(&self, input: &Input<N::Name>) -> String {
+        match input {
             Input::Start(stamp) => format!("start under {}", self::stamp(*stamp)),
             Input::Again(stamp) => format!("continue under {}", self::stamp(*stamp)),
             Input::Reply(round, from, reply) => {
@@ -141,78 +144,91 @@ impl<N: ValueNames> Describer<'_, N> {
         }
     }
 
-    pub(super) fn step(&self, of: &Step<N::Name, Outcome<N::Name>>) -> String {
-        match of {
+    pub(super) fn step(&self, step: &Step<N::Name, Outcome<N::Name>>) -> String {
+        match step {
             Step::Wait => "wait".to_owned(),
-            Step::Ask(ask) => {
-                let whom = match ask.audience {
+            Step::Ask(round_request) => {
+                let recipients = match round_request.audience {
                     Audience::All => "all".to_owned(),
-                    Audience::One(one) => node(one),
+                    Audience::One(recipient) => node(recipient),
                 };
-                format!("send to {whom} in round {}: {}", ask.round, self.request(&ask.request))
+                format!(
+                    "send to {recipients} in round {}: {}",
+                    round_request.round,
+                    self.request(&round_request.request)
+                )
             }
             Step::Again { above } => format!("retry above {}", stamp(*above)),
             Step::Done(outcome) => self.outcome(outcome),
         }
     }
 
-    fn outcome(&self, of: &Outcome<N::Name>) -> String {
-        let some = |held: &Option<Accepted<N::Name>>| show_some(held.as_ref().map(|held| self.accepted(held)).as_ref());
-        match of {
-            Outcome::Read(ReadOutcome::Found(found)) => format!("done: found {}", some(found)),
-            Outcome::Read(ReadOutcome::Gated) => "done: gated".to_owned(),
-            Outcome::Read(ReadOutcome::Unreached) => "done: unreached".to_owned(),
-            Outcome::Write(WriteOutcome::Written(under)) => format!("done: written under {}", stamp(*under)),
-            Outcome::Write(WriteOutcome::Gated) => "done: gated".to_owned(),
+    fn outcome(&self, outcome: &Outcome<N::Name>) -> String {
+        let describe_row = |value: &Option<Accepted<N::Name>>| {
+            show_optional(value.as_ref().map(|value| self.with_descriptions(value)).as_ref())
+        };
+        match outcome {
+            Outcome::Read(ReadOutcome::Found(found)) => format!("done: found {}", describe_row(found)),
+            Outcome::Read(ReadOutcome::Gated) => "done: rejected by the gate".to_owned(),
+            Outcome::Read(ReadOutcome::Unreached) => "done: no quorum replied".to_owned(),
+            Outcome::Write(WriteOutcome::Written(ballot)) => format!("done: written under {}", stamp(*ballot)),
+            Outcome::Write(WriteOutcome::Gated) => "done: rejected by the gate".to_owned(),
             Outcome::Write(WriteOutcome::Unknown) => "done: unknown".to_owned(),
             Outcome::Conditional(ConditionalOutcome::Written(value)) => {
-                format!("done: written {}", show(&self.accepted(value)))
+                format!("done: written {}", show_accepted(&self.with_descriptions(value)))
             }
-            Outcome::Conditional(ConditionalOutcome::Refused(found)) => format!("done: rejected on {}", some(found)),
-            Outcome::Conditional(ConditionalOutcome::Gated) => "done: gated".to_owned(),
+            Outcome::Conditional(ConditionalOutcome::Refused(found)) => {
+                format!("done: rejected on {}", describe_row(found))
+            }
+            Outcome::Conditional(ConditionalOutcome::Gated) => "done: rejected by the gate".to_owned(),
             Outcome::Conditional(ConditionalOutcome::Unknown) => "done: unknown".to_owned(),
-            Outcome::Conditional(ConditionalOutcome::Unreached) => "done: unreached".to_owned(),
-            Outcome::Settle(SettleOutcome::Settled(value)) => format!("done: settled {}", show(&self.accepted(value))),
-            Outcome::Settle(SettleOutcome::Gated) => "done: gated".to_owned(),
-            Outcome::Settle(SettleOutcome::Unreached) => "done: unreached".to_owned(),
-            Outcome::Dead => "done: dead".to_owned(),
-            Outcome::Alive(value) => format!("done: alive in {}", show(&self.accepted(value))),
+            Outcome::Conditional(ConditionalOutcome::Unreached) => "done: no quorum replied".to_owned(),
+            Outcome::Settle(SettleOutcome::Settled(value)) => {
+                format!("done: settled {}", show_accepted(&self.with_descriptions(value)))
+            }
+            Outcome::Settle(SettleOutcome::Gated) => "done: rejected by the gate".to_owned(),
+            Outcome::Settle(SettleOutcome::Unreached) => "done: no quorum replied".to_owned(),
+            Outcome::Dead => "done: the version can never be current".to_owned(),
+            Outcome::Alive(value) => format!(
+                "done: the version is current in {}",
+                show_accepted(&self.with_descriptions(value))
+            ),
             Outcome::Untold => "done: undetermined".to_owned(),
         }
     }
 
-    pub(super) fn held(&self, of: &Accepted<N::Name>) -> String {
-        show(&self.accepted(of))
+    pub(super) fn accepted_value(&self, value: &Accepted<N::Name>) -> String {
+        show_accepted(&self.with_descriptions(value))
     }
 
-    fn accepted(&self, of: &Accepted<N::Name>) -> Accepted<Named> {
-        trace::accepted(of, &mut |mention| self.named(mention))
+    fn with_descriptions(&self, value: &Accepted<N::Name>) -> Accepted<Description> {
+        trace::accepted(value, &mut |name| self.describe_name(name))
     }
 
-    fn named(&self, name: &N::Name) -> Named {
-        Named(self.0.name(name))
+    fn describe_name(&self, name: &N::Name) -> Description {
+        Description(self.0.name(name))
     }
 }
 
-fn show_cell(cell: &Cell<Named>) -> String {
-    let held = show_some(cell.accepted.as_ref());
-    format!("{held}, promised {}", stamp(cell.promised))
+fn show_cell(cell: &Cell<Description>) -> String {
+    let value = show_optional(cell.accepted.as_ref());
+    format!("{value}, promised {}", stamp(cell.promised))
 }
 
-fn show_some(held: Option<&Accepted<Named>>) -> String {
-    held.map_or("nothing".to_owned(), show)
+fn show_optional(value: Option<&Accepted<Description>>) -> String {
+    value.map_or("nothing".to_owned(), show_accepted)
 }
 
-fn show(held: &Accepted<Named>) -> String {
-    let content = match &held.content {
-        Content::Value(Named(value)) => value.as_str(),
+fn show_accepted(value: &Accepted<Description>) -> String {
+    let content = match &value.content {
+        Content::Value(Description(value)) => value.as_str(),
         Content::Tombstone => "a tombstone",
     };
-    let op = &hex(&held.op.0)[..8];
-    let base = held
+    let op = &hex(&value.op.0)[..8];
+    let base = value
         .base
         .map_or(String::new(), |base| format!(" based on {}", stamp(base)));
-    format!("{content} of operation {op} under {}{base}", stamp(held.ballot))
+    format!("{content} of operation {op} under {}{base}", stamp(value.ballot))
 }
 
 fn value(row: &Row) -> String {
@@ -240,30 +256,36 @@ fn value(row: &Row) -> String {
 fn body(body: &Body) -> String {
     match body {
         Body::Inline(inline) if inline.bytes.is_some() => "inline".to_owned(),
-        Body::Inline(_) => "inline, body not here".to_owned(),
+        Body::Inline(_) => "inline, body omitted".to_owned(),
         Body::Blocks(blocks) => format!("{} blocks", blocks.len()),
         Body::Paged(pages) => format!("{} pages of blocks", pages.page_bytes.len()),
     }
 }
 
-/// Describes two differing values. `within` may add the first element in which they differ. If the descriptions are
-/// equal, the `Debug` output is appended.
+/// Describes two differing values. `first_difference` may add the first element in which they differ. If the
+/// descriptions are equal, the `Debug` output is appended.
 pub(super) fn differing<S: Debug>(
     expected: &S,
     recorded: &S,
     describe: impl Fn(&S) -> String,
-    within: impl Fn(&S, &S) -> Option<(String, String)>,
+    first_difference: impl Fn(&S, &S) -> Option<(String, String)>,
 ) -> (String, String) {
-    let (one, other) = (describe(expected), describe(recorded));
-    match within(expected, recorded) {
-        Some((first, second)) => (format!("{one}; {first}"), format!("{other}; {second}")),
-        None if one == other => (format!("{one}: {expected:?}"), format!("{other}: {recorded:?}")),
-        None => (one, other),
+    let (expected_text, recorded_text) = (describe(expected), describe(recorded));
+    match first_difference(expected, recorded) {
+        Some((first, second)) => (
+            format!("{expected_text}; {first}"),
+            format!("{recorded_text}; {second}"),
+        ),
+        None if expected_text == recorded_text => (
+            format!("{expected_text}: {expected:?}"),
+            format!("{recorded_text}: {recorded:?}"),
+        ),
+        None => (expected_text, recorded_text),
     }
 }
 
 /// Like [`differing`], for values that have no elements to compare.
-pub(super) fn each<S: Debug>(describe: impl Fn(&S) -> String) -> impl FnOnce(&S, &S) -> (String, String) {
+pub(super) fn describe_both<S: Debug>(describe: impl Fn(&S) -> String) -> impl FnOnce(&S, &S) -> (String, String) {
     |expected, recorded| differing(expected, recorded, describe, |_, _| None)
 }
 

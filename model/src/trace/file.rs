@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
+
 use trellis_spec::flaw::{Flaw, Rules};
 use trellis_spec::trace::{MAGIC, Record, RowCommit, RowStep};
 
@@ -25,7 +26,7 @@ impl Rules for Version7 {
 
 /// One file of a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Part {
+pub struct TraceFile {
     /// The file name.
     pub name: String,
     /// The sequence number in the file name. A node numbers its files consecutively.
@@ -34,16 +35,21 @@ pub struct Part {
     pub bytes: Vec<u8>,
 }
 
-impl Part {
-    /// Creates a part, and takes its number from a name of the form `NODE-NUMBER.trace`.
-    pub fn named(name: String, bytes: Vec<u8>) -> Self {
+impl TraceFile {
+    /// Creates a trace file, and takes its number from a name of the form `NODE-NUMBER.trace`.
+    pub fn new(name: String, bytes: Vec<u8>) -> Self {
         let stem = name.strip_suffix(".trace").unwrap_or(&name);
         let number = stem.rsplit('-').next().and_then(|number| number.parse().ok());
-        Part {
+        TraceFile {
             number: number.unwrap_or(0),
             name,
             bytes,
         }
+    }
+
+    #[doc(hidden)]
+    pub fn named(name: String, bytes: Vec<u8>) -> Self {
+        Self::new(name, bytes)
     }
 
     pub(super) fn is_version_7(&self) -> bool {
@@ -51,19 +57,19 @@ impl Part {
     }
 }
 
-/// Returns the parts in a directory, ordered by name. Each file is read only when the iterator reaches it.
-pub fn read_directory(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<Part>>> {
+/// Returns the trace files in a directory, ordered by name. Each file is read only when the iterator reaches it.
+pub fn read_directory(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<TraceFile>>> {
     let entries = fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
     let mut paths: Vec<PathBuf> = entries.collect::<io::Result<_>>()?;
-    paths.retain(|path| path.extension().is_some_and(|ending| ending == "trace"));
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "trace"));
     paths.sort();
     Ok(paths.into_iter().map(|path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        Ok(Part::named(name, fs::read(&path)?))
+        Ok(TraceFile::new(name, fs::read(&path)?))
     }))
 }
 
-/// The next item in a part.
+/// The next item in a file.
 pub(super) enum Contents {
     Record(Box<Record>),
     Step(Box<RowStep>, RowCommit),
@@ -73,13 +79,13 @@ pub(super) enum Contents {
     CutOff,
 }
 
-/// A reader of the length-prefixed records in a part.
+/// A reader of the length-prefixed records in a file.
 pub(super) struct Frames<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Frames<'a> {
-    pub(super) fn of(bytes: &'a [u8]) -> Result<Self, Mismatch> {
+    pub(super) fn new(bytes: &'a [u8]) -> Result<Self, Mismatch> {
         let rest = bytes.strip_prefix(&MAGIC).or_else(|| bytes.strip_prefix(&MAGIC_7));
         // The node stopped before it had written the complete header.
         let rest = rest.or_else(|| MAGIC.starts_with(bytes).then_some(&[]));
@@ -101,23 +107,23 @@ impl<'a> Frames<'a> {
             return Ok(Contents::CutOff);
         };
         self.rest = rest;
-        let (contents, rest) = match read(record)? {
+        let (contents, rest) = match decode(record)? {
             (Record::Row(step), rest) => {
-                let (aftermath, rest) = read(rest)?;
-                (Contents::Step(Box::new(step), aftermath), rest)
+                let (commit, rest) = decode(rest)?;
+                (Contents::Step(Box::new(step), commit), rest)
             }
             (record, rest) => (Contents::Record(Box::new(record)), rest),
         };
         match rest.len() {
             0 => Ok(contents),
-            left => Err(Mismatch::malformed(&format!(
-                "a record must fill its frame, and {left} bytes are left over"
+            surplus => Err(Mismatch::malformed(&format!(
+                "a record must fill its frame, and {surplus} bytes are left over"
             ))),
         }
     }
 }
 
-fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Mismatch> {
-    let read = postcard::take_from_bytes(bytes);
-    read.map_err(|error| Mismatch::malformed(&format!("a readable record ({error})")))
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Mismatch> {
+    let decoded = postcard::take_from_bytes(bytes);
+    decoded.map_err(|error| Mismatch::malformed(&format!("a readable record ({error})")))
 }

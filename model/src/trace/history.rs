@@ -11,6 +11,7 @@ pub(super) struct History<S> {
     certainty: Certainty,
 }
 
+/// How exactly a [`History`] determines the current value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Certainty {
     /// The value equals the last state.
@@ -21,7 +22,7 @@ pub(super) enum Certainty {
 
 impl<S> History<S> {
     /// Starts a history with a state that was written at this log position.
-    pub(super) fn of(position: u64, state: S) -> Self {
+    pub(super) fn new(position: u64, state: S) -> Self {
         History {
             states: vec![(position, state)],
             certainty: Certainty::Exact,
@@ -58,8 +59,8 @@ impl<S> History<S> {
     }
 
     /// Replaces the history with a state that was observed after a crash.
-    pub(super) fn found(&mut self, state: S) {
-        *self = History::of(0, state);
+    pub(super) fn reset_to(&mut self, state: S) {
+        *self = History::new(0, state);
     }
 
     /// Discards the states that a durable state has superseded.
@@ -75,14 +76,14 @@ impl<S> History<S> {
     }
 
     /// Handles a restart after a clean shutdown.
-    pub(super) fn reopened(&mut self) {
+    pub(super) fn on_clean_restart(&mut self) {
         self.keep_newest(1);
         self.states[0].0 = 0;
     }
 
     /// Handles a restart after a crash, at which all changes up to the position `durable` were durable. Returns whether
     /// a durable state is known; if not, the caller must discard the history.
-    pub(super) fn crashed(&mut self, durable: u64) -> bool {
+    pub(super) fn on_crash(&mut self, durable: u64) -> bool {
         self.discard_before(durable);
         self.states.truncate(1);
         let is_durable = self.states[0].0 <= durable;

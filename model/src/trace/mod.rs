@@ -12,7 +12,14 @@
 //! A trace can have gaps, because a node drops records under load, deletes old files, and may be killed. The replay
 //! checks the records that are present, counts the gaps, and draws no conclusions across them.
 //!
-//! In this module, a *floor* is a purge watermark, and a *life* is one run of a node's process.
+//! These terms recur in this module:
+//!
+//! - A *driver* is the node's code that performs the I/O for a state machine, such as an *attempt* on one row.
+//! - A *view* is a partition's range of active layouts. *Epoch fencing* rejects requests under an older view.
+//! - A *sync* copies a partition to a node that has *entered* it in a new layout, by *pulling* its rows.
+//! - An *elector* is a Paxos acceptor in the election of a layout.
+//! - A *gate* is a row that makes replicas reject writes, for example while a bucket is being deleted.
+//! - A *floor* is a purge watermark, and a *life* is one run of a node's process.
 
 mod counts;
 mod describe;
@@ -35,7 +42,7 @@ use trellis_spec::trace::{
 use counts::MachineCounts;
 pub use counts::ReplayCounts;
 use file::{Contents, Frames, Version7};
-pub use file::{Part, read_directory};
+pub use file::{TraceFile, read_directory};
 use machines::blocks::Blocks;
 use machines::{attempt, blocks, deletion, pages, sync};
 use rules::elector::Ballots;
@@ -80,12 +87,12 @@ pub struct ReplayReport {
 /// The replay state of one node.
 #[derive(Default)]
 struct Node {
-    last: Option<Opened>,
-    number: u64,
+    last_header: Option<Opened>,
+    file_number: u64,
     /// The position that the next snapshot of the layout state has within the node's run.
-    place: SnapshotPosition,
+    snapshot_position: SnapshotPosition,
     is_closed: bool,
-    /// Whether the current part has the header of version 7.
+    /// Whether the current file has the header of version 7.
     is_version_7: bool,
     rows: Rows,
     ballots: Ballots,
@@ -99,13 +106,14 @@ impl Node {
         &self,
         request: &Request<'_>,
         recorded: fencing::Decision,
-        tally: &mut ReplayCounts,
+        counts: &mut ReplayCounts,
     ) -> Result<Option<Admitted>, Mismatch> {
-        tally.doors += u64::from(request.is_known(&self.layouts));
+        // `doors` counts the requests for which the node's layout state is known.
+        counts.doors += u64::from(request.is_known(&self.layouts));
         request.replay(&self.layouts, recorded)
     }
 
-    fn attempt(&self, node: NodeId, run: &AttemptRun) -> Result<MachineCounts, Mismatch> {
+    fn check_attempt(&self, node: NodeId, run: &AttemptRun) -> Result<MachineCounts, Mismatch> {
         self.layouts
             .check_replicas(node, (run.partition, run.view), &run.sets)?;
         match self.is_version_7 {
@@ -114,7 +122,7 @@ impl Node {
         }
     }
 
-    fn listing(&self, node: NodeId, run: &ListingRun) -> Result<MachineCounts, Mismatch> {
+    fn check_listing(&self, node: NodeId, run: &ListingRun) -> Result<MachineCounts, Mismatch> {
         self.layouts
             .check_replicas(node, (run.partition, run.view), &run.sets)?;
         pages::listing(node, run)
@@ -132,31 +140,31 @@ impl Node {
         purge::check_decisions(node, step)
     }
 
-    fn check_rejection(&self, node: NodeId, step: &RefusedStep, tally: &mut ReplayCounts) -> Result<(), Mismatch> {
-        let request = Request::of(node, step.partition, &step.key, step.shown);
-        self.admit(&request, Err(step.said), tally).map(|_| ())
+    fn check_rejection(&self, node: NodeId, step: &RefusedStep, counts: &mut ReplayCounts) -> Result<(), Mismatch> {
+        let request = Request::new(node, step.partition, &step.key, step.shown);
+        self.admit(&request, Err(step.said), counts).map(|_| ())
     }
 
-    fn page(&self, node: NodeId, step: &PageStep, tally: &mut ReplayCounts) -> Result<(), Mismatch> {
-        let request = Request::of(node, step.partition, &step.from, step.shown);
-        self.admit(&request, Ok((step.view, step.entered)), tally)?;
+    fn check_page(&self, node: NodeId, step: &PageStep, counts: &mut ReplayCounts) -> Result<(), Mismatch> {
+        let request = Request::new(node, step.partition, &step.from, step.shown);
+        self.admit(&request, Ok((step.view, step.entered)), counts)?;
         scans::page(node, step, &self.rows)
     }
 
     fn check_report(&self, node: NodeId, step: &ReportStep) -> Result<(), Mismatch> {
-        self.layouts.may_forget(node, step.partition, &step.grounds)?;
+        self.layouts.check_may_purge(node, step.partition, &step.grounds)?;
         self.rows.check_report(node, step)
     }
 
     fn check_purge(&mut self, node: NodeId, purged: PurgedRow) -> Result<(), Mismatch> {
-        self.layouts.may_forget(node, purged.partition, &purged.grounds)?;
+        self.layouts.check_may_purge(node, purged.partition, &purged.grounds)?;
         self.rows.check_purge(node, purged)
     }
 
     /// Handles a snapshot of the node's layout state.
-    fn check_snapshot(&mut self, node: NodeId, all: LayoutsKnown) -> Result<(), Mismatch> {
-        let place = std::mem::replace(&mut self.place, SnapshotPosition::Midway);
-        self.layouts.check_snapshot(node, all, place)
+    fn check_snapshot(&mut self, node: NodeId, snapshot: LayoutsKnown) -> Result<(), Mismatch> {
+        let position = std::mem::replace(&mut self.snapshot_position, SnapshotPosition::Midway);
+        self.layouts.check_snapshot(node, snapshot, position)
     }
 
     fn check_layout_change(&mut self, node: NodeId, step: &LayoutsStep) -> Result<(), Mismatch> {
@@ -167,76 +175,83 @@ impl Node {
 
     fn check_cleared(&mut self, node: NodeId, step: &ClearedStep) -> Result<(), Mismatch> {
         self.layouts.check_cleared(node, step)?;
-        self.rows.cleared(step.partition, step.entered);
+        self.rows.on_cleared(step.partition, step.entered);
         Ok(())
     }
 
     /// Discards all tracked state after a gap in the trace.
     fn reset(&mut self) {
-        self.place = SnapshotPosition::Midway;
+        self.snapshot_position = SnapshotPosition::Midway;
         self.rows.reset();
         self.ballots = Ballots::default();
         self.layouts = Layouts::default();
         self.blocks = Blocks::default();
     }
 
-    fn reopened(&mut self) {
-        self.ballots.reopened();
-        self.layouts.reopened();
-        self.rows.reopened();
+    fn on_clean_restart(&mut self) {
+        self.ballots.on_clean_restart();
+        self.layouts.on_clean_restart();
+        self.rows.on_clean_restart();
     }
 
-    fn crashed(&mut self) {
-        self.ballots.crashed(self.rows.durable());
-        self.layouts.crashed(self.rows.durable());
+    fn on_crash(&mut self) {
+        self.ballots.on_crash(self.rows.durable());
+        self.layouts.on_crash(self.rows.durable());
         // The crash may have undone the latest deletions.
         self.blocks = Blocks::default();
-        self.rows.crashed();
+        self.rows.on_crash();
     }
 }
 
-/// Replays all steps in these parts. The parts of each node must be ordered by name.
-pub fn replay(parts: impl IntoIterator<Item = Part>) -> ReplayReport {
+/// Replays all steps in these files. The files of each node must be ordered by name.
+pub fn replay(files: impl IntoIterator<Item = TraceFile>) -> ReplayReport {
     let mut replay = Replay::default();
-    let divergence = parts.into_iter().find_map(|part| replay.part(&part).err());
+    let divergence = files
+        .into_iter()
+        .find_map(|trace_file| replay.replay_file(&trace_file).err());
     ReplayReport {
-        tally: replay.tally,
+        tally: replay.counts,
         divergence: divergence.map(|divergence| *divergence),
     }
 }
 
+/// The state of a replay, across all nodes.
 #[derive(Default)]
 struct Replay {
-    tally: ReplayCounts,
+    counts: ReplayCounts,
     nodes: BTreeMap<NodeId, Node>,
 }
 
 impl Replay {
-    fn part(&mut self, part: &Part) -> Result<(), Box<Divergence>> {
-        let at = |record, wrong| {
-            let file = part.name.clone();
-            Box::new(Divergence { file, record, wrong })
+    fn replay_file(&mut self, trace_file: &TraceFile) -> Result<(), Box<Divergence>> {
+        let divergence_at = |record, mismatch| {
+            let file = trace_file.name.clone();
+            Box::new(Divergence {
+                file,
+                record,
+                wrong: mismatch,
+            })
         };
-        let mut frames = Frames::of(&part.bytes).map_err(|wrong| at(0, wrong))?;
-        self.tally.files += 1;
+        let mut frames = Frames::new(&trace_file.bytes).map_err(|mismatch| divergence_at(0, mismatch))?;
+        self.counts.files += 1;
         let Some(node) = self
-            .read_header(&mut frames, part.number)
-            .map_err(|wrong| at(0, wrong))?
+            .read_header(&mut frames, trace_file.number)
+            .map_err(|mismatch| divergence_at(0, mismatch))?
         else {
             return Ok(());
         };
-        self.nodes.entry(node).or_default().is_version_7 = part.is_version_7();
+        self.nodes.entry(node).or_default().is_version_7 = trace_file.is_version_7();
         for number in 1.. {
-            let checked = match frames.next().map_err(|wrong| at(number, wrong))? {
+            let result = match frames.next().map_err(|mismatch| divergence_at(number, mismatch))? {
                 Contents::End => break,
                 Contents::CutOff => {
-                    self.tally.gaps += 1;
+                    self.counts.gaps += 1;
                     break;
                 }
-                Contents::Record(record) => self.record(*record, node),
-                Contents::Step(step, aftermath) => self.step(&step, aftermath, node),
+                Contents::Record(record) => self.replay_record(*record, node),
+                Contents::Step(step, commit) => self.replay_row_step(&step, commit, node),
             };
-            checked.map_err(|wrong| at(number, wrong))?;
+            result.map_err(|mismatch| divergence_at(number, mismatch))?;
         }
         Ok(())
     }
@@ -248,134 +263,140 @@ impl Replay {
             Contents::Record(record) => Some(*record),
             Contents::Step(..) => None,
             Contents::End | Contents::CutOff => {
-                self.tally.gaps += 1;
+                self.counts.gaps += 1;
                 return Ok(None);
             }
         };
         let Some(Record::Opened(opened)) = record else {
             return Err(Mismatch::malformed("the first record must identify the node"));
         };
-        self.start_part(opened, number);
+        self.start_file(opened, number);
         Ok(Some(opened.node))
     }
 
-    fn step(&mut self, step: &RowStep, aftermath: RowCommit, node: NodeId) -> Result<(), Mismatch> {
-        let known = self.nodes.entry(node).or_default();
-        let request = Request::of(node, step.partition, &step.key, step.shown);
-        let admitted = known.admit(&request, Ok((step.view, step.entered)), &mut self.tally)?;
+    fn replay_row_step(&mut self, step: &RowStep, commit: RowCommit, node: NodeId) -> Result<(), Mismatch> {
+        let node_state = self.nodes.entry(node).or_default();
+        let request = Request::new(node, step.partition, &step.key, step.shown);
+        let admitted = node_state.admit(&request, Ok((step.view, step.entered)), &mut self.counts)?;
         if let Some(admitted) = &admitted {
-            let is_linked = match known.is_version_7 {
-                true => known.rows.step::<Version7>(node, admitted, step, aftermath)?,
-                false => known.rows.step::<Sound>(node, admitted, step, aftermath)?,
+            let is_linked = match node_state.is_version_7 {
+                true => node_state.rows.step::<Version7>(node, admitted, step, commit)?,
+                false => node_state.rows.step::<Sound>(node, admitted, step, commit)?,
             };
-            self.tally.linked += u64::from(is_linked);
+            self.counts.linked += u64::from(is_linked);
         }
-        self.tally.steps += 1;
+        self.counts.steps += 1;
         Ok(())
     }
 
-    fn record(&mut self, record: Record, node: NodeId) -> Result<(), Mismatch> {
-        let known = self.nodes.entry(node).or_default();
-        let tally = &mut self.tally;
-        let kind = ReplayCounts::kind(&record);
-        let checked = match record {
-            Record::Attempt(run) => known.attempt(node, &run)?,
-            Record::Listing(run) => known.listing(node, &run)?,
-            Record::Placed(run) => known.check_placement(node, &run)?,
+    fn replay_record(&mut self, record: Record, node: NodeId) -> Result<(), Mismatch> {
+        let node_state = self.nodes.entry(node).or_default();
+        let counts = &mut self.counts;
+        let counter = ReplayCounts::counter_for(&record);
+        let result = match record {
+            Record::Attempt(run) => node_state.check_attempt(node, &run)?,
+            Record::Listing(run) => node_state.check_listing(node, &run)?,
+            Record::Placed(run) => node_state.check_placement(node, &run)?,
             Record::Sync(run) => sync::sync(node, &run)?,
             Record::Pulled(run) => blocks::check_pull(node, &run)?,
-            Record::Election(run) => attempt::candidacy(node, &run)?,
+            Record::Election(run) => attempt::replay_candidacy(node, &run)?,
             Record::Deletion(run) => deletion::deletion(node, &run)?,
-            Record::Kept(run) => known.blocks.check_store(node, &run)?,
-            Record::Elector(step) => known.ballots.step(node, &step).map(MachineCounts::single_step)?,
-            Record::Refused(step) => known
-                .check_rejection(node, &step, tally)
+            Record::Kept(run) => node_state.blocks.check_store(node, &run)?,
+            Record::Elector(step) => node_state.ballots.step(node, &step).map(MachineCounts::single_step)?,
+            Record::Refused(step) => node_state
+                .check_rejection(node, &step, counts)
                 .map(MachineCounts::single_step)?,
-            Record::Page(step) => known.page(node, &step, tally).map(MachineCounts::single_step)?,
-            Record::Released(step) => known
+            Record::Page(step) => node_state
+                .check_page(node, &step, counts)
+                .map(MachineCounts::single_step)?,
+            Record::Released(step) => node_state
                 .blocks
                 .check_release(node, &step)
                 .map(MachineCounts::single_step)?,
-            Record::Deleted(step) => known
+            Record::Deleted(step) => node_state
                 .blocks
                 .check_deletion(node, &step)
                 .map(MachineCounts::single_step)?,
             Record::Fate(step) => blocks::check_upload(node, &step).map(MachineCounts::single_step)?,
-            Record::Judged(step) => known
+            Record::Judged(step) => node_state
                 .check_purge_decisions(node, &step)
                 .map(MachineCounts::single_step)?,
-            Record::Reported(step) => known.check_report(node, &step).map(MachineCounts::single_step)?,
-            Record::Forgotten(purged) => known.check_purge(node, purged).map(MachineCounts::single_step)?,
-            Record::Raised(step) => known.rows.raised(node, &step).map(MachineCounts::single_step)?,
-            Record::Known(all) => known.check_snapshot(node, all).map(MachineCounts::single_step)?,
-            Record::Layouts(step) => known.check_layout_change(node, &step).map(MachineCounts::single_step)?,
-            Record::Cleared(step) => known.check_cleared(node, &step).map(MachineCounts::single_step)?,
+            Record::Reported(step) => node_state.check_report(node, &step).map(MachineCounts::single_step)?,
+            Record::Forgotten(purged) => node_state.check_purge(node, purged).map(MachineCounts::single_step)?,
+            Record::Raised(step) => node_state.rows.on_raised(node, &step).map(MachineCounts::single_step)?,
+            Record::Known(snapshot) => node_state
+                .check_snapshot(node, snapshot)
+                .map(MachineCounts::single_step)?,
+            Record::Layouts(step) => node_state
+                .check_layout_change(node, &step)
+                .map(MachineCounts::single_step)?,
+            Record::Cleared(step) => node_state.check_cleared(node, &step).map(MachineCounts::single_step)?,
             Record::Copied {
                 partition,
                 entered,
                 key,
             } => {
-                known.rows.untrack_row((partition, entered, key));
+                node_state.rows.untrack_row((partition, entered, key));
                 MachineCounts::default()
             }
             Record::Lost(records) => {
-                tally.lost = tally.lost.saturating_add(records);
-                known.reset();
+                counts.lost = counts.lost.saturating_add(records);
+                node_state.reset();
                 MachineCounts::default()
             }
             Record::Closed => {
-                known.is_closed = true;
+                node_state.is_closed = true;
                 MachineCounts::default()
             }
             Record::Opened(_) | Record::Row(_) => {
                 return Err(Mismatch::malformed("only the first record may identify the node"));
             }
         };
-        tally.add(checked, kind);
+        counts.add(result, counter);
         Ok(())
     }
 
-    /// Starts a part. It continues from the state that the previous part left, unless there is a gap between them.
-    fn start_part(&mut self, opened: Opened, number: u64) {
-        let known = self.nodes.entry(opened.node).or_default();
-        let is_next = known.last.is_some() && known.number.checked_add(1) == Some(number);
-        let continues = known
-            .last
+    /// Starts a file. It continues from the state that the previous file left, unless there is a gap between them.
+    fn start_file(&mut self, opened: Opened, number: u64) {
+        let node_state = self.nodes.entry(opened.node).or_default();
+        let is_next = node_state.last_header.is_some() && node_state.file_number.checked_add(1) == Some(number);
+        let continues = node_state
+            .last_header
             .is_some_and(|last| last.life == opened.life && last.part.checked_add(1) == Some(opened.part));
-        let is_first_part = opened.part == 0;
-        match (is_next, continues, is_first_part) {
+        let is_first_file = opened.part == 0;
+        match (is_next, continues, is_first_file) {
             (true, true, false) => {}
-            (true, false, true) if known.is_closed => known.reopened(),
-            (true, false, true) => known.crashed(),
+            (true, false, true) if node_state.is_closed => node_state.on_clean_restart(),
+            (true, false, true) => node_state.on_crash(),
             (true | false, ..) => {
-                self.tally.gaps += u64::from(known.last.is_some() || !is_first_part);
-                known.reset();
+                self.counts.gaps += u64::from(node_state.last_header.is_some() || !is_first_file);
+                node_state.reset();
             }
         }
-        known.place = if is_first_part {
+        node_state.snapshot_position = if is_first_file {
             SnapshotPosition::Startup
         } else {
             SnapshotPosition::Midway
         };
-        self.tally.lives += u64::from(is_first_part);
-        known.is_closed = false;
-        known.last = Some(opened);
-        known.number = number;
+        self.counts.lives += u64::from(is_first_file);
+        node_state.is_closed = false;
+        node_state.last_header = Some(opened);
+        node_state.file_number = number;
     }
 }
 
 impl Mismatch {
     /// Returns the mismatch for a record that refers to a value that it does not contain.
-    fn missing() -> Self {
+    fn missing_value() -> Self {
         Mismatch::malformed("every value that a record mentions must be in it")
     }
 
     /// Returns the mismatch for a malformed trace.
-    fn malformed(what: &str) -> Self {
+    fn malformed(requirement: &str) -> Self {
         Mismatch {
             machine: "the trace itself".to_owned(),
             input: "reading it".to_owned(),
-            expected: what.to_owned(),
+            expected: requirement.to_owned(),
             recorded: "something else".to_owned(),
         }
     }
@@ -428,4 +449,7 @@ impl Display for ReplayReport {
 
 // Released names.
 #[doc(hidden)]
-pub use self::{Mismatch as Wrong, ReplayCounts as Tally, ReplayReport as Replayed, read_directory as read_folder};
+pub use self::{
+    Mismatch as Wrong, ReplayCounts as Tally, ReplayReport as Replayed, TraceFile as Part,
+    read_directory as read_folder,
+};

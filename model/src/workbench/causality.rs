@@ -13,22 +13,24 @@ use crate::operations::script::{Kind, Script};
 /// Whether the responses so far are causal+ consistent.
 pub fn holds<P: Protocol>(script: &Script, state: &State<P>) -> bool {
     let ops = 0..script.deeds.len();
-    let found = |op: usize| match &state.ops[op] {
+    let write_read_by = |op: usize| match &state.ops[op] {
         Progress::Told {
-            outcome: Outcome::Found(found),
+            outcome: Outcome::Found(write),
             ..
-        } => Some(found.map(|write| usize::from(write.0))),
+        } => Some(write.map(|write| usize::from(write.0))),
         Progress::Waiting | Progress::Running { .. } | Progress::Told { .. } => None,
     };
     let writes_of_key = |op: usize| {
         bits(ops.clone().filter(|other| {
-            let deed = script.deeds[*other];
-            deed.kind == Kind::Write && deed.key == script.deeds[op].key && state.ops[*other] != Progress::Waiting
+            let script_op = script.deeds[*other];
+            script_op.kind == Kind::Write
+                && script_op.key == script.deeds[op].key
+                && state.ops[*other] != Progress::Waiting
         }))
     };
     let causes = ops.clone().map(|op| {
         let earlier = (0..op).filter(|earlier| script.deeds[*earlier].client == script.deeds[op].client);
-        bits(earlier.chain(found(op).flatten()))
+        bits(earlier.chain(write_read_by(op).flatten()))
     });
     let Some(past) = acyclic_closure(causes.collect()) else {
         return false;
@@ -37,7 +39,7 @@ pub fn holds<P: Protocol>(script: &Script, state: &State<P>) -> bool {
     let mut overwritten: Vec<u16> = ops.clone().map(|op| past[op] & writes_of_key(op)).collect();
     for read in ops.clone() {
         let visible = past[read] & writes_of_key(read);
-        match found(read) {
+        match write_read_by(read) {
             Some(Some(write)) if visible & bits([write]) != 0 => overwritten[write] |= visible & !bits([write]),
             Some(None) if visible == 0 => {}
             Some(_) => return false,

@@ -103,7 +103,7 @@ impl Config {
 
     /// Whether `party` is a member.
     pub fn has(&self, party: Party) -> bool {
-        self.place(party).is_some()
+        self.position(party).is_some()
     }
 
     /// The size of a majority of the members.
@@ -133,13 +133,15 @@ impl Config {
 
     /// The predecessor of a member.
     pub fn before(&self, party: Party) -> Option<Party> {
-        let place = self.place(party)?;
-        place.checked_sub(1).map(|place| Party::Node(self.members[place]))
+        let position = self.position(party)?;
+        position
+            .checked_sub(1)
+            .map(|position| Party::Node(self.members[position]))
     }
 
     /// The successor of a member.
     pub fn after(&self, party: Party) -> Option<Party> {
-        let next = self.place(party)? + 1;
+        let next = self.position(party)? + 1;
         self.members.get(next).map(|member| Party::Node(*member))
     }
 
@@ -149,7 +151,7 @@ impl Config {
         others.filter(move |member| Party::Node(*member) != party)
     }
 
-    fn place(&self, party: Party) -> Option<usize> {
+    fn position(&self, party: Party) -> Option<usize> {
         self.members.iter().position(|member| Party::Node(*member) == party)
     }
 }
@@ -241,12 +243,12 @@ impl<'a, M: Clone> Context<'a, M> {
         result
     }
 
-    /// Calls `pass` to send each message of an embedded protocol's handler, after the same number of durable writes.
-    pub fn absorb<N>(&mut self, inner: Context<'_, N>, pass: impl Fn(&mut Self, Sent<N>)) {
+    /// Calls `forward` to send each message of an embedded protocol's handler, after the same number of durable writes.
+    pub fn absorb<N>(&mut self, inner: Context<'_, N>, forward: impl Fn(&mut Self, Sent<N>)) {
         let before = self.stores;
         for sent in inner.sent {
             self.stores = before + sent.stores;
-            pass(self, sent);
+            forward(self, sent);
         }
         self.stores = before + inner.stores;
     }

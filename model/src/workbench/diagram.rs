@@ -26,20 +26,20 @@ impl<P: Protocol> Replayable for Bench<P> {
 
     fn events(&self, last: &State<P>, action: Action, _: &Names) -> Vec<Event> {
         let note = |party, text| Event::Note(NoteScope::One(self.participant(party)), text);
-        let mut events = match (self.handled(last, action), action) {
+        let mut events = match (self.handled_message(last, action), action) {
             (Some(envelope), _) => {
-                let begins = self
+                let prefix = self
                     .describe_start(action)
-                    .map(|begins| begins + ": ")
+                    .map(|prefix| prefix + ": ")
                     .unwrap_or_default();
-                vec![self.message(&envelope, Line::Answer, &begins)]
+                vec![self.message(&envelope, Line::Answer, &prefix)]
             }
             (None, Action::Crash(node) | Action::Remove(node) | Action::Inform(node) | Action::Add(node)) => {
                 vec![note(Party::Node(node), self.describe_fault(action))]
             }
             (None, Action::Begin(..) | Action::Deliver(..)) => Vec::new(),
         };
-        let line = if action.loses_answer() {
+        let line = if action.loses_response() {
             Line::LostAnswer
         } else {
             Line::Answer
@@ -105,19 +105,19 @@ impl<P: Protocol> Bench<P> {
     }
 
     /// The responses that a step sends to clients, which are received or lost in the same step. There are none without
-    /// fusion.
+    /// [fusion](super::world).
     pub(super) fn responses(&self, last: &State<P>, action: Action) -> Vec<Envelope<P::Message>> {
         if self.fusion == Fusion::Apart {
             return Vec::new();
         }
-        let apart = Bench {
+        let unfused = Bench {
             fusion: Fusion::Apart,
             ..self.clone()
         };
         let mut next = last.clone();
-        apart.apply(&mut next, action);
-        let left = last.flight.len() - usize::from(matches!(action, Action::Deliver(..)));
-        let sent = next.flight.into_iter().skip(left);
+        unfused.apply(&mut next, action);
+        let earlier_messages = last.flight.len() - usize::from(matches!(action, Action::Deliver(..)));
+        let sent = next.flight.into_iter().skip(earlier_messages);
         sent.filter(|envelope| !envelope.to.is_node()).collect()
     }
 }

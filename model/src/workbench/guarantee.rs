@@ -50,7 +50,7 @@ impl Guarantee {
             Guarantee::Converges => converged(state),
             Guarantee::Invariant(name) => protocol.satisfies(name, script, state),
             Guarantee::Linearizable | Guarantee::Sequential | Guarantee::ReadAfterWrite | Guarantee::MonotonicReads => {
-                history::holds(&self.entries(script, state), script.keys(), WriteMode::Strict)
+                history::is_valid(&self.entries(script, state), script.keys(), WriteMode::Strict)
             }
         }
     }
@@ -67,7 +67,7 @@ impl Guarantee {
 
     fn entries<P: Protocol>(self, script: &Script, state: &State<P>) -> Vec<Entry> {
         let numbered = (0_u8..).zip(script.deeds.iter().zip(&state.ops));
-        let entry = |(op, (deed, progress)): (u8, (&ScriptOp, &Progress<P::Client>))| {
+        let entry = |(op, (script_op, progress)): (u8, (&ScriptOp, &Progress<P::Client>))| {
             let (outcome, after) = match progress {
                 Progress::Waiting => return None,
                 Progress::Running { after, .. } => (None, *after),
@@ -75,11 +75,11 @@ impl Guarantee {
             };
             Some(Entry {
                 op: OpIndex(op),
-                kind: deed.kind,
-                key: deed.key,
+                kind: script_op.kind,
+                key: script_op.key,
                 author: OpIndex(op),
                 outcome,
-                after: after & self.ordered_before(script, deed),
+                after: after & self.ordered_before(script, script_op),
                 attempts: 1,
             })
         };
@@ -94,8 +94,8 @@ impl Guarantee {
     }
 }
 
-fn is_read(deed: &ScriptOp) -> bool {
-    matches!(deed.kind, Kind::Read | Kind::Head)
+fn is_read(script_op: &ScriptOp) -> bool {
+    matches!(script_op.kind, Kind::Read | Kind::Head)
 }
 
 fn converged<P: Protocol>(state: &State<P>) -> bool {

@@ -101,7 +101,7 @@ pub trait Protocol: Clone + Debug + PartialEq + Eq + Hash + Send + Sync + 'stati
     ) -> Option<Outcome>;
     /// Handles a configuration that is newer than `old`, the one that the node knew before. A joining node is not in
     /// `old`, and is still in its initial state.
-    fn reconfigured(&self, _node: &mut Self::Node, _old: &Config, _here: &mut Context<'_, Self::Message>) {}
+    fn reconfigured(&self, _node: &mut Self::Node, _old: &Config, _ctx: &mut Context<'_, Self::Message>) {}
     /// The value that a node holds. If the node has a field named `value`, this must match it, because only one of the
     /// two is displayed.
     fn value(node: &Self::Node) -> Option<OpIndex>;

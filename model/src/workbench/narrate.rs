@@ -14,11 +14,11 @@ impl<P: Protocol> Bench<P> {
     /// Describes a step in one line, including the responses that clients receive.
     pub(super) fn narrate(&self, last: &State<P>, action: Action) -> String {
         let mut parts = Vec::from_iter(self.describe_start(action));
-        match self.handled(last, action) {
+        match self.handled_message(last, action) {
             Some(envelope) => parts.push(show_envelope::<P>(&envelope)),
             None => parts.push(self.describe_fault(action)),
         }
-        let lost = if action.loses_answer() { " (lost)" } else { "" };
+        let lost = if action.loses_response() { " (lost)" } else { "" };
         let responses = self.responses(last, action);
         parts.extend(responses.iter().map(|response| show_envelope::<P>(response) + lost));
         parts.extend(self.completions(last, action).into_iter().map(|(_, text)| text));
@@ -26,13 +26,13 @@ impl<P: Protocol> Bench<P> {
     }
 
     /// The message that is handled in a step.
-    pub(super) fn handled(&self, last: &State<P>, action: Action) -> Option<Envelope<P::Message>> {
+    pub(super) fn handled_message(&self, last: &State<P>, action: Action) -> Option<Envelope<P::Message>> {
         match action {
             Action::Begin(start, _) => {
                 let sent = self.start(&mut last.clone(), start).swap_remove(start.first);
                 Some(Envelope::of(Party::Client(start.op), sent))
             }
-            Action::Deliver(place, _) => last.flight.get(place).cloned(),
+            Action::Deliver(position, _) => last.flight.get(position).cloned(),
             Action::Crash(_) | Action::Remove(_) | Action::Inform(_) | Action::Add(_) => None,
         }
     }
@@ -84,8 +84,9 @@ impl<P: Protocol> Bench<P> {
 impl<P: Protocol> State<P> {
     /// A table with a row for each node and a column for each field. Messages and operations are listed below it.
     pub(super) fn table(&self) -> Table {
-        let show =
-            |replica: &Option<Replica<P::Node>>| replica.iter().flat_map(|kept| self.show_replica(kept)).collect();
+        let show = |replica: &Option<Replica<P::Node>>| {
+            replica.iter().flat_map(|replica| self.show_replica(replica)).collect()
+        };
         let shown: Vec<Vec<(String, String)>> = self.nodes.iter().map(show).collect();
         // Omit the fields that have their default value on every node.
         let mut columns: Vec<&str> = Vec::new();
@@ -104,10 +105,10 @@ impl<P: Protocol> State<P> {
             }));
             row
         };
-        let mut head = vec!["node"];
-        head.extend(&columns);
+        let mut header = vec!["node"];
+        header.extend(&columns);
         Table {
-            head: head.into_iter().map(str::to_owned).collect(),
+            head: header.into_iter().map(str::to_owned).collect(),
             rows: shown.iter().enumerate().map(row).collect(),
             below: self.footer(),
         }
@@ -115,13 +116,13 @@ impl<P: Protocol> State<P> {
 
     /// The named cells of a node's row: its value, its other fields, and its knowledge of the membership. A field named
     /// `value` is not shown a second time.
-    fn show_replica(&self, Replica { epoch, kept }: &Replica<P::Node>) -> Vec<(String, String)> {
-        let value = P::value(kept).map_or_else(|| "nothing".to_owned(), |by| format!("#{}'s", by.0));
+    fn show_replica(&self, Replica { epoch, kept: state }: &Replica<P::Node>) -> Vec<(String, String)> {
+        let value = P::value(state).map_or_else(|| "nothing".to_owned(), |by| format!("#{}'s", by.0));
         let mut cells = vec![("value".to_owned(), value)];
-        cells.extend(P::show_node(kept).into_iter().filter(|(name, _)| name != "value"));
+        cells.extend(P::show_node(state).into_iter().filter(|(name, _)| name != "value"));
         match P::MEMBERSHIP {
             Membership::Fixed => {}
-            Membership::Service => cells.push(("knows".to_owned(), format!("configuration {epoch}"))),
+            Membership::Service => cells.push(("membership".to_owned(), format!("configuration {epoch}"))),
             Membership::Shards => {
                 let trusted = &self.configs[usize::from(*epoch)];
                 let nodes = self.configs[0].members.iter().map(|node| Party::Node(*node));

@@ -24,12 +24,12 @@ pub fn fields<T: Debug + Default>(value: &T) -> Vec<(String, String)> {
     let (tree, default) = (DebugTree::of(value), DebugTree::of(&T::default()));
     if !tree.has_fields() || tree.name != default.name {
         let words = if tree == default { String::new() } else { words(value) };
-        return vec![("keeps".to_owned(), words)];
+        return vec![("state".to_owned(), words)];
     }
     let fields = tree.parts.iter().zip(&default.parts).map(|(field, default)| {
         let name = lowercase_words(&field.name);
-        let pieces = field.parts.iter().filter(|_| field != default);
-        let words = pieces.map(|value| value.words(&name, Nesting::Alone)).collect();
+        let values = field.parts.iter().filter(|_| field != default);
+        let words = values.map(|value| value.words(&name, Nesting::Alone)).collect();
         (name, words)
     });
     fields.collect()
@@ -49,7 +49,7 @@ enum Nesting {
     /// The value has no siblings.
     Alone,
     /// The value has siblings, so it needs brackets if it has several parts.
-    Among,
+    WithSiblings,
 }
 
 impl DebugTree {
@@ -108,7 +108,7 @@ impl DebugTree {
         };
         *rest = value;
         DebugTree {
-            name: tree.words("", Nesting::Among),
+            name: tree.words("", Nesting::WithSiblings),
             opened_by: Some(':'),
             parts: vec![DebugTree::next(rest)],
         }
@@ -120,24 +120,32 @@ impl DebugTree {
 
     /// Formats the value to follow the text `before`. A name that equals `before` is omitted, because many fields are
     /// named after their type.
-    fn words(&self, before: &str, place: Nesting) -> String {
+    fn words(&self, before: &str, nesting: Nesting) -> String {
         let mut name = self.name_in_words();
         if name == before && !self.parts.is_empty() {
             name.clear();
         }
         let before = if name.is_empty() { before } else { &name };
-        let within = if self.parts.len() == 1 { place } else { Nesting::Among };
-        let parts: Vec<String> = self.parts.iter().map(|part| part.words(before, within)).collect();
-        let parts = match (self.opened_by, place, parts.join(", ")) {
+        let inner_nesting = if self.parts.len() == 1 {
+            nesting
+        } else {
+            Nesting::WithSiblings
+        };
+        let parts: Vec<String> = self
+            .parts
+            .iter()
+            .map(|part| part.words(before, inner_nesting))
+            .collect();
+        let parts = match (self.opened_by, nesting, parts.join(", ")) {
             (Some('[' | '{'), _, parts) if parts.is_empty() => "nothing".to_owned(),
             (_, _, parts) if self.parts.len() < 2 => parts,
             (_, Nesting::Alone, parts) => parts,
-            (Some('('), Nesting::Among, parts) => format!("({parts})"),
-            (_, Nesting::Among, parts) if self.has_fields() => format!("({parts})"),
-            (_, Nesting::Among, parts) => format!("[{parts}]"),
+            (Some('('), Nesting::WithSiblings, parts) => format!("({parts})"),
+            (_, Nesting::WithSiblings, parts) if self.has_fields() => format!("({parts})"),
+            (_, Nesting::WithSiblings, parts) => format!("[{parts}]"),
         };
-        let pieces = [name, parts].into_iter().filter(|pieces| !pieces.is_empty());
-        pieces.collect::<Vec<_>>().join(" ")
+        let texts = [name, parts].into_iter().filter(|text| !text.is_empty());
+        texts.collect::<Vec<_>>().join(" ")
     }
 
     fn name_in_words(&self) -> String {
@@ -147,6 +155,11 @@ impl DebugTree {
             "None" => "nothing".to_owned(),
             "true" => "yes".to_owned(),
             "false" => "no".to_owned(),
+            // These variants are public, so only their display can use the standard terms.
+            "Ask" => "request".to_owned(),
+            "Answer" => "response".to_owned(),
+            "Held" => "has".to_owned(),
+            "Refused" => "rejected".to_owned(),
             _ if self.has_fields() => String::new(),
             key if is_key => format!("{}:", lowercase_words(key)),
             name => lowercase_words(name),
@@ -156,12 +169,12 @@ impl DebugTree {
 
 /// Converts `TakeOver` or `take_over` to `take over`.
 fn lowercase_words(name: &str) -> String {
-    let mut lowercase_words = String::new();
+    let mut text = String::new();
     for letter in name.chars() {
-        if letter.is_uppercase() && lowercase_words.ends_with(char::is_lowercase) {
-            lowercase_words.push(' ');
+        if letter.is_uppercase() && text.ends_with(char::is_lowercase) {
+            text.push(' ');
         }
-        lowercase_words.extend(letter.to_lowercase());
+        text.extend(letter.to_lowercase());
     }
-    lowercase_words.replace('_', " ")
+    text.replace('_', " ")
 }

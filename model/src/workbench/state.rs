@@ -119,8 +119,8 @@ impl<P: Protocol> State<P> {
         let members = self.newest().members.iter();
         members.filter_map(|member| {
             let replica = self.nodes[usize::from(*member)].as_ref()?;
-            let known = &self.configs[usize::from(replica.epoch)];
-            known.members.contains(member).then_some(replica)
+            let known_config = &self.configs[usize::from(replica.epoch)];
+            known_config.members.contains(member).then_some(replica)
         })
     }
 
@@ -150,9 +150,9 @@ impl<P: Protocol> State<P> {
     /// Notifies a node of the newest configuration, unless it has crashed.
     pub(super) fn inform(&mut self, protocol: &P, node: u8) -> Vec<Sent<P::Message>> {
         let epoch = self.newest().epoch;
-        self.run_on_node(node, epoch, |kept, old, ctx| {
+        self.run_on_node(node, epoch, |node_state, old, ctx| {
             if let Some(old) = old {
-                protocol.reconfigured(kept, old, ctx);
+                protocol.reconfigured(node_state, old, ctx);
             }
         })
     }
@@ -161,11 +161,11 @@ impl<P: Protocol> State<P> {
         let Envelope {
             from, epoch, message, ..
         } = envelope;
-        self.run_on_node(node, epoch, |kept, old, ctx| {
+        self.run_on_node(node, epoch, |node_state, old, ctx| {
             if let Some(old) = old {
-                protocol.reconfigured(kept, old, ctx);
+                protocol.reconfigured(node_state, old, ctx);
             }
-            protocol.serve(kept, from, message, ctx);
+            protocol.serve(node_state, from, message, ctx);
         })
     }
 

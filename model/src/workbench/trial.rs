@@ -1,6 +1,6 @@
 //! Connects workbench protocols to claims: the faults, the guarantee and the expected verdict of each check.
 //!
-//! Messages can be delayed or lost under every fault profile.
+//! [`crate::protocols`] explains claims, sizes and mutants. Messages can be delayed or lost under every fault profile.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -37,8 +37,8 @@ pub(crate) const JOINED_FAILOVERS: FaultProfile = joined(TWO_FAILOVERS);
 /// A node joins, and two nodes are removed although they may be alive.
 pub(crate) const JOINED_TWO_SUSPICIONS: FaultProfile = joined(TWO_SUSPICIONS);
 
-const fn joined(harm: FaultProfile) -> FaultProfile {
-    FaultProfile { newcomers: 1, ..harm }
+const fn joined(base: FaultProfile) -> FaultProfile {
+    FaultProfile { newcomers: 1, ..base }
 }
 
 const fn faults(crashes: u8, removals: u8, suspicion: Suspicion) -> FaultProfile {
@@ -193,7 +193,7 @@ impl Case {
 
 impl FaultProfile {
     /// A description of the faults, for the title of a size.
-    pub fn about(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         if self.newcomers > 0 {
             return match (self.removals, self.suspicion) {
                 (0, _) => "the third node joins",
@@ -210,5 +210,10 @@ impl FaultProfile {
             (_, 2, Suspicion::Wrong) => "two nodes are removed, perhaps alive, and one crashes",
             (_, _, Suspicion::Wrong) => "one node is removed, perhaps alive",
         }
+    }
+
+    #[doc(hidden)]
+    pub fn about(self) -> &'static str {
+        self.description()
     }
 }

@@ -1,4 +1,4 @@
-//! A workbench protocol as a world for the model checker.
+//! A workbench protocol as a *world*: a small system of clients, nodes and faults that the model checker explores.
 //!
 //! A lost message is modelled as one that is never delivered. The reductions are those of [`crate::worlds::rows`]:
 //!
@@ -119,11 +119,16 @@ pub struct Start {
 
 impl Action {
     /// Whether the step's responses to clients are lost.
-    pub fn loses_answer(self) -> bool {
+    pub fn loses_response(self) -> bool {
         matches!(
             self,
             Action::Begin(_, Delivery::Lost) | Action::Deliver(_, Delivery::Lost)
         )
+    }
+
+    #[doc(hidden)]
+    pub fn loses_answer(self) -> bool {
+        self.loses_response()
     }
 }
 
@@ -155,23 +160,23 @@ impl<P: Protocol> Bench<P> {
     fn may_start(&self, state: &State<P>, op: usize) -> bool {
         let client = self.script.deeds[op].client;
         let earlier = self.script.deeds[..op].iter().zip(&state.ops);
-        let mut own = earlier.filter(|(deed, _)| deed.client == client);
-        state.ops[op] == Progress::Waiting && own.all(|(_, progress)| matches!(progress, Progress::Told { .. }))
+        let mut same_client = earlier.filter(|(script_op, _)| script_op.client == client);
+        state.ops[op] == Progress::Waiting && same_client.all(|(_, progress)| matches!(progress, Progress::Told { .. }))
     }
 
     fn add_deliveries(&self, state: &State<P>, actions: &mut Vec<Action>) {
-        for (place, envelope) in state.flight.iter().enumerate() {
-            let before = place.checked_sub(1).map(|before| &state.flight[before]);
+        for (position, envelope) in state.flight.iter().enumerate() {
+            let before = position.checked_sub(1).map(|before| &state.flight[before]);
             if !before.is_some_and(|before| before == envelope || must_wait::<P>(before, envelope)) {
-                actions.extend(DELIVERIES.map(|delivery| Action::Deliver(place, delivery)));
+                actions.extend(DELIVERIES.map(|delivery| Action::Deliver(position, delivery)));
             }
         }
     }
 
     fn add_faults(&self, state: &State<P>, actions: &mut Vec<Action>) {
         let is_alive = |node: &u8| state.nodes[usize::from(*node)].is_some();
-        let living = (0..self.nodes).filter(is_alive).count();
-        if self.nodes - (living as u8) < self.harm.crashes && living > 1 {
+        let alive = (0..self.nodes).filter(is_alive).count();
+        if self.nodes - (alive as u8) < self.harm.crashes && alive > 1 {
             actions.extend((0..self.nodes).filter(is_alive).map(Action::Crash));
         }
         let newest = state.newest();
@@ -186,8 +191,8 @@ impl<P: Protocol> Bench<P> {
         actions.extend(newcomers.into_iter().find(is_alive).map(Action::Add));
         let is_outdated = |node: &u8| {
             let replica = state.nodes[usize::from(*node)].as_ref();
-            let concerned = P::MEMBERSHIP == Membership::Shards || newest.members.contains(node);
-            concerned && replica.is_some_and(|replica| replica.epoch < newest.epoch)
+            let is_affected = P::MEMBERSHIP == Membership::Shards || newest.members.contains(node);
+            is_affected && replica.is_some_and(|replica| replica.epoch < newest.epoch)
         };
         actions.extend((0..self.nodes).filter(is_outdated).map(Action::Inform));
     }
@@ -204,11 +209,11 @@ impl<P: Protocol> Bench<P> {
                 let me = Party::Client(start.op);
                 let mut sent = self.start(state, start);
                 let first = sent.remove(start.first);
-                self.post(state, me, sent, Delivery::Heard);
+                self.send_all(state, me, sent, Delivery::Heard);
                 self.handle(state, Envelope::of(me, first), delivery)
             }
-            Action::Deliver(place, delivery) => {
-                let envelope = state.flight.remove(place);
+            Action::Deliver(position, delivery) => {
+                let envelope = state.flight.remove(position);
                 self.handle(state, envelope, delivery)
             }
             Action::Crash(node) => {
@@ -225,7 +230,7 @@ impl<P: Protocol> Bench<P> {
             }
             Action::Inform(node) => {
                 let sent = state.inform(&self.protocol, node);
-                self.post(state, Party::Node(node), sent, Delivery::Heard)
+                self.send_all(state, Party::Node(node), sent, Delivery::Heard)
             }
         }
     }
@@ -249,11 +254,11 @@ impl<P: Protocol> Bench<P> {
     fn handle(&self, state: &mut State<P>, envelope: Envelope<P::Message>, delivery: Delivery) -> usize {
         let to = envelope.to;
         let sent = state.receive(&self.protocol, envelope);
-        self.post(state, to, sent, delivery)
+        self.send_all(state, to, sent, delivery)
     }
 
     /// Sends messages. Returns the number of responses to clients that were fused into the step.
-    fn post(&self, state: &mut State<P>, from: Party, sent: Vec<Sent<P::Message>>, delivery: Delivery) -> usize {
+    fn send_all(&self, state: &mut State<P>, from: Party, sent: Vec<Sent<P::Message>>, delivery: Delivery) -> usize {
         let mut responses = 0;
         for sent in sent {
             let fused = self.fusion == Fusion::Fused && matches!(sent.to, Party::Client(_));
@@ -262,8 +267,8 @@ impl<P: Protocol> Bench<P> {
             match (fused, delivery) {
                 (true, Delivery::Heard) => {
                     let client = envelope.to;
-                    let more = state.receive(&self.protocol, envelope);
-                    self.post(state, client, more, Delivery::Heard);
+                    let further = state.receive(&self.protocol, envelope);
+                    self.send_all(state, client, further, Delivery::Heard);
                 }
                 (true, Delivery::Lost) => {}
                 (false, _) => state.flight.push(envelope),
@@ -277,24 +282,24 @@ impl<P: Protocol> Bench<P> {
             Links::Unordered => state.flight.sort(),
             Links::Ordered => state.flight.sort_by_key(|envelope| (envelope.from, envelope.to)),
         }
-        let mut kept: Vec<Envelope<P::Message>> = Vec::new();
+        let mut remaining: Vec<Envelope<P::Message>> = Vec::new();
         for envelope in std::mem::take(&mut state.flight) {
-            let waits = kept.last().is_some_and(|before| must_wait::<P>(before, &envelope));
-            if !self.is_obsolete(state, &envelope, waits) {
-                kept.push(envelope);
+            let is_blocked = remaining.last().is_some_and(|before| must_wait::<P>(before, &envelope));
+            if !self.is_obsolete(state, &envelope, is_blocked) {
+                remaining.push(envelope);
             }
         }
-        state.flight = kept;
+        state.flight = remaining;
         state.sessions.retain(|op, _| self.is_continued(*op));
     }
 
     /// Whether a message can never have an effect.
-    fn is_obsolete(&self, state: &State<P>, envelope: &Envelope<P::Message>, waits: bool) -> bool {
+    fn is_obsolete(&self, state: &State<P>, envelope: &Envelope<P::Message>, is_blocked: bool) -> bool {
         let is_unreachable = match envelope.to {
             Party::Node(node) => state.nodes[usize::from(node)].is_none(),
             Party::Client(op) => state.outcome(op).is_some(),
         };
-        is_unreachable || (self.purge == Purge::Purged && !waits && self.changes_nothing(state, envelope))
+        is_unreachable || (self.purge == Purge::Purged && !is_blocked && self.changes_nothing(state, envelope))
     }
 
     fn changes_nothing(&self, state: &State<P>, envelope: &Envelope<P::Message>) -> bool {
@@ -336,7 +341,7 @@ impl<P: Protocol> Model for Bench<P> {
     fn next_state(&self, last: &State<P>, action: Action) -> Option<State<P>> {
         let mut next = last.clone();
         let responses = self.apply(&mut next, action);
-        if action.loses_answer() && responses == 0 {
+        if action.loses_response() && responses == 0 {
             return None;
         }
         self.normalise(&mut next);

@@ -2,7 +2,8 @@
 //!
 //! Both rows are atomic registers, which claims C5 and V1 justify, and each step accesses one of them. Any step can be
 //! delayed indefinitely, which covers a write that takes effect after its request has failed. Every coordinator's clock
-//! is ahead by the maximum skew, and shows the retention periods as expired.
+//! is ahead by the maximum skew, and shows the retention periods as expired. To *seal* an annotation is to relabel it
+//! with the current revision of the lock, which makes earlier writers fail. See `docs/design/versioning.md`.
 //!
 //! `|` separates clients, and `;` the requests of one client. A script that starts with `A:` starts with an annotation.
 //!
@@ -14,6 +15,7 @@
 //! | `V`, `C` | Set a retention period in governance or compliance mode. |
 
 use stateright::{Model, Path, Property};
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::{Accepted, Change, Content, Decision, OpId};
 use trellis_spec::row::{Gate, Row, Swap};
@@ -21,7 +23,7 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::version::annotation::{Protection, Verdict, guard, rereads_lock};
 use trellis_spec::version::lock::{Bypass, Lock, LockChange, Mode, Retention};
 
-use super::rules::{MutantRules, sound, without};
+use super::rules::{MutantRules, select_rules};
 use crate::search::check::{Report, Search, explore};
 
 const NOW_MS: u64 = 10;
@@ -40,6 +42,7 @@ pub struct AnnotationWorld {
     missing_guard: Option<Flaw>,
 }
 
+/// One request of the script.
 #[derive(Clone, Copy, Debug)]
 struct Request {
     kind: Kind,
@@ -84,24 +87,24 @@ pub struct State {
 }
 
 impl State {
-    fn response(&self, at: usize) -> Option<Response> {
-        let Phase::Returned(response) = self.phases[at] else {
+    fn response(&self, request: usize) -> Option<Response> {
+        let Phase::Returned(response) = self.phases[request] else {
             return None;
         };
         Some(response)
     }
 
     /// Whether a compare-and-swap succeeds for a writer that found this value.
-    fn admits(&self, found: Option<OpId>) -> bool {
-        let held = self.annotation.map(|(op, _)| Accepted {
+    fn admits(&self, current: Option<OpId>) -> bool {
+        let stored = self.annotation.map(|(op, _)| Accepted {
             ballot: Stamp::ZERO,
             op,
             base: None,
             // Guards depend only on the operation ID.
             content: Content::Value(Row::Gate(Gate::Open)),
         });
-        let (guard, content) = (guard::<MutantRules>(found), Content::Tombstone);
-        Swap { guard, content }.decide(held.as_ref()) != Decision::Refuse
+        let (guard, content) = (guard::<MutantRules>(current), Content::Tombstone);
+        Swap { guard, content }.decide(stored.as_ref()) != Decision::Refuse
     }
 }
 
@@ -140,9 +143,9 @@ impl AnnotationWorld {
     }
 
     /// Runs the next step of a request, and returns its new phase.
-    fn step(&self, state: &mut State, at: usize) -> Option<Phase> {
-        let random = OpId([at as u8 + 1; 16]);
-        Some(match (state.phases[at], self.requests[at].kind) {
+    fn step(&self, state: &mut State, request: usize) -> Option<Phase> {
+        let fresh_id = OpId([request as u8 + 1; 16]);
+        Some(match (state.phases[request], self.requests[request].kind) {
             (Phase::Start, Kind::Lock(change)) => Phase::Returned(match state.version.lock.changed(change, NOW_MS) {
                 Some(lock) => {
                     let revision = state.version.revision + 1;
@@ -152,38 +155,38 @@ impl AnnotationWorld {
                 None => Response::Denied,
             }),
             (Phase::Start, _) => Phase::Read(state.version),
-            (Phase::Read(seen), Kind::Write(text, _)) => match state.annotation {
-                Some((op, _)) => Phase::Check(seen, op),
-                None if text.is_some() => Phase::Swap(seen, None),
+            (Phase::Read(protection), Kind::Write(text, _)) => match state.annotation {
+                Some((op, _)) => Phase::Check(protection, op),
+                None if text.is_some() => Phase::Swap(protection, None),
                 None => Phase::Returned(Response::Done),
             },
-            (Phase::Read(seen), _) => match state.annotation {
-                Some((op, _)) if seen.needs_seal::<MutantRules>(op) => Phase::Seal(seen, op),
-                found => Phase::Returned(Response::Found(found.map(|(_, text)| text))),
+            (Phase::Read(protection), _) => match state.annotation {
+                Some((op, _)) if protection.needs_seal::<MutantRules>(op) => Phase::Seal(protection, op),
+                current => Phase::Returned(Response::Found(current.map(|(_, text)| text))),
             },
-            (Phase::Check(seen, op), Kind::Write(_, bypass)) => {
+            (Phase::Check(protection, op), Kind::Write(_, bypass)) => {
                 let checked = if rereads_lock::<MutantRules>() {
                     state.version
                 } else {
-                    seen
+                    protection
                 };
-                match checked.check_loss::<MutantRules>(op, NOW_MS + SKEW_MS, SKEW_MS, bypass) {
-                    Verdict::Allow => Phase::Swap(seen, Some(op)),
+                match checked.check_replacement::<MutantRules>(op, NOW_MS + SKEW_MS, SKEW_MS, bypass) {
+                    Verdict::Allow => Phase::Swap(protection, Some(op)),
                     Verdict::Seal => Phase::Seal(checked, op),
                     Verdict::Deny => Phase::Returned(Response::Denied),
                 }
             }
-            (Phase::Seal(seen, op), _) => {
-                if let Some((held, _)) = state.annotation.as_mut().filter(|(held, _)| *held == op) {
-                    *held = seen.label(random);
+            (Phase::Seal(protection, op), _) => {
+                if let Some((stored_op, _)) = state.annotation.as_mut().filter(|(stored_op, _)| *stored_op == op) {
+                    *stored_op = protection.label(fresh_id);
                 }
-                Phase::Read(seen)
+                Phase::Read(protection)
             }
-            (Phase::Swap(seen, found), Kind::Write(text, _)) if state.admits(found) => {
-                state.annotation = text.map(|text| (seen.label(random), text));
+            (Phase::Swap(protection, current), Kind::Write(text, _)) if state.admits(current) => {
+                state.annotation = text.map(|text| (protection.label(fresh_id), text));
                 Phase::Returned(Response::Done)
             }
-            (Phase::Swap(seen, _), _) => Phase::Read(seen),
+            (Phase::Swap(protection, _), _) => Phase::Read(protection),
             (Phase::Check(..) | Phase::Returned(_), _) => return None,
         })
     }
@@ -194,12 +197,12 @@ impl AnnotationWorld {
         if done.count_ones() as usize == self.requests.len() {
             return text == state.annotation.map(|(_, text)| text);
         }
-        let is_next = |at: &usize| done & (1 << at) == 0 && state.predecessors[*at] & !done == 0;
-        (0..self.requests.len()).filter(is_next).any(|at| {
-            let (response, lock, text) = match self.requests[at].kind {
+        let is_next = |request: &usize| done & (1 << request) == 0 && state.predecessors[*request] & !done == 0;
+        (0..self.requests.len()).filter(is_next).any(|request| {
+            let (response, lock, text) = match self.requests[request].kind {
                 Kind::Get => (Response::Found(text), lock, text),
-                Kind::Write(new, bypass) if text.is_none() || lock.permits_deletion(NOW_MS, bypass) => {
-                    (Response::Done, lock, new)
+                Kind::Write(new_text, bypass) if text.is_none() || lock.permits_deletion(NOW_MS, bypass) => {
+                    (Response::Done, lock, new_text)
                 }
                 Kind::Write(..) => (Response::Denied, lock, text),
                 Kind::Lock(change) => match lock.changed(change, NOW_MS) {
@@ -207,12 +210,12 @@ impl AnnotationWorld {
                     None => (Response::Denied, lock, text),
                 },
             };
-            state.response(at) == Some(response) && self.has_order(state, done | (1 << at), lock, text)
+            state.response(request) == Some(response) && self.has_order(state, done | (1 << request), lock, text)
         })
     }
 
     fn is_finished(&self, state: &State) -> bool {
-        (0..self.requests.len()).all(|at| state.response(at).is_some())
+        (0..self.requests.len()).all(|request| state.response(request).is_some())
     }
 }
 
@@ -231,19 +234,19 @@ impl Model for AnnotationWorld {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<usize>) {
-        let is_sent = |at: &usize| !self.requests[*at].follows || state.response(at - 1).is_some();
+        let is_sent = |request: &usize| !self.requests[*request].follows || state.response(request - 1).is_some();
         actions.extend((0..self.requests.len()).filter(is_sent));
     }
 
-    fn next_state(&self, last: &State, at: usize) -> Option<State> {
-        self.missing_guard.map_or_else(sound, without).take_effect();
+    fn next_state(&self, last: &State, request: usize) -> Option<State> {
+        select_rules(self.missing_guard);
         let mut next = last.clone();
-        if last.phases[at] == Phase::Start {
+        if last.phases[request] == Phase::Start {
             let returned = (0..self.requests.len()).filter(|other| last.response(*other).is_some());
-            next.predecessors[at] = returned.fold(0, |all, other| all | (1 << other));
+            next.predecessors[request] = returned.fold(0, |all, other| all | (1 << other));
         }
-        let phase = self.step(&mut next, at)?;
-        next.phases[at] = phase;
+        let phase = self.step(&mut next, request)?;
+        next.phases[request] = phase;
         Some(next)
     }
 
@@ -260,10 +263,10 @@ impl Model for AnnotationWorld {
 }
 
 /// Searches a world.
-pub(crate) fn search(world: AnnotationWorld, by: Search) -> Report<String> {
-    explore(world, by, |path: Path<State, usize>| {
-        let describe = |(state, at): (State, Option<usize>)| match at {
-            Some(at) => format!("request {at}: {:?}", state.phases[at]),
+pub(crate) fn search(world: AnnotationWorld, strategy: Search) -> Report<String> {
+    explore(world, strategy, |path: Path<State, usize>| {
+        let describe = |(state, request): (State, Option<usize>)| match request {
+            Some(request) => format!("request {request}: {:?}", state.phases[request]),
             None => format!("{:?}", state.phases),
         };
         let steps: Vec<String> = path.into_vec().into_iter().map(describe).collect();

@@ -4,12 +4,15 @@
 //! node never ends. At most a minority of the clocks is wrong at once. A clock that was corrected still counts as wrong
 //! until the node has queried it again, unless the node's own clock has changed since. A single node has recorded the
 //! right date once.
+//!
+//! A date is *due* when deadlines such as retention periods count as expired. See `docs/design/dates.md`.
 
 use stateright::{Model, Path, Property};
+
 use trellis_spec::date::{Calendar, Dates, Now, Reading, Record, deadline_extension_us};
 use trellis_spec::flaw::Flaw;
 
-use super::rules::{MutantRules, sound, without};
+use super::rules::{MutantRules, select_rules};
 use crate::search::check::{Report, Search, explore};
 
 const SKEW_US: u64 = 10_000_000;
@@ -77,14 +80,14 @@ impl DateWorld {
         DateWorld { nodes, missing_guard }
     }
 
-    fn start(&self, record: Option<Record>, now: Now) -> Calendar<usize> {
+    fn start_calendar(&self, record: Option<Record>, now: Now) -> Calendar<usize> {
         let mut calendar = Calendar::new(SKEW_US, vec![(1..self.nodes).collect()], now);
         record.into_iter().for_each(|record| calendar.restore(record, now));
         calendar
     }
 
     fn dates(&self, state: &State) -> Dates {
-        self.missing_guard.map_or_else(sound, without).take_effect();
+        select_rules(self.missing_guard);
         state.calendar.clone().dates::<MutantRules>(state.clocks[0].now())
     }
 }
@@ -98,7 +101,7 @@ impl Model for DateWorld {
         vec![State {
             clocks: vec![Clock::Right; self.nodes],
             was_wrong: vec![false; self.nodes],
-            calendar: self.start(record, Clock::Right.now()),
+            calendar: self.start_calendar(record, Clock::Right.now()),
         }]
     }
 
@@ -112,7 +115,7 @@ impl Model for DateWorld {
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.missing_guard.map_or_else(sound, without).take_effect();
+        select_rules(self.missing_guard);
         let (mut next, now) = (last.clone(), last.clocks[0].now());
         match action {
             Action::Set(node, clock) => next.clocks[node] = clock,
@@ -126,7 +129,7 @@ impl Model for DateWorld {
                 next.calendar.on_reading::<MutantRules>(peer, None, now);
                 next.was_wrong[peer] = false;
             }
-            Action::Restart => next.calendar = self.start(last.calendar.record(), now),
+            Action::Restart => next.calendar = self.start_calendar(last.calendar.record(), now),
             Action::Confirm => next.calendar.confirm(now),
         }
         if action == Action::Restart || next.clocks[0] != last.clocks[0] {
@@ -155,11 +158,11 @@ impl Model for DateWorld {
                 let row_us = world.dates(state).stamp_us;
                 TODAY_US + deadline_extension_us::<MutantRules>(TODAY_US, row_us) >= row_us
             }),
-            Property::always("right clocks end every pause", |world: &DateWorld, state: &State| {
+            Property::always("correct clocks end every pause", |world: &DateWorld, state: &State| {
                 let corrections = (0..world.nodes).map(|node| Action::Set(node, Clock::Right));
-                let healing = corrections.chain((1..world.nodes).map(Action::Reply));
+                let recovery_steps = corrections.chain((1..world.nodes).map(Action::Reply));
                 let step = |state: State, action| world.next_state(&state, action).unwrap_or(state);
-                world.dates(&healing.fold(state.clone(), step)) == Dates::exact(TODAY_US)
+                world.dates(&recovery_steps.fold(state.clone(), step)) == Dates::exact(TODAY_US)
             }),
             Property::sometimes(
                 "writes continue despite a wrong clock",
@@ -172,8 +175,8 @@ impl Model for DateWorld {
 }
 
 /// Searches a world.
-pub(crate) fn search(world: DateWorld, by: Search) -> Report<String> {
-    explore(world, by, |path: Path<State, Action>| {
+pub(crate) fn search(world: DateWorld, strategy: Search) -> Report<String> {
+    explore(world, strategy, |path: Path<State, Action>| {
         let steps = path.into_vec().into_iter().filter_map(|(_, action)| action);
         let steps: Vec<String> = steps.map(|action| format!("{action:?}")).collect();
         steps.join("\n")

@@ -1,9 +1,12 @@
 //! One replica loses a row that consensus cannot repair, and replaces it by the rules of [`trellis_spec::derived`].
 //!
 //! The script names the row. Each world runs the events that change the row, in any order, and loses it at any moment.
+//!
+//! `docs/concepts/glossary.md` defines *gate*, *fence*, *ceiling*, *purge watermark* and *reference*.
 
 use stateright::{Model, Path, Property};
-use trellis_spec::block::{DropOutcome, InquirySubject, ReferenceState, drop_reference, dropped_for, removable};
+
+use trellis_spec::block::{DropOutcome, InquirySubject, ReferenceState, drop_if_covered, drop_reference, removable};
 use trellis_spec::derived::{self, Requester};
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::corrupt::raised_ceiling;
@@ -13,7 +16,7 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::version::Version;
 use trellis_spec::version::lock::Lock;
 
-use super::rules::{MutantRules, sound, without};
+use super::rules::{MutantRules, select_rules};
 use crate::operations::value::{Body, OpIndex, RowValue};
 use crate::search::check::{Report, Search, explore};
 
@@ -28,20 +31,20 @@ const BUCKET: [(bool, Gate, Gate); 4] = [
 const NOW_US: u64 = 10;
 const SKEW_US: u64 = 3;
 
-/// The row that is lost.
+/// A world in which one kind of row is lost.
 #[derive(Clone, Debug)]
 pub struct DerivedRowWorld {
     initial: Replica,
     missing_guard: Option<Flaw>,
 }
 
-/// The row and its surroundings. States of the bucket are indices into [`BUCKET`].
+/// The row that can be lost, with the state from which it is derived. States of the bucket are indices into [`BUCKET`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Replica {
     /// A gate. A fence follows the same rule, with the versions of the shard map as ballots.
     Gate {
         bucket: usize,
-        own: usize,
+        local: usize,
         peer: usize,
         /// The state that the repair has read.
         read: Option<usize>,
@@ -74,7 +77,7 @@ pub enum Action {
     Repair,
 }
 
-fn written(time: u64, content: Content<Row>) -> Accepted<Row> {
+fn accepted_at(time: u64, content: Content<Row>) -> Accepted<Row> {
     Accepted {
         ballot: Stamp::new(time, 0),
         op: OpId::default(),
@@ -84,7 +87,7 @@ fn written(time: u64, content: Content<Row>) -> Accepted<Row> {
 }
 
 fn gate_row(state: usize, gate: Gate) -> Accepted<Row> {
-    written(state as u64, Content::Value(Row::Gate(gate)))
+    accepted_at(state as u64, Content::Value(Row::Gate(gate)))
 }
 
 impl Replica {
@@ -93,21 +96,21 @@ impl Replica {
         match self {
             Replica::Gate {
                 bucket,
-                own,
+                local,
                 peer,
                 read,
             } => {
-                let gate = |bucket, own, peer, read| Replica::Gate {
+                let gate = |bucket, local, peer, read| Replica::Gate {
                     bucket,
-                    own,
+                    local,
                     peer,
                     read,
                 };
                 vec![
-                    gate((bucket + 1).min(BUCKET.len() - 1), own, peer, read),
-                    gate(bucket, own, bucket, read),
+                    gate((bucket + 1).min(BUCKET.len() - 1), local, peer, read),
+                    gate(bucket, local, bucket, read),
                     match is_lost {
-                        true => gate(bucket, own, peer, read.or(Some(bucket))),
+                        true => gate(bucket, local, peer, read.or(Some(bucket))),
                         false => gate(bucket, bucket, peer, read),
                     },
                 ]
@@ -147,22 +150,22 @@ impl Replica {
     /// Repairs the row, and returns whether the replacement is safe. Returns `None` if the repair cannot run yet.
     fn repair(self) -> Option<bool> {
         Some(match self {
-            Replica::Gate { own, peer, read, .. } => {
-                let ((is_deleting, open, _), by) = (BUCKET[read?], OpId::default());
+            Replica::Gate { local, peer, read, .. } => {
+                let ((is_deleting, settings_gate, _), by) = (BUCKET[read?], OpId::default());
                 let state = match is_deleting {
                     true => BucketState::Deleting { by, since_ms: 0 },
                     false => BucketState::Active,
                 };
-                let from_bucket = gate_row(read?, derived::gate::<MutantRules>(&state, open));
+                let from_bucket = gate_row(read?, derived::gate::<MutantRules>(&state, settings_gate));
                 let restored = derived::newest::<_, MutantRules>(from_bucket, Some(gate_row(peer, BUCKET[peer].2)));
-                (own..BUCKET.len()).any(|state| restored == gate_row(state, BUCKET[state].2))
+                (local..BUCKET.len()).any(|state| restored == gate_row(state, BUCKET[state].2))
             }
             Replica::Bound {
                 is_ceiling,
                 clock,
                 newest,
             } => {
-                let accepted = Some(written(newest, Content::Tombstone));
+                let accepted = Some(accepted_at(newest, Content::Tombstone));
                 let promised = Stamp::ZERO;
                 let ceiling = raised_ceiling(Stamp::ZERO, &Cell { promised, accepted }, 0).unwrap_or_default();
                 let restored = match is_ceiling {
@@ -195,7 +198,7 @@ fn is_collected(is_shared: bool) -> bool {
         version: VersionId([2; 16]),
         until: NOW_US,
     };
-    let is_kept = |reference: &BlockReference| dropped_for(reference, &dead, false, NOW_US) == DropOutcome::Kept;
+    let is_kept = |reference: &BlockReference| drop_if_covered(reference, &dead, false, NOW_US) == DropOutcome::Kept;
     let restored = derived::reference::<MutantRules>(BlockName([0; 32]), VersionId([1; 16])).filter(is_kept);
     match is_shared.then(|| drop_reference(restored.is_some(), NOW_US)) {
         Some(DropOutcome::Replaced(mark)) => removable(ReferenceState::Marked(mark), NOW_US, 0),
@@ -208,7 +211,7 @@ impl DerivedRowWorld {
         let initial = match script {
             "gate" => Replica::Gate {
                 bucket: 0,
-                own: 0,
+                local: 0,
                 peer: 0,
                 read: None,
             },
@@ -248,7 +251,7 @@ impl Model for DerivedRowWorld {
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.missing_guard.map_or_else(sound, without).take_effect();
+        select_rules(self.missing_guard);
         let mut next = *last;
         match action {
             Action::Event(number) => next.replica = last.replica.successors(last.is_lost)[number],
@@ -269,8 +272,8 @@ impl Model for DerivedRowWorld {
 }
 
 /// Searches a world.
-pub(crate) fn search(world: DerivedRowWorld, by: Search) -> Report<String> {
-    explore(world, by, |path: Path<State, Action>| {
+pub(crate) fn search(world: DerivedRowWorld, strategy: Search) -> Report<String> {
+    explore(world, strategy, |path: Path<State, Action>| {
         let states = path.into_vec().into_iter().map(|(state, _)| format!("{state:?}"));
         states.collect::<Vec<_>>().join("\n")
     })

@@ -2,14 +2,18 @@
 //!
 //! The row is reduced to what claims C1 and C3 guarantee: a write whose stamp is not above the row's is retried with a
 //! new stamp.
+//!
+//! A [`DeliveryBarrier`] holds an event back until no node has a pending event for an earlier change. A *stamp* is the
+//! version number of a change.
 
 use stateright::{Model, Path, Property};
+
 use trellis_spec::events::{DeliveryBarrier, OrderQuery, PendingChange, serve_query};
 use trellis_spec::flaw::Flaw;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::stamp::Stamp;
 
-use super::rules::{MutantRules, without};
+use super::rules::{MutantRules, select_rules};
 use crate::search::check::{Report, Search, explore};
 
 /// The changes, and the node that coordinates each.
@@ -37,9 +41,9 @@ enum Stage {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct State {
     changes: Vec<Stage>,
-    /// The last sequence number of each node. `issued` is the time of the last stamp.
-    numbers: Vec<u64>,
-    issued: u64,
+    /// The last sequence number of each node.
+    sequence_numbers: Vec<u64>,
+    last_stamp_time: u64,
     row: Stamp,
     delivered: Vec<Stamp>,
 }
@@ -68,49 +72,43 @@ impl EventWorld {
         (0..=last).map(NodeId)
     }
 
-    fn select_rules(&self) {
-        match self.missing_guard {
-            Some(flaw) => without(flaw).take_effect(),
-            None => super::rules::sound().take_effect(),
-        }
-    }
-
-    fn notes(&self, state: &State, at: NodeId) -> Vec<PendingChange> {
-        let here = self
+    fn pending_changes(&self, state: &State, node_id: NodeId) -> Vec<PendingChange> {
+        let coordinated = self
             .coordinators
             .iter()
             .zip(&state.changes)
-            .filter(|(node, _)| **node == at);
-        let notes = here.filter_map(|(_, stage)| match stage {
+            .filter(|(node, _)| **node == node_id);
+        let pending = coordinated.filter_map(|(_, stage)| match stage {
             Stage::NotStarted | Stage::Delivered => None,
             Stage::Recorded(number) | Stage::Proposed(number, _) | Stage::Accepted(number, _) => {
                 Some(PendingChange::Unsettled(*number))
             }
             Stage::Waiting(stamp, _) => Some(PendingChange::Made(*stamp)),
         });
-        notes.collect()
+        pending.collect()
     }
 
     fn advance(&self, state: &State, change: usize) -> State {
-        let (mut next, me) = (state.clone(), self.coordinators[change]);
+        let (mut next, coordinator) = (state.clone(), self.coordinators[change]);
         next.changes[change] = match &state.changes[change] {
             Stage::NotStarted => {
-                let last = &mut next.numbers[me.0 as usize];
+                let last = &mut next.sequence_numbers[coordinator.0 as usize];
                 *last += 1;
                 Stage::Recorded(*last)
             }
             Stage::Recorded(number) => {
-                next.issued += 1;
-                Stage::Proposed(*number, Stamp::new(next.issued, me.0))
+                next.last_stamp_time += 1;
+                Stage::Proposed(*number, Stamp::new(next.last_stamp_time, coordinator.0))
             }
             Stage::Proposed(number, stamp) if *stamp > state.row => {
                 next.row = *stamp;
                 Stage::Accepted(*number, *stamp)
             }
             Stage::Proposed(number, _) => Stage::Recorded(*number),
-            Stage::Accepted(_, stamp) => {
-                Stage::Waiting(*stamp, DeliveryBarrier::new::<MutantRules>(*stamp, me, self.nodes()))
-            }
+            Stage::Accepted(_, stamp) => Stage::Waiting(
+                *stamp,
+                DeliveryBarrier::new::<MutantRules>(*stamp, coordinator, self.nodes()),
+            ),
             Stage::Waiting(stamp, _) => {
                 next.delivered.push(*stamp);
                 Stage::Delivered
@@ -128,8 +126,8 @@ impl Model for EventWorld {
     fn init_states(&self) -> Vec<State> {
         vec![State {
             changes: vec![Stage::NotStarted; self.coordinators.len()],
-            numbers: vec![0; self.nodes().count()],
-            issued: 0,
+            sequence_numbers: vec![0; self.nodes().count()],
+            last_stamp_time: 0,
             row: Stamp::ZERO,
             delivered: Vec::new(),
         }]
@@ -139,10 +137,11 @@ impl Model for EventWorld {
         for (change, stage) in state.changes.iter().enumerate() {
             match stage {
                 Stage::Delivered => {}
-                Stage::Waiting(_, turn) if !turn.is_clear() => {
+                Stage::Waiting(_, barrier) if !barrier.is_clear() => {
                     actions.extend(
-                        turn.queries()
-                            .map(|(node, question)| Action::Hears(change, node, question)),
+                        barrier
+                            .queries()
+                            .map(|(node, query)| Action::Hears(change, node, query)),
                     );
                 }
                 Stage::Waiting(..)
@@ -157,14 +156,18 @@ impl Model for EventWorld {
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.select_rules();
+        select_rules(self.missing_guard);
         let next = match action {
             Action::MovesOn(change) => self.advance(last, change),
-            Action::Hears(change, node, question) => {
+            Action::Hears(change, node, query) => {
                 let mut next = last.clone();
-                let reply = serve_query::<MutantRules>(question, last.numbers[node.0 as usize], self.notes(last, node));
-                if let Stage::Waiting(_, turn) = &mut next.changes[change] {
-                    turn.on_reply(node, reply);
+                let reply = serve_query::<MutantRules>(
+                    query,
+                    last.sequence_numbers[node.0 as usize],
+                    self.pending_changes(last, node),
+                );
+                if let Stage::Waiting(_, barrier) = &mut next.changes[change] {
+                    barrier.on_reply(node, reply);
                 }
                 next
             }
@@ -193,8 +196,8 @@ impl Model for EventWorld {
 }
 
 /// Searches a world.
-pub(crate) fn search(world: EventWorld, by: Search) -> Report<String> {
-    explore(world, by, |path: Path<State, Action>| {
+pub(crate) fn search(world: EventWorld, strategy: Search) -> Report<String> {
+    explore(world, strategy, |path: Path<State, Action>| {
         let steps = path.into_vec().into_iter().filter_map(|(_, action)| action);
         let steps: Vec<String> = steps.map(|action| format!("{action:?}")).collect();
         steps.join("\n")

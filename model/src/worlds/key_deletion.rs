@@ -4,14 +4,18 @@
 //! settled above a write's last stamp rejects that write, as in claim C10. Any step can be delayed indefinitely, and a
 //! proposal can arrive after its writer has timed out. A lock is never released, and a scan is one step because no lock
 //! can appear after the fence.
+//!
+//! A writer records an *intent* before it uses the key. The deletion *fences* each intent by settling its row, so that
+//! the write can no longer take effect. See `docs/design/key-deletion.md`.
 
 use stateright::{Model, Path, Property};
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::key_deletion::{
     Admission, AdmissionStep, Deletion, DeletionStep, KeyState, WriteEnd, may_reuse_intent,
 };
 
-use super::rules::{MutantRules, sound, without};
+use super::rules::{MutantRules, select_rules};
 use crate::search::check::{Report, Search, explore};
 
 /// Writes to different rows, and the node that coordinates each.
@@ -23,6 +27,7 @@ pub struct KeyWorld {
     missing_guard: Option<Flaw>,
 }
 
+/// The progress of a writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Stage {
     Admitting(Admission),
@@ -31,6 +36,7 @@ enum Stage {
     Failed,
 }
 
+/// The state of one write, and of its intent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Write {
     stage: Stage,
@@ -84,13 +90,14 @@ impl KeyWorld {
         writes.any(|(write, locks)| *locks && write.applied_under.is_some())
     }
 
-    fn write(&self, state: &mut State, at: usize) {
-        let mut write = state.writes[at];
+    fn write(&self, state: &mut State, index: usize) {
+        let mut write = state.writes[index];
         match &mut write.stage {
             Stage::Admitting(admission) => match admission.step::<MutantRules>() {
                 AdmissionStep::RecordIntent => {
                     let mut others = state.writes.iter_mut().zip(&self.nodes);
-                    if let Some((other, _)) = others.find(|(other, node)| other.is_reusable && **node == self.nodes[at])
+                    if let Some((other, _)) =
+                        others.find(|(other, node)| other.is_reusable && **node == self.nodes[index])
                     {
                         (other.has_intent, other.is_reusable) = (false, false);
                     }
@@ -104,7 +111,7 @@ impl KeyWorld {
             Stage::Proposed if write.applied_under.is_some() => write.end(Stage::Acknowledged, WriteEnd::Decided),
             Stage::Proposed | Stage::Acknowledged | Stage::Failed => {}
         }
-        state.writes[at] = write;
+        state.writes[index] = write;
     }
 }
 
@@ -160,21 +167,21 @@ impl Model for KeyWorld {
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         actions.push(Action::Deletion);
-        for (at, write) in state.writes.iter().enumerate() {
-            actions.push(Action::Writer(at));
-            actions.extend((write.stage == Stage::Proposed).then_some(Action::Timeout(at)));
-            actions.extend(write.is_in_flight.then_some(Action::Deliver(at)));
+        for (index, write) in state.writes.iter().enumerate() {
+            actions.push(Action::Writer(index));
+            actions.extend((write.stage == Stage::Proposed).then_some(Action::Timeout(index)));
+            actions.extend(write.is_in_flight.then_some(Action::Deliver(index)));
         }
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.missing_guard.map_or_else(sound, without).take_effect();
+        select_rules(self.missing_guard);
         let mut next = last.clone();
         match action {
-            Action::Writer(at) => self.write(&mut next, at),
-            Action::Timeout(at) => next.writes[at].end(Stage::Failed, WriteEnd::Unknown),
-            Action::Deliver(at) => {
-                let write = &mut next.writes[at];
+            Action::Writer(index) => self.write(&mut next, index),
+            Action::Timeout(index) => next.writes[index].end(Stage::Failed, WriteEnd::Unknown),
+            Action::Deliver(index) => {
+                let write = &mut next.writes[index];
                 write.is_in_flight = false;
                 write.applied_under = (!write.is_fenced).then_some(last.key);
             }
@@ -207,8 +214,8 @@ impl Model for KeyWorld {
 }
 
 /// Searches a world.
-pub(crate) fn search(world: KeyWorld, by: Search) -> Report<String> {
-    explore(world, by, |path: Path<State, Action>| {
+pub(crate) fn search(world: KeyWorld, strategy: Search) -> Report<String> {
+    explore(world, strategy, |path: Path<State, Action>| {
         let steps = path.into_vec().into_iter().filter_map(|(_, action)| action);
         let steps: Vec<String> = steps.map(|action| format!("{action:?}")).collect();
         steps.join("\n")

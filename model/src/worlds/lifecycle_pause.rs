@@ -1,17 +1,19 @@
 //! A lifecycle rule in the row of a bucket, which forced layouts roll back to any earlier value.
 //!
-//! The row is an atomic register. A node learns of a force at the latest when it reads the row, because the survivors
+//! The row is an atomic register. A *force* imposes a layout after a majority was lost (see
+//! `docs/design/forced-layouts.md`). A node learns of it at the latest when it reads the row, because the survivors
 //! reply with their view. A request reads the row and then replaces it by compare-and-swap, so it is one step, but it
 //! may have determined the last force at any earlier time.
 
 use std::collections::BTreeSet;
 
 use stateright::{Model, Path, Property};
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::layout::LayoutVersion;
 use trellis_spec::recovery::LifecycleConfirmation;
 
-use super::rules::{MutantRules, sound, without};
+use super::rules::{MutantRules, select_rules};
 use crate::search::check::{Report, Search, explore};
 
 /// The requests and forces, which occur in any order.
@@ -21,6 +23,7 @@ pub struct LifecycleWorld {
     missing_guard: Option<Flaw>,
 }
 
+/// The part of the bucket's row that concerns the lifecycle rule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Row {
     has_rule: bool,
@@ -40,7 +43,7 @@ pub struct State {
     /// The row that the worker has cached, and `is_wanted` when it read that row.
     cached: Option<(Row, bool)>,
     /// The last force that the worker's node knows.
-    known: LayoutVersion,
+    known_force: LayoutVersion,
     /// `is_wanted` of the row whose rule the worker has applied last.
     applied: Option<bool>,
 }
@@ -69,21 +72,24 @@ impl LifecycleWorld {
 }
 
 impl State {
-    fn take(&mut self, letter: char) -> Option<()> {
+    fn consume(&mut self, letter: char) -> Option<()> {
         let position = self.pending.iter().position(|pending| *pending == letter)?;
         self.pending.remove(position);
         Some(())
     }
 
-    fn request(&mut self, letter: char, known: LayoutVersion) -> Option<()> {
-        self.take(letter)?;
+    fn request(&mut self, letter: char, known_force: LayoutVersion) -> Option<()> {
+        self.consume(letter)?;
         let names_rules = letter != 'S';
         if names_rules {
             self.row.has_rule = letter == 'W' || (letter == 'C' && self.row.has_rule);
             self.is_wanted = self.row.has_rule;
         }
         self.row.confirmation = match self.row.has_rule {
-            true => self.row.confirmation.after_change::<MutantRules>(names_rules, known),
+            true => self
+                .row
+                .confirmation
+                .after_change::<MutantRules>(names_rules, known_force),
             false => LifecycleConfirmation::default(),
         };
         self.earlier_rows.insert(self.row);
@@ -104,28 +110,28 @@ impl Model for LifecycleWorld {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        for known in (0..=state.metadata_lost.0).map(LayoutVersion) {
-            actions.extend(['W', 'R', 'C', 'S'].map(|letter| Action::Request(letter, known)));
+        for known_force in (0..=state.metadata_lost.0).map(LayoutVersion) {
+            actions.extend(['W', 'R', 'C', 'S'].map(|letter| Action::Request(letter, known_force)));
         }
         actions.extend((0..state.earlier_rows.len()).map(Action::Force));
         actions.extend([Action::Read, Action::Learn, Action::Apply]);
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.missing_guard.map_or_else(sound, without).take_effect();
+        select_rules(self.missing_guard);
         let mut next = last.clone();
         match action {
-            Action::Request(letter, known) => next.request(letter, known)?,
+            Action::Request(letter, known_force) => next.request(letter, known_force)?,
             Action::Force(index) => {
-                next.take('F')?;
+                next.consume('F')?;
                 next.row = *last.earlier_rows.iter().nth(index)?;
                 next.metadata_lost = last.metadata_lost.next();
             }
-            Action::Read => (next.cached, next.known) = (Some((last.row, last.is_wanted)), last.metadata_lost),
-            Action::Learn => next.known = last.metadata_lost,
+            Action::Read => (next.cached, next.known_force) = (Some((last.row, last.is_wanted)), last.metadata_lost),
+            Action::Learn => next.known_force = last.metadata_lost,
             Action::Apply => {
                 let (row, was_wanted) = last.cached?;
-                if row.has_rule && row.confirmation.allows_rules::<MutantRules>(last.known) {
+                if row.has_rule && row.confirmation.allows_rules::<MutantRules>(last.known_force) {
                     next.applied = Some(was_wanted);
                 }
             }
@@ -147,8 +153,8 @@ impl Model for LifecycleWorld {
 }
 
 /// Searches a world.
-pub(crate) fn search(world: LifecycleWorld, by: Search) -> Report<String> {
-    explore(world, by, |path: Path<State, Action>| {
+pub(crate) fn search(world: LifecycleWorld, strategy: Search) -> Report<String> {
+    explore(world, strategy, |path: Path<State, Action>| {
         let steps = path.into_vec().into_iter().filter_map(|(_, action)| action);
         let steps: Vec<String> = steps.map(|action| format!("{action:?}")).collect();
         steps.join("\n")

@@ -3,13 +3,16 @@
 //! Each of three replicas receives, serves and replies to the older peer's requests in separate steps, and any step can
 //! be delayed indefinitely. The older peer consults only what its version knows, and the writer's rounds are those of
 //! claims C12 and V6.
+//!
+//! A *gate* is a row that makes a replica reject writes while its bucket is being deleted.
 
 use stateright::{Model, Path, Property};
+
 use trellis_spec::compatibility::{Check, admits};
 use trellis_spec::flaw::Flaw;
 use trellis_spec::quorum::majority;
 
-use super::rules::{MutantRules, sound, without};
+use super::rules::{MutantRules, select_rules};
 use crate::search::check::{Report, Search, explore};
 
 const REPLICAS: usize = 3;
@@ -24,6 +27,7 @@ pub struct OlderPeerWorld {
     missing_guard: Option<Flaw>,
 }
 
+/// A write of the upgraded node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Write {
     /// Stores an object in the old format, unless the gate is closed.
@@ -34,6 +38,7 @@ enum Write {
     DeleteOriginal,
 }
 
+/// A request of the older peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Request {
     CloseGate,
@@ -43,6 +48,7 @@ enum Request {
     Inquire,
 }
 
+/// The progress of a request at one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 enum Stage {
     #[default]
@@ -54,16 +60,19 @@ enum Stage {
     Rejected,
 }
 
+/// One replica of the bucket's rows.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Replica {
+    /// The newest format among its rows.
     format: u32,
+    /// Whether its gate is closed.
     is_closed: bool,
     has_object: bool,
     has_original: bool,
     /// Whether each write has been applied.
     writes: Vec<bool>,
     requests: Vec<Stage>,
-    /// It has applied a change from the older peer that arrived after the version was stored.
+    /// Whether it has applied a change from the older peer that arrived after the version was stored.
     is_overruled: bool,
     /// Whether the version was stored when each request arrived.
     is_late: Vec<bool>,
@@ -178,20 +187,20 @@ impl Model for OlderPeerWorld {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        for at in 0..REPLICAS {
+        for replica in 0..REPLICAS {
             let writes = (0..self.writes.len()).filter(|number| *number == 0 || state.is_acknowledged(number - 1));
-            actions.extend(writes.map(|number| Action::Write(number, at)));
+            actions.extend(writes.map(|number| Action::Write(number, replica)));
             let requests = (0..self.requests.len()).filter(|number| *number == 0 || state.has_succeeded(number - 1));
-            actions.extend(requests.map(|number| Action::Request(number, at)));
+            actions.extend(requests.map(|number| Action::Request(number, replica)));
         }
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.missing_guard.map_or_else(sound, without).take_effect();
+        select_rules(self.missing_guard);
         let mut next = last.clone();
         match action {
-            Action::Write(number, at) => self.write(&mut next.0[at], number),
-            Action::Request(number, at) => self.request(&mut next.0[at], number),
+            Action::Write(number, replica) => self.write(&mut next.0[replica], number),
+            Action::Request(number, replica) => self.request(&mut next.0[replica], number),
         }
         (next != *last).then_some(next)
     }
@@ -219,8 +228,8 @@ impl Model for OlderPeerWorld {
 }
 
 /// Searches a world.
-pub(crate) fn search(world: OlderPeerWorld, by: Search) -> Report<String> {
-    explore(world, by, |path: Path<State, Action>| {
+pub(crate) fn search(world: OlderPeerWorld, strategy: Search) -> Report<String> {
+    explore(world, strategy, |path: Path<State, Action>| {
         let steps = path.into_vec().into_iter().filter_map(|(_, action)| action);
         let steps: Vec<String> = steps.map(|action| format!("{action:?}")).collect();
         steps.join("\n")

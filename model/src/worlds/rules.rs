@@ -2,6 +2,9 @@
 //!
 //! `spec` takes the choice as a type parameter. [`Protocol`] hides that parameter, so that worlds, checkers and claims
 //! are compiled only once.
+//!
+//! A [`Flaw`] names the guard that a mutant lacks. `docs/concepts/glossary.md` defines *view*, *sync* and *purge
+//! watermark* (`floor`).
 
 use std::cell::Cell;
 use std::marker::PhantomData;
@@ -69,24 +72,24 @@ pub trait Protocol: Send + Sync {
     /// The electors of the layout that follows `newest`.
     fn electors(&self, newest: &Layout) -> ReplicaSets;
     /// Creates the coordinator of an operation, without starting it.
-    fn coordinator(&self, order: &OperationSpec, sets: ReplicaSets) -> Box<dyn Coordinator>;
+    fn coordinator(&self, spec: &OperationSpec, sets: ReplicaSets) -> Box<dyn Coordinator>;
     /// Creates the sync of a new owner, without starting it.
-    fn syncer(&self, raised: ViewChange) -> Box<dyn Coordinator>;
+    fn syncer(&self, change: ViewChange) -> Box<dyn Coordinator>;
     /// Whether a row forces its digest leaf to differ from that of every other node.
     fn is_set_apart(&self, cell: &register::Cell<RowValue>) -> bool;
     /// Applies epoch fencing to a request on a replica.
-    fn admit(&self, knowledge: &Knowledge, me: NodeId, request_view: View) -> Result<Admitted, Refusal>;
+    fn admit(&self, knowledge: &Knowledge, node: NodeId, request_view: View) -> Result<Admitted, Refusal>;
     /// The replica sets in which a phase needs majorities, under the view of `knowledge`.
     fn sets(&self, knowledge: &Knowledge) -> ReplicaSets;
     /// The nodes from which a new owner pulls.
-    fn sources(&self, knowledge: &Knowledge, me: NodeId, health: Health) -> Sources;
+    fn sources(&self, knowledge: &Knowledge, node: NodeId, health: Health) -> Sources;
     /// Copies a settled value into a row.
-    fn copy(&self, cell: &register::Cell<RowValue>, held: &Accepted<RowValue>) -> Copied<RowValue>;
+    fn copy(&self, cell: &register::Cell<RowValue>, value: &Accepted<RowValue>) -> Copied<RowValue>;
     /// The proof that a node may treat `lo` as the oldest active layout, if there is one.
     fn certificate(
         &self,
         knowledge: &Knowledge,
-        me: NodeId,
+        node: NodeId,
         lo: LayoutVersion,
         synced: &dyn Fn(NodeId) -> LayoutVersion,
     ) -> Option<Certificate>;
@@ -94,15 +97,15 @@ pub trait Protocol: Send + Sync {
     fn droppable(
         &self,
         knowledge: &Knowledge,
-        me: NodeId,
+        node: NodeId,
         synced: &dyn Fn(NodeId) -> LayoutVersion,
     ) -> Option<Droppable>;
     /// Whether a node may be in the next layout.
-    fn may_enter(&self, knowledge: &Knowledge, me: NodeId, lo: LayoutVersion) -> bool;
+    fn may_enter(&self, knowledge: &Knowledge, node: NodeId, lo: LayoutVersion) -> bool;
     /// Whether a node serves the partition that it has entered.
     fn is_open(&self, entered: LayoutVersion, synced: LayoutVersion, raised: LayoutVersion) -> bool;
     /// Whether a node may purge tombstones on the basis of reports under `view`.
-    fn may_forget(&self, knowledge: &Knowledge, me: NodeId, view: View, inward: SyncActivity) -> bool;
+    fn may_forget(&self, knowledge: &Knowledge, node: NodeId, view: View, sync_activity: SyncActivity) -> bool;
     /// Whether the reports allow a tombstone to be purged.
     fn allow(&self, reports: &Reports, tombstone: Stamp) -> bool;
     /// The purge watermark after purging a tombstone; `None` if the row cannot be purged.
@@ -113,9 +116,33 @@ pub trait Protocol: Send + Sync {
     fn less(&self, flaw: Flaw) -> Arc<dyn Protocol>;
 }
 
+/// Descriptive names for the released methods of the trait.
+impl dyn Protocol {
+    /// Selects these rules for the current thread.
+    pub(crate) fn activate(&self) {
+        self.take_effect();
+    }
+
+    /// The same rules, with this guard disabled as well.
+    pub(crate) fn without_guard(&self, flaw: Flaw) -> Arc<dyn Protocol> {
+        self.less(flaw)
+    }
+
+    /// The purge watermark after purging a tombstone; `None` if the row cannot be purged.
+    pub(crate) fn floor_after_purge(
+        &self,
+        cell: &register::Cell<RowValue>,
+        floor: Stamp,
+        tombstone: Stamp,
+    ) -> Option<Stamp> {
+        self.forgotten(cell, floor, tombstone)
+    }
+}
+
 /// The only partition of a world.
 pub const PARTITION: Partition = Partition(0);
 
+/// The implementation of [`Protocol`] for the rules `R`.
 struct ProtocolWith<R> {
     disabled: Flaws,
     rules: PhantomData<R>,
@@ -143,63 +170,63 @@ impl<R: Rules + Send + Sync + 'static> Protocol for ProtocolWith<R> {
         layout::electors::<R>(newest)
     }
 
-    fn coordinator(&self, order: &OperationSpec, sets: ReplicaSets) -> Box<dyn Coordinator> {
-        operation::coordinator::<R>(order, sets)
+    fn coordinator(&self, spec: &OperationSpec, sets: ReplicaSets) -> Box<dyn Coordinator> {
+        operation::coordinator::<R>(spec, sets)
     }
 
-    fn syncer(&self, raised: ViewChange) -> Box<dyn Coordinator> {
-        Box::new(Syncer::<R>::new(raised))
+    fn syncer(&self, change: ViewChange) -> Box<dyn Coordinator> {
+        Box::new(Syncer::<R>::new(change))
     }
 
     fn is_set_apart(&self, cell: &register::Cell<RowValue>) -> bool {
-        layout::is_set_apart::<RowValue, R>(cell)
+        layout::needs_settling::<RowValue, R>(cell)
     }
 
-    fn admit(&self, knowledge: &Knowledge, me: NodeId, request_view: View) -> Result<Admitted, Refusal> {
-        knowledge.admit::<R>(me, PARTITION, request_view)
+    fn admit(&self, knowledge: &Knowledge, node: NodeId, request_view: View) -> Result<Admitted, Refusal> {
+        knowledge.admit::<R>(node, PARTITION, request_view)
     }
 
     fn sets(&self, knowledge: &Knowledge) -> ReplicaSets {
         knowledge.replica_sets::<R>(PARTITION, knowledge.view(PARTITION))
     }
 
-    fn sources(&self, knowledge: &Knowledge, me: NodeId, health: Health) -> Sources {
-        Sources::of::<R>(knowledge, me, PARTITION, health)
+    fn sources(&self, knowledge: &Knowledge, node: NodeId, health: Health) -> Sources {
+        Sources::of::<R>(knowledge, node, PARTITION, health)
     }
 
-    fn copy(&self, cell: &register::Cell<RowValue>, held: &Accepted<RowValue>) -> Copied<RowValue> {
-        cell.copy::<R>(held)
+    fn copy(&self, cell: &register::Cell<RowValue>, value: &Accepted<RowValue>) -> Copied<RowValue> {
+        cell.copy::<R>(value)
     }
 
     fn certificate(
         &self,
         knowledge: &Knowledge,
-        me: NodeId,
+        node: NodeId,
         lo: LayoutVersion,
         synced: &dyn Fn(NodeId) -> LayoutVersion,
     ) -> Option<Certificate> {
-        Certificate::of::<R>(knowledge, me, PARTITION, lo, synced)
+        Certificate::of::<R>(knowledge, node, PARTITION, lo, synced)
     }
 
     fn droppable(
         &self,
         knowledge: &Knowledge,
-        me: NodeId,
+        node: NodeId,
         synced: &dyn Fn(NodeId) -> LayoutVersion,
     ) -> Option<Droppable> {
-        Droppable::of::<R>(knowledge, me, PARTITION, synced)
+        Droppable::of::<R>(knowledge, node, PARTITION, synced)
     }
 
-    fn may_enter(&self, knowledge: &Knowledge, me: NodeId, lo: LayoutVersion) -> bool {
-        layout::may_enter::<R>(knowledge, me, PARTITION, lo)
+    fn may_enter(&self, knowledge: &Knowledge, node: NodeId, lo: LayoutVersion) -> bool {
+        layout::may_enter::<R>(knowledge, node, PARTITION, lo)
     }
 
     fn is_open(&self, entered: LayoutVersion, synced: LayoutVersion, raised: LayoutVersion) -> bool {
         layout::is_open::<R>(entered, synced, raised)
     }
 
-    fn may_forget(&self, knowledge: &Knowledge, me: NodeId, view: View, inward: SyncActivity) -> bool {
-        tombstone::may_purge::<R>(knowledge, me, PARTITION, view, inward)
+    fn may_forget(&self, knowledge: &Knowledge, node: NodeId, view: View, sync_activity: SyncActivity) -> bool {
+        tombstone::may_purge::<R>(knowledge, node, PARTITION, view, sync_activity)
     }
 
     fn allow(&self, reports: &Reports, ballot: Stamp) -> bool {
@@ -232,7 +259,13 @@ pub fn sound() -> Arc<dyn Protocol> {
 
 /// The rules without the guard that `flaw` names.
 pub fn without(flaw: Flaw) -> Arc<dyn Protocol> {
-    sound().less(flaw)
+    sound().without_guard(flaw)
+}
+
+/// Selects the rules for the current thread: the correct ones, or those without `missing_guard`. A world must call this
+/// before it runs any protocol code.
+pub(crate) fn select_rules(missing_guard: Option<Flaw>) {
+    missing_guard.map_or_else(sound, without).activate();
 }
 
 /// Every flaw, in the order of the specification.

@@ -3,17 +3,21 @@
 //! The script is a budget: its events happen in any order. The snapshot is taken at any moment, also while the node
 //! runs, and any exchange with a peer can be delayed indefinitely. Recording a rejection is one step with the check
 //! that causes it.
+//!
+//! A *position* is an incarnation of the node and its number of commits. The node's *history* lists its starts, so that
+//! it can check the position that a peer has stored. See `docs/design/stale-copies.md`.
 
 use stateright::{Model, Path, Property};
+
 use trellis_spec::flaw::Flaw;
-use trellis_spec::incarnation::{History, Position, Start, remember};
+use trellis_spec::incarnation::{History, Position, Start, updated_position};
 
 use super::exception::Exception;
-use super::rules::{MutantRules, sound, without};
+use super::rules::{MutantRules, select_rules};
 use crate::search::check::{Report, Search, explore};
 
 const PEERS: usize = 2;
-const FIRST: Start = Start {
+const FIRST_START: Start = Start {
     nonce: 0,
     number: 1,
     opened_at: 1,
@@ -48,6 +52,7 @@ pub enum Event {
     PeerCrash,
 }
 
+/// The contents of the node's data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Directory {
     commits: u64,
@@ -59,6 +64,8 @@ struct Directory {
     was_rejected: bool,
 }
 
+/// The progress of the handshake with a peer: the node checks the peer's stored position, and the peer then accepts the
+/// node's report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Trust {
     Unchecked,
@@ -66,6 +73,7 @@ enum Trust {
     Accepted,
 }
 
+/// The volatile state of the running node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Process {
     incarnation: u64,
@@ -76,6 +84,7 @@ struct Process {
     peers: [Trust; PEERS],
 }
 
+/// The state that a peer keeps about the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Peer {
     position: Position,
@@ -91,7 +100,7 @@ pub struct State {
     process: Option<Process>,
     peers: [Peer; PEERS],
     /// The events that have happened, as a bit set.
-    done: u8,
+    happened: u8,
 }
 
 /// One step.
@@ -101,7 +110,7 @@ pub enum Action {
     Happen(usize, Event),
     /// The directory is copied.
     Snapshot,
-    /// The node checks the position that this peer remembers.
+    /// The node checks the position that this peer has stored.
     Check(usize),
     /// The node reports its position to this peer.
     Report(usize),
@@ -110,8 +119,8 @@ pub enum Action {
 impl Peer {
     fn initial() -> Self {
         let position = Position {
-            incarnation: FIRST.incarnation(true),
-            commits: FIRST.opened_at,
+            incarnation: FIRST_START.incarnation(true),
+            commits: FIRST_START.opened_at,
         };
         Peer { position, writes: 0 }
     }
@@ -119,11 +128,11 @@ impl Peer {
 
 impl State {
     /// The peers whose requests the node serves.
-    fn served(&self) -> impl Iterator<Item = &Peer> {
+    fn served_peers(&self) -> impl Iterator<Item = &Peer> {
         let process = self.process.as_ref();
         let serving = process.filter(|process| process.history.rejection().is_none());
         let peers = self.peers.iter().enumerate();
-        peers.filter_map(move |(at, peer)| (serving?.peers[at] == Trust::Accepted).then_some(peer))
+        peers.filter_map(move |(index, peer)| (serving?.peers[index] == Trust::Accepted).then_some(peer))
     }
 
     fn is_missing_writes_of(&self, peer: &Peer) -> bool {
@@ -139,7 +148,7 @@ impl State {
             opened_at: self.directory.commits,
         };
         let mut history = self.directory.history.clone();
-        history.begin::<MutantRules>(start);
+        history.record_start::<MutantRules>(start);
         let trust = match event == Event::OlderRelease {
             true => Trust::Checked,
             false => Trust::Unchecked,
@@ -153,8 +162,8 @@ impl State {
         });
     }
 
-    fn happen(&mut self, index: usize, event: Event) -> Option<()> {
-        self.done |= 1 << index;
+    fn apply_event(&mut self, index: usize, event: Event) -> Option<()> {
+        self.happened |= 1 << index;
         match event {
             Event::Write => {
                 self.process.as_ref()?;
@@ -171,10 +180,10 @@ impl State {
         Some(())
     }
 
-    fn check(&mut self, at: usize) -> Option<()> {
-        let (process, position) = (self.process.as_mut()?, self.peers[at].position);
+    fn check(&mut self, index: usize) -> Option<()> {
+        let (process, position) = (self.process.as_mut()?, self.peers[index].position);
         if process.history.contains::<MutantRules>(position) {
-            process.peers[at] = Trust::Checked;
+            process.peers[index] = Trust::Checked;
         } else {
             process.history.reject(position.commits);
             self.directory.was_rejected = true;
@@ -182,17 +191,17 @@ impl State {
         Some(())
     }
 
-    fn report(&mut self, at: usize) -> Option<()> {
-        let (process, peer) = (self.process.as_mut()?, &mut self.peers[at]);
+    fn report(&mut self, index: usize) -> Option<()> {
+        let (process, peer) = (self.process.as_mut()?, &mut self.peers[index]);
         let reported = Position {
             incarnation: process.incarnation,
             commits: self.directory.commits,
         };
-        match remember(Some(peer.position), reported, process.opened_at) {
+        match updated_position(Some(peer.position), reported, process.opened_at) {
             Ok(position) => {
                 peer.position = position;
                 peer.writes |= self.directory.writes;
-                process.peers[at] = Trust::Accepted;
+                process.peers[index] = Trust::Accepted;
                 process
                     .history
                     .prune::<MutantRules>(1, process.peers == [Trust::Accepted; PEERS]);
@@ -231,8 +240,8 @@ impl StaleCopyWorld {
 
     /// The events that can happen next. Equal events are interchangeable, so only the first of them is offered.
     fn pending(&self, state: &State) -> impl Iterator<Item = (usize, Event)> {
-        let done = state.done;
-        let is_pending = move |index: usize| done & (1 << index) == 0;
+        let happened = state.happened;
+        let is_pending = move |index: usize| happened & (1 << index) == 0;
         let events = self.events.iter().copied().enumerate();
         events.filter(move |&(index, event)| {
             is_pending(index) && (0..index).all(|earlier| self.events[earlier] != event || !is_pending(earlier))
@@ -253,25 +262,25 @@ impl Model for StaleCopyWorld {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let history = History::new(vec![FIRST], None);
+        let history = History::new(vec![FIRST_START], None);
         vec![State {
             directory: Directory {
-                commits: FIRST.opened_at,
-                starts: FIRST.number,
+                commits: FIRST_START.opened_at,
+                starts: FIRST_START.number,
                 history: history.clone(),
                 writes: 0,
                 was_rejected: false,
             },
             snapshot: None,
             process: Some(Process {
-                incarnation: FIRST.incarnation(true),
-                opened_at: FIRST.opened_at,
+                incarnation: FIRST_START.incarnation(true),
+                opened_at: FIRST_START.opened_at,
                 history,
                 persists: true,
                 peers: [Trust::Accepted; PEERS],
             }),
             peers: [Peer::initial(); PEERS],
-            done: 0,
+            happened: 0,
         }]
     }
 
@@ -281,21 +290,21 @@ impl Model for StaleCopyWorld {
             actions.push(Action::Snapshot);
         }
         if let Some(process) = &state.process {
-            actions.extend((0..PEERS).map(|at| match process.peers[at] {
-                Trust::Unchecked => Action::Check(at),
-                Trust::Checked | Trust::Accepted => Action::Report(at),
+            actions.extend((0..PEERS).map(|index| match process.peers[index] {
+                Trust::Unchecked => Action::Check(index),
+                Trust::Checked | Trust::Accepted => Action::Report(index),
             }));
         }
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.missing_guard.map_or_else(sound, without).take_effect();
+        select_rules(self.missing_guard);
         let mut next = last.clone();
         match action {
-            Action::Happen(index, event) => next.happen(index, event)?,
+            Action::Happen(index, event) => next.apply_event(index, event)?,
             Action::Snapshot => next.snapshot = Some(next.directory.clone()),
-            Action::Check(at) => next.check(at)?,
-            Action::Report(at) => next.report(at)?,
+            Action::Check(index) => next.check(index)?,
+            Action::Report(index) => next.report(index)?,
         }
         if let Some(process) = next.process.as_ref().filter(|process| process.persists) {
             next.directory.history.clone_from(&process.history);
@@ -306,10 +315,10 @@ impl Model for StaleCopyWorld {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always("no peer that has seen a lost write is served", |_, state: &State| {
-                state.served().all(|peer| !state.is_missing_writes_of(peer))
+                state.served_peers().all(|peer| !state.is_missing_writes_of(peer))
             }),
             Property::always("a rejected directory never serves again", |_, state: &State| {
-                !state.directory.was_rejected || state.served().next().is_none()
+                !state.directory.was_rejected || state.served_peers().next().is_none()
             }),
             Property::always(
                 "only a restored directory is rejected",
@@ -317,10 +326,10 @@ impl Model for StaleCopyWorld {
             ),
             Property::always(Exception::UndetectedStaleCopy.title(), |world: &Self, state: &State| {
                 let is_stale = state.peers.iter().any(|peer| state.is_missing_writes_of(peer));
-                world.exception.is_none() || !is_stale || state.served().next().is_none()
+                world.exception.is_none() || !is_stale || state.served_peers().next().is_none()
             }),
             Property::sometimes("both peers are served in the end", |world: &Self, state: &State| {
-                world.pending(state).next().is_none() && state.served().count() == PEERS
+                world.pending(state).next().is_none() && state.served_peers().count() == PEERS
             }),
             Property::sometimes("a restored directory is rejected", |world: &Self, state: &State| {
                 state.directory.was_rejected || !world.events.contains(&Event::Restore)
@@ -330,8 +339,8 @@ impl Model for StaleCopyWorld {
 }
 
 /// Searches a world.
-pub(crate) fn search(world: StaleCopyWorld, by: Search) -> Report<String> {
-    explore(world, by, |path: Path<State, Action>| {
+pub(crate) fn search(world: StaleCopyWorld, strategy: Search) -> Report<String> {
+    explore(world, strategy, |path: Path<State, Action>| {
         let steps = path.into_vec().into_iter().filter_map(|(_, action)| action);
         let steps: Vec<String> = steps.map(|action| format!("{action:?}")).collect();
         steps.join("\n")

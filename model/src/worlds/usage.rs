@@ -4,17 +4,20 @@
 //! newest one that it has received, and an operation is acknowledged once a majority of every active layout has
 //! received it. A second layout can become active at any time. Its replicas never sync, so the first layout is never
 //! retired.
+//!
+//! The *voters* of a query are the replicas whose totals it combines. See `docs/design/listing.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use stateright::{Model, Path, Property};
+
 use trellis_spec::flaw::{Flaw, Sound};
 use trellis_spec::layout::{Knowledge, LayoutVersion};
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use trellis_spec::usage::{Report, Usage, estimate, voters};
 
 use super::rows::layout_knowledge;
-use super::rules::{MutantRules, PARTITION, sound, without};
+use super::rules::{MutantRules, PARTITION, select_rules};
 use crate::operations::script::{Kind, Script, ScriptOp};
 use crate::operations::value::Key;
 use crate::search::check::{self, Search, explore};
@@ -41,6 +44,7 @@ pub struct State {
     query: Option<Query>,
 }
 
+/// A usage query in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Query {
     voters: ReplicaSets,
@@ -68,17 +72,17 @@ impl UsageWorld {
         let script = Script::parse(script).expect("scripts of claims are well formed");
         let layouts: Vec<Vec<u8>> = layouts.iter().map(|nodes| nodes.to_vec()).collect();
         let replicas = layouts.iter().flatten().max().map_or(1, |highest| highest + 1);
-        let known = layout_knowledge(replicas, &layouts, None).into_iter();
-        let stages = known.filter_map(|(view, knowledge)| (view.lo == LayoutVersion(1)).then_some(knowledge));
+        let views = layout_knowledge(replicas, &layouts, None).into_iter();
+        let stages = views.filter_map(|(view, knowledge)| (view.lo == LayoutVersion(1)).then_some(knowledge));
         UsageWorld {
-            operations: script.deeds,
+            operations: script.ops().to_vec(),
             stages: stages.collect(),
             missing_guard,
         }
     }
 
     fn select_rules(&self) {
-        self.missing_guard.map_or_else(sound, without).take_effect();
+        select_rules(self.missing_guard);
     }
 
     fn write_quorum(&self, state: &State) -> ReplicaSets {
@@ -212,8 +216,8 @@ impl Model for UsageWorld {
 }
 
 /// Searches a world. A counterexample is returned as text, one action per line.
-pub(crate) fn search(world: UsageWorld, by: Search) -> check::Report<String> {
-    explore(world, by, |path: Path<State, Action>| {
+pub(crate) fn search(world: UsageWorld, strategy: Search) -> check::Report<String> {
+    explore(world, strategy, |path: Path<State, Action>| {
         let steps: Vec<String> = path.into_actions().iter().map(|action| format!("{action:?}")).collect();
         steps.join("\n")
     })

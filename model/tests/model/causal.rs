@@ -1,4 +1,7 @@
 //! The world of K2V items: its recorded seeds, and whether its searches are meaningful.
+//!
+//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A size's `particulars` are
+//! the configuration of its world.
 
 use trellis_model::claim::{self, Claim, Effort, WorldConfig};
 use trellis_model::search::check::Search;

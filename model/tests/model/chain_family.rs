@@ -1,4 +1,6 @@
 //! The causal+ checker, and the costs and counterexamples of FAWN-KV, Hibari, HyperDex and ChainReaction.
+//!
+//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants.
 
 use std::fs;
 
@@ -23,8 +25,8 @@ fn is_causal(script: &str, reads: &[Option<u8>]) -> bool {
     let script = Script::parse(script).expect("the script is valid");
     let mut state = State::<ChainReaction>::new(1, 1, script.deeds.len());
     let mut reads = reads.iter();
-    for (progress, deed) in state.ops.iter_mut().zip(&script.deeds) {
-        let outcome = if deed.kind == Kind::Read {
+    for (progress, script_op) in state.ops.iter_mut().zip(&script.deeds) {
+        let outcome = if script_op.kind == Kind::Read {
             Outcome::Found(reads.next().expect("each read has a result").map(OpIndex))
         } else {
             Outcome::Wrote

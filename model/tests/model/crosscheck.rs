@@ -1,9 +1,13 @@
 //! Compares the model's reductions and its history checker with slower methods that must give the same verdicts.
+//!
+//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A size's `particulars` are
+//! the configuration of its world.
 
 use std::collections::BTreeSet;
 
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 use stateright::{Checker, HasDiscoveries, Model, Property};
+
 use trellis_model::claim::{self, Size, WorldConfig};
 use trellis_model::operations::coordinator::Outcome;
 use trellis_model::operations::script::{Kind, Script};
@@ -41,20 +45,20 @@ const FLAWED: [(&str, Flaw); 7] = [
 #[test]
 fn separate_delivery_of_replies_gives_the_same_verdicts() {
     for script in ["W|R", "W|RR", "INM|R"] {
-        let mut apart = world(script);
-        apart.fusion = Fusion::Apart;
-        assert!(!fails(&apart), "{script}");
+        let mut unfused = world(script);
+        unfused.fusion = Fusion::Apart;
+        assert!(!fails(&unfused), "{script}");
         let fused = search(&world(script), Search::Exhaustive);
         assert!(
-            fused.complete && fused.unique < search(&apart, Search::Exhaustive).unique,
+            fused.complete && fused.unique < search(&unfused, Search::Exhaustive).unique,
             "{script}"
         );
     }
     for (script, flaw) in FLAWED {
-        let mut apart = world(script);
-        apart.fusion = Fusion::Apart;
-        apart.protocol = without(flaw);
-        assert!(fails(&apart), "{script} without guard {}", flaw as u16);
+        let mut unfused = world(script);
+        unfused.fusion = Fusion::Apart;
+        unfused.protocol = without(flaw);
+        assert!(fails(&unfused), "{script} without guard {}", flaw as u16);
     }
 }
 
@@ -84,7 +88,7 @@ fn replicas_in_any_order_give_the_same_verdicts() {
 struct Register(Option<OpIndex>);
 
 #[derive(Clone, Debug)]
-enum Act {
+enum RegisterOp {
     Write(Option<OpIndex>),
     Swap(Condition, Option<OpIndex>),
     Read,
@@ -97,39 +101,39 @@ enum Return {
 }
 
 impl SequentialSpec for Register {
-    type Op = Act;
+    type Op = RegisterOp;
     type Ret = Return;
 
-    fn invoke(&mut self, act: &Act) -> Return {
-        match act {
-            Act::Write(written) => {
+    fn invoke(&mut self, op: &RegisterOp) -> Return {
+        match op {
+            RegisterOp::Write(written) => {
                 self.0 = *written;
                 Return::Done
             }
-            Act::Swap(condition, written) if condition.holds(self.0) => {
+            RegisterOp::Swap(condition, written) if condition.holds(self.0) => {
                 self.0 = *written;
                 Return::Done
             }
-            Act::Swap(..) | Act::Read => Return::Holds(self.0),
+            RegisterOp::Swap(..) | RegisterOp::Read => Return::Holds(self.0),
         }
     }
 }
 
-fn act(entry: &Entry) -> Act {
+fn register_op(entry: &Entry) -> RegisterOp {
     match entry.kind {
-        Kind::Write => Act::Write(Some(entry.author)),
-        Kind::Delete => Act::Write(None),
-        Kind::Put(condition) => Act::Swap(condition, Some(entry.author)),
-        Kind::Remove(condition) => Act::Swap(condition, None),
-        Kind::Read | Kind::Head => Act::Read,
+        Kind::Write => RegisterOp::Write(Some(entry.author)),
+        Kind::Delete => RegisterOp::Write(None),
+        Kind::Put(condition) => RegisterOp::Swap(condition, Some(entry.author)),
+        Kind::Remove(condition) => RegisterOp::Swap(condition, None),
+        Kind::Read | Kind::Head => RegisterOp::Read,
         Kind::Again(_) | Kind::List | Kind::DropBucket | Kind::Elect => panic!("not in these scripts"),
     }
 }
 
-fn returned(entry: &Entry) -> Option<Return> {
+fn return_value(entry: &Entry) -> Option<Return> {
     match entry.outcome.as_ref()? {
         Outcome::Wrote => Some(Return::Done),
-        Outcome::Found(found) | Outcome::Refused(found) => Some(Return::Holds(*found)),
+        Outcome::Found(value) | Outcome::Refused(value) => Some(Return::Holds(*value)),
         Outcome::Unknown | Outcome::Nothing | Outcome::Listed(_) | Outcome::Dropped | Outcome::Synced => None,
     }
 }
@@ -140,10 +144,10 @@ fn is_linearizable(mut entries: Vec<Entry>) -> bool {
     let mut tester = LinearizabilityTester::new(Register(None));
     entries.retain(|entry| entry.outcome != Some(Outcome::Nothing));
     entries.sort_by_key(|entry| entry.after.count_ones());
-    let mut over = BTreeSet::new();
-    let mut finish = |tester: &mut LinearizabilityTester<u8, Register>, among: u16| {
-        for entry in entries.iter().filter(|entry| among & (1 << entry.op.0) != 0) {
-            if let (Some(result), true) = (returned(entry), over.insert(entry.op)) {
+    let mut returned_ops = BTreeSet::new();
+    let mut finish = |tester: &mut LinearizabilityTester<u8, Register>, completed: u16| {
+        for entry in entries.iter().filter(|entry| completed & (1 << entry.op.0) != 0) {
+            if let (Some(result), true) = (return_value(entry), returned_ops.insert(entry.op)) {
                 tester.on_return(entry.op.0, result).expect("the operation was invoked");
             }
         }
@@ -151,7 +155,7 @@ fn is_linearizable(mut entries: Vec<Entry>) -> bool {
     for entry in &entries {
         finish(&mut tester, entry.after);
         tester
-            .on_invoke(entry.op.0, act(entry))
+            .on_invoke(entry.op.0, register_op(entry))
             .expect("each operation is invoked once");
     }
     finish(&mut tester, u16::MAX);
@@ -160,7 +164,7 @@ fn is_linearizable(mut entries: Vec<Entry>) -> bool {
 
 fn agree(world: &World, state: &State) -> bool {
     let entries = world.entries(state);
-    history::holds(&entries, world.script.keys(), world.mode) == is_linearizable(entries)
+    history::is_valid(&entries, world.script.keys(), world.mode) == is_linearizable(entries)
 }
 
 #[test]

@@ -1,4 +1,6 @@
 //! The exceptions to the claims, their sizes and their documentation. `claims.rs` checks that each size is violated.
+//!
+//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants.
 
 use trellis_model::claim::{self, Size};
 use trellis_model::search::check::Search;

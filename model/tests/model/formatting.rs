@@ -8,13 +8,13 @@ use trellis_model::worlds::rows::Table;
 #[test]
 fn script_notation_is_parsed() {
     let script = Script::parse("W|IM|RR|DEL@1;AGAIN1").unwrap();
-    let kinds: Vec<Kind> = script.deeds.iter().map(|deed| deed.kind).collect();
-    let aimed = Kind::Put(Condition::WrittenBy(OpIndex(0)));
+    let kinds: Vec<Kind> = script.deeds.iter().map(|script_op| script_op.kind).collect();
+    let if_match = Kind::Put(Condition::WrittenBy(OpIndex(0)));
     assert_eq!(
         kinds,
         [
             Kind::Write,
-            aimed,
+            if_match,
             Kind::Read,
             Kind::Read,
             Kind::Delete,
@@ -22,7 +22,7 @@ fn script_notation_is_parsed() {
         ]
     );
     assert_eq!((script.keys(), script.deeds[4].client), (2, 3));
-    assert_eq!(script.kind(OpIndex(5)), aimed);
+    assert_eq!(script.kind(OpIndex(5)), if_match);
     assert!(Script::parse("W|X").is_err() && Script::parse("AGAIN0").is_err());
 }
 
@@ -30,13 +30,13 @@ fn script_notation_is_parsed() {
 fn wide_tables_wrap_their_widest_column() {
     let cells = |cells: [&str; 3]| cells.map(str::to_owned).to_vec();
     let narrow = Table {
-        head: cells(["node", "value", "keeps"]),
+        head: cells(["node", "value", "state"]),
         rows: vec![cells(["0", "#0's", "one two"]), cells(["1", "", ""])],
         below: vec!["more".to_owned()],
     };
     assert_eq!(
         narrow.to_string(),
-        "node | value | keeps\n0    | #0's  | one two\n1    |       |\nmore"
+        "node | value | state\n0    | #0's  | one two\n1    |       |\nmore"
     );
     let mut wide = narrow;
     wide.rows[0][2] = "letters ".repeat(30);

@@ -18,15 +18,15 @@ fn entry(op: u8, kind: Kind, outcome: Outcome, after: u16) -> Entry {
     }
 }
 
-fn found(op: u8, value: Option<u8>, after: u16) -> Entry {
+fn read(op: u8, value: Option<u8>, after: u16) -> Entry {
     entry(op, Kind::Read, Outcome::Found(value.map(OpIndex)), after)
 }
 
 #[test]
 fn read_must_not_miss_an_acknowledged_write() {
     let write = entry(0, Kind::Write, Outcome::Wrote, 0);
-    assert!(holds(&[write.clone(), found(1, None, 0)], 1, WriteMode::Strict));
-    assert!(!holds(&[write, found(1, None, 0b1)], 1, WriteMode::Strict));
+    assert!(holds(&[write.clone(), read(1, None, 0)], 1, WriteMode::Strict));
+    assert!(!holds(&[write, read(1, None, 0b1)], 1, WriteMode::Strict));
 }
 
 #[test]
@@ -36,11 +36,7 @@ fn old_value_reappears_only_if_a_write_may_apply_twice() {
         ..entry(0, Kind::Write, Outcome::Wrote, 0)
     };
     let second = entry(1, Kind::Write, Outcome::Wrote, 0);
-    let reads = [
-        found(2, Some(0), 0),
-        found(3, Some(1), 0b100),
-        found(4, Some(0), 0b1100),
-    ];
+    let reads = [read(2, Some(0), 0), read(3, Some(1), 0b100), read(4, Some(0), 0b1100)];
     let mut history = vec![first, second];
     history.extend(reads);
     assert!(!holds(&history, 1, WriteMode::Strict));
@@ -53,10 +49,10 @@ fn old_value_reappears_only_if_a_write_may_apply_twice() {
 fn only_one_of_two_creators_succeeds() {
     let create = |op| entry(op, Kind::Put(Condition::Absent), Outcome::Wrote, 0);
     assert!(!holds(&[create(0), create(1)], 1, WriteMode::Strict));
-    let lost = entry(1, Kind::Put(Condition::Absent), Outcome::Refused(Some(OpIndex(0))), 0);
-    assert!(holds(&[create(0), lost.clone()], 1, WriteMode::Strict));
+    let rejected = entry(1, Kind::Put(Condition::Absent), Outcome::Refused(Some(OpIndex(0))), 0);
+    assert!(holds(&[create(0), rejected.clone()], 1, WriteMode::Strict));
     assert!(!holds(
-        &[entry(0, Kind::Put(Condition::Absent), Outcome::Wrote, 0b10), lost],
+        &[entry(0, Kind::Put(Condition::Absent), Outcome::Wrote, 0b10), rejected],
         1,
         WriteMode::Strict
     ));
@@ -73,11 +69,6 @@ fn no_write_is_acknowledged_in_a_deleted_bucket() {
 #[test]
 fn write_with_unknown_outcome_may_take_effect_late() {
     let write = entry(0, Kind::Write, Outcome::Unknown, 0);
-    let history = [
-        write,
-        found(1, None, 0),
-        found(2, Some(0), 0b10),
-        found(3, Some(0), 0b110),
-    ];
+    let history = [write, read(1, None, 0), read(2, Some(0), 0b10), read(3, Some(0), 0b110)];
     assert!(holds(&history, 1, WriteMode::Strict));
 }

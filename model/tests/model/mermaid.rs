@@ -1,4 +1,7 @@
 //! Scenarios as sequence diagrams.
+//!
+//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `way` is its
+//! counterexample.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +13,7 @@ use trellis_model::worlds::rows::{Action, Fusion};
 
 use super::{run, scenario, scenario_path};
 
-const SUSPECTS_BEGIN: &str = "sequenceDiagram
+const SUSPECTS_PREFIX: &str = "sequenceDiagram
     title C12 suspects-read-again
     participant client0 as client 0 (#35;0 write)
     participant client1 as client 1 (#35;1 delete the bucket)
@@ -23,7 +26,7 @@ const SUSPECTS_BEGIN: &str = "sequenceDiagram
     B-->>client1: to #35;1: promised, holds nothing
 ";
 
-const GATE_BEGIN: &str = "sequenceDiagram
+const GATE_PREFIX: &str = "sequenceDiagram
     title C12 gate-settled
     participant client0 as client 0 (#35;0 write)
     participant client1 as client 1 (#35;1 delete the bucket)
@@ -34,12 +37,12 @@ const GATE_BEGIN: &str = "sequenceDiagram
     B-->>client0: to #35;0: accepted
 ";
 
-fn drawn(scenario: &Scenario) -> String {
+fn render(scenario: &Scenario) -> String {
     scenario.replay().expect("the scenario replays").diagram.to_string()
 }
 
 /// Splits an event line of a diagram into its participants, its arrow and its text.
-fn parts(line: &str) -> (Vec<&str>, Option<&str>, &str) {
+fn parse_event(line: &str) -> (Vec<&str>, Option<&str>, &str) {
     let (head, text) = line.trim_start().split_once(": ").expect("every event has a text");
     if let Some(over) = head.strip_prefix("Note over ") {
         return (over.split(',').collect(), None, text);
@@ -52,70 +55,70 @@ fn parts(line: &str) -> (Vec<&str>, Option<&str>, &str) {
 
 /// Returns whether every `#` and `;` is part of an entity, and no other character is special to Mermaid.
 fn is_escaped(text: &str) -> bool {
-    let mut pieces = text.split('#');
-    let plain = |text: &str| !text.contains([';', '%', '$', '&', '<', '>', '"', '\\']);
-    let is_entity = |piece: &str| {
-        let (code, rest) = piece.split_once(';').unwrap_or(("", piece));
-        code.parse::<u32>().is_ok() && plain(rest)
+    let mut fragments = text.split('#');
+    let is_plain = |text: &str| !text.contains([';', '%', '$', '&', '<', '>', '"', '\\']);
+    let is_entity = |fragment: &str| {
+        let (code, rest) = fragment.split_once(';').unwrap_or(("", fragment));
+        code.parse::<u32>().is_ok() && is_plain(rest)
     };
-    pieces.next().is_some_and(plain) && pieces.all(is_entity)
+    fragments.next().is_some_and(is_plain) && fragments.all(is_entity)
 }
 
 /// Asserts that a diagram is escaped and declares exactly the participants that it uses. Returns its arrows in order.
-fn well_formed(diagram: &str) -> Vec<&str> {
+fn assert_well_formed(diagram: &str) -> Vec<&str> {
     let mut lines = diagram.lines();
     assert_eq!(lines.next(), Some("sequenceDiagram"));
     let title = lines.next().and_then(|line| line.strip_prefix("    title "));
     assert!(title.is_some_and(is_escaped), "{title:?}");
-    let (mut declared, mut named, mut arrows) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    let (mut declared, mut used, mut arrows) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for line in lines {
         if let Some(participant) = line.strip_prefix("    participant ") {
             let (id, name) = participant.split_once(" as ").expect("the participant has a label");
-            assert!(named.is_empty() && declared.insert(id) && is_escaped(name), "{line}");
+            assert!(used.is_empty() && declared.insert(id) && is_escaped(name), "{line}");
             continue;
         }
-        let (parties, arrow, text) = parts(line);
+        let (parties, arrow, text) = parse_event(line);
         assert!(is_escaped(text), "{line}");
-        named.extend(parties);
+        used.extend(parties);
         arrows.extend(arrow);
     }
-    assert_eq!(declared, named);
+    assert_eq!(declared, used);
     arrows
 }
 
-fn count(arrows: &[&str], wanted: &str) -> usize {
-    arrows.iter().filter(|arrow| **arrow == wanted).count()
+fn count(arrows: &[&str], expected: &str) -> usize {
+    arrows.iter().filter(|arrow| **arrow == expected).count()
 }
 
-fn steps(scenario: &Scenario, wanted: impl Fn(&Action) -> bool) -> usize {
-    scenario.steps.iter().filter(|step| wanted(step)).count()
+fn count_steps(scenario: &Scenario, matches: impl Fn(&Action) -> bool) -> usize {
+    scenario.steps.iter().filter(|step| matches(step)).count()
 }
 
 #[test]
 fn saved_scenarios_render_as_mermaid() {
-    for (name, begin, end) in [
+    for (name, prefix, end) in [
         (
             "suspects-read-again.json",
-            SUSPECTS_BEGIN,
+            SUSPECTS_PREFIX,
             "no order of effects explains the client results, violated: the specification holds",
         ),
         (
             "gate-settled.json",
-            GATE_BEGIN,
+            GATE_PREFIX,
             "all client results are valid, violated: an open bucket's gate is open",
         ),
     ] {
         let scenario = scenario(name);
-        let diagram = drawn(&scenario);
-        assert!(diagram.starts_with(begin), "{diagram}");
+        let diagram = render(&scenario);
+        assert!(diagram.starts_with(prefix), "{diagram}");
         assert!(
             diagram.ends_with(&format!("    Note over client0,C: {end}\n")),
             "{diagram}"
         );
-        let arrows = well_formed(&diagram);
-        let delivered = steps(&scenario, |step| matches!(step, Action::Deliver { .. }));
-        let lost = steps(&scenario, |step| matches!(step, Action::Serve { .. }));
-        let late = steps(&scenario, |step| matches!(step, Action::Late { .. }));
+        let arrows = assert_well_formed(&diagram);
+        let delivered = count_steps(&scenario, |step| matches!(step, Action::Deliver { .. }));
+        let lost = count_steps(&scenario, |step| matches!(step, Action::Serve { .. }));
+        let late = count_steps(&scenario, |step| matches!(step, Action::Late { .. }));
         assert_eq!(count(&arrows, "->>"), delivered + lost + late, "{name}");
         assert_eq!(
             (count(&arrows, "-->>"), count(&arrows, "--x")),
@@ -127,7 +130,7 @@ fn saved_scenarios_render_as_mermaid() {
 
 #[test]
 fn notes_show_views_and_client_results() {
-    let gate = drawn(&scenario("gate-settled.json"));
+    let gate = render(&scenario("gate-settled.json"));
     for note in [
         "    Note over C: 4. C learns of the next layout\n    Note over C: C is in layouts 1..2\n",
         "    Note over client0: #35;0 returns: outcome unknown\n",
@@ -135,17 +138,20 @@ fn notes_show_views_and_client_results() {
     ] {
         assert!(gate.contains(note), "{note}{gate}");
     }
-    let back = drawn(&scenario("goes-back.json"));
-    assert!(back.contains("    underway->>C: 6. write #35;0's @100.1\n"), "{back}");
+    let goes_back = render(&scenario("goes-back.json"));
+    assert!(
+        goes_back.contains("    underway->>C: 6. write #35;0's @100.1\n"),
+        "{goes_back}"
+    );
 }
 
 /// Returns the counterexample of a mutant, and its diagram.
-fn mutant(claim: &str, chosen: impl Fn(&Mutant) -> bool, fusion: Fusion) -> (Scenario, String) {
+fn mutant(claim: &str, is_selected: impl Fn(&Mutant) -> bool, fusion: Fusion) -> (Scenario, String) {
     let claim = claim::find(claim).expect("the claim exists");
     let mutant = claim
         .mutants
         .iter()
-        .find(|mutant| chosen(mutant))
+        .find(|mutant| is_selected(mutant))
         .expect("the claim or mutant exists");
     let mut world = mutant.world().expect("the world is a world of rows");
     world.fusion = fusion;
@@ -166,19 +172,19 @@ fn mutant(claim: &str, chosen: impl Fn(&Mutant) -> bool, fusion: Fusion) -> (Sce
 fn each_crash_has_a_note() {
     let crashes = |action: &Action| matches!(action, Action::Crash { .. });
     let (scenario, diagram) = mutant("durable", |_| true, Fusion::Fused);
-    well_formed(&diagram);
-    let noted = diagram.matches(" crashes and restarts\n").count();
-    assert_eq!(noted, steps(&scenario, crashes));
-    assert!(noted > 0, "{diagram}");
+    assert_well_formed(&diagram);
+    let notes = diagram.matches(" crashes and restarts\n").count();
+    assert_eq!(notes, count_steps(&scenario, crashes));
+    assert!(notes > 0, "{diagram}");
 }
 
 #[test]
 fn delayed_replies_are_drawn_when_they_arrive() {
     let (scenario, diagram) = mutant("C2", |mutant| mutant.name == "no-write-back", Fusion::Apart);
-    let arrows = well_formed(&diagram);
-    let received = steps(&scenario, |step| matches!(step, Action::Hear { .. }));
-    let served = steps(&scenario, |step| matches!(step, Action::Serve { .. }));
-    let late = steps(&scenario, |step| matches!(step, Action::Late { .. }));
+    let arrows = assert_well_formed(&diagram);
+    let received = count_steps(&scenario, |step| matches!(step, Action::Hear { .. }));
+    let served = count_steps(&scenario, |step| matches!(step, Action::Serve { .. }));
+    let late = count_steps(&scenario, |step| matches!(step, Action::Late { .. }));
     assert!(0 < received && received <= served);
     assert_eq!(
         (count(&arrows, "->>"), count(&arrows, "-->>")),
@@ -200,5 +206,5 @@ fn mermaid_option_accepts_a_scenario_and_rejects_traces() {
     fs::remove_dir_all(&directory).unwrap();
     assert!(replayed.status.success() && !traces.status.success());
     assert!(String::from_utf8_lossy(&replayed.stdout).ends_with(&format!("drawn as {path}\n")));
-    assert_eq!(written, drawn(&scenario("gate-settled.json")));
+    assert_eq!(written, render(&scenario("gate-settled.json")));
 }

@@ -1,4 +1,7 @@
 //! The `trellis-model` binary, and the saved scenarios.
+//!
+//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `way` is its
+//! counterexample.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -37,7 +40,7 @@ fn known_violation_is_printed_and_passes() {
     let new = text.find("#1 returns: found #0's");
     let old = text.find("#2 returns: found nothing");
     assert!(
-        text.contains("violated, as known") && new.is_some() && new < old,
+        text.contains("violated, as expected") && new.is_some() && new < old,
         "{text}"
     );
 }
@@ -62,7 +65,7 @@ fn depth_first_failure_is_printed_with_a_short_counterexample() {
         .search()
         .failure
         .expect("the size is known to be violated");
-    assert!(matches!(failure.way, Counterexample::Bench(way) if way.len() > shortest));
+    assert!(matches!(failure.way, Counterexample::Bench(steps_found) if steps_found.len() > shortest));
     assert_eq!(steps(&claim), shortest);
 }
 
@@ -91,13 +94,13 @@ fn block_counterexample_is_saved_replayed_and_drawn() {
     fs::remove_file(&drawing).unwrap();
     assert!(caught.status.success() && replayed.status.success());
     let text = String::from_utf8_lossy(&replayed.stdout);
-    for wanted in [
-        "client 0 to A: keep a reference of v0 and the data",
+    for expected in [
+        "client 0 to A: store a reference of v0 and the data",
         "crashes after its first step, with references: none; data: verified",
         "node | object ",
-        "this does not hold: no data without a reference or a mark",
+        "violated invariant: no data without a reference or a mark",
     ] {
-        assert!(text.contains(wanted), "no {wanted} in {text}");
+        assert!(text.contains(expected), "no {expected} in {text}");
     }
     assert!(svg.contains("client 0 (put v0)") && svg.contains(">references<"));
 }
@@ -107,33 +110,33 @@ fn workbench_counterexample_is_saved_replayed_and_drawn() {
     let directory = std::env::temp_dir().join(format!("trellis-model-bench-{}", std::process::id()));
     fs::create_dir_all(&directory).unwrap();
     let file = |name: &str| directory.join(name).to_str().unwrap().to_owned();
-    let (way, svg, mermaid) = (file("way.json"), file("way.svg"), file("way.mmd"));
-    let caught = run(&["mutants", "chain-head-answers", "--save", &way]);
-    let replayed = run(&["replay", &way, "--svg", &svg, "--mermaid", &mermaid]);
-    let [svg, mermaid] = [svg, mermaid].map(|drawn| fs::read_to_string(drawn).unwrap_or_default());
-    let checked = run(&["check", "quorums", "--size", "reads follow reads", "--save", &way]);
-    let again = run(&["replay", &way]);
+    let (saved, svg, mermaid) = (file("scenario.json"), file("scenario.svg"), file("scenario.mmd"));
+    let caught = run(&["mutants", "chain-head-answers", "--save", &saved]);
+    let replayed = run(&["replay", &saved, "--svg", &svg, "--mermaid", &mermaid]);
+    let [svg, mermaid] = [svg, mermaid].map(|path| fs::read_to_string(path).unwrap_or_default());
+    let checked = run(&["check", "quorums", "--size", "reads follow reads", "--save", &saved]);
+    let replayed_again = run(&["replay", &saved]);
     fs::remove_dir_all(&directory).unwrap();
     assert!(caught.status.success() && replayed.status.success());
     let text = String::from_utf8_lossy(&replayed.stdout);
-    for wanted in [
-        "#0 starts to write; #0 to node 0: ask write by #0",
-        "\nnode | value   | log | knows",
+    for expected in [
+        "#0 starts to write; #0 to node 0: request write by #0",
+        "\nnode | value   | log | membership",
         "linearizable: broken",
     ] {
-        assert!(text.contains(wanted), "no {wanted} in {text}");
+        assert!(text.contains(expected), "no {expected} in {text}");
     }
     assert!(svg.contains("client 0 (#0 write)") && svg.contains(">log<"), "{svg}");
-    for wanted in [
+    for expected in [
         "    participant node2 as node 2\n",
-        "    client0->>node0: 1. #35;0 starts to write: ask write by #35;0\n",
-        "    node0-->>client0: answer wrote\n    Note over client0: #35;0 returns: done\n",
+        "    client0->>node0: 1. #35;0 starts to write: request write by #35;0\n",
+        "    node0-->>client0: response wrote\n    Note over client0: #35;0 returns: done\n",
         "    Note over client0,node2: broken, violated: linearizable\n",
     ] {
-        assert!(mermaid.contains(wanted), "no {wanted} in {mermaid}");
+        assert!(mermaid.contains(expected), "no {expected} in {mermaid}");
     }
-    assert!(checked.status.success() && again.status.success());
-    assert!(String::from_utf8_lossy(&again.stdout).contains("reads follow reads: broken"));
+    assert!(checked.status.success() && replayed_again.status.success());
+    assert!(String::from_utf8_lossy(&replayed_again.stdout).contains("reads follow reads: broken"));
 }
 
 #[test]
@@ -142,13 +145,13 @@ fn workbench_scenario_is_rejected_for_nodes() {
         let saved = format!("{{\"claim\": \"{claim}\", \"world\": \"{world}\", \"start\": 0, \"steps\": []}}");
         for_nodes(saved.as_bytes())
     };
-    let refused = empty("chain", "chain-head-answers").unwrap_err().to_string();
-    assert!(refused.contains("uses a workbench protocol"), "{refused}");
-    let refused = empty("C10", "relay-counted-as-vote").unwrap_err().to_string();
-    assert!(refused.contains("cannot be made to relay"), "{refused}");
-    let (title, plot) = empty("C10", "data-before-reference").unwrap();
+    let error = empty("chain", "chain-head-answers").unwrap_err().to_string();
+    assert!(error.contains("uses a workbench protocol"), "{error}");
+    let error = empty("C10", "relay-counted-as-vote").unwrap_err().to_string();
+    assert!(error.contains("cannot be made to relay"), "{error}");
+    let (title, block_scenario) = empty("C10", "data-before-reference").unwrap();
     assert_eq!(
-        (title.as_str(), plot.block.is_some()),
+        (title.as_str(), block_scenario.block.is_some()),
         ("C10 data-before-reference", true)
     );
 }
@@ -178,12 +181,12 @@ fn bucket_deletion_loses_an_object_only_if_suspects_are_read_again() {
     assert_eq!(walk.verdict, Verdict::NotLinearizable);
     let mut sound = scenario("suspects-read-again.json");
     sound.world = "W|DROP (strict, clocks in order)".to_owned();
-    let walked = sound.replay();
-    assert!(walked.is_err() || walked.is_ok_and(|walk| walk.verdict == Verdict::AnswersRight));
+    let replayed = sound.replay();
+    assert!(replayed.is_err() || replayed.is_ok_and(|walk| walk.verdict == Verdict::AnswersRight));
 }
 
 #[test]
-fn a_gate_that_a_new_owner_settles_cannot_be_opened_again() {
+fn bucket_gate_cannot_be_reopened_after_a_new_replica_settles_it() {
     let walk = scenario("gate-settled.json").replay().unwrap();
     let last = walk.text.lines().rev().find(|line| line.contains("write gate Open"));
     assert!(last.is_some_and(|line| line.contains("rejected for") && line.contains("returns: no result")));
@@ -222,12 +225,12 @@ fn purge_scenarios_are_violations_only_with_their_flaws() {
         assert_eq!(walk.verdict, Verdict::NotLinearizable, "{name}");
         let mut sound = scenario(name);
         sound.world = size.to_owned();
-        let walked = sound.replay();
-        let is_fine = match walked {
+        let replayed = sound.replay();
+        let is_valid = match replayed {
             Ok(walk) => walk.verdict == Verdict::AnswersRight,
             Err(error) => matches!(error, ReplayError::Impossible(_)),
         };
-        assert!(is_fine, "{name}");
+        assert!(is_valid, "{name}");
     }
 }
 
@@ -245,13 +248,13 @@ fn impossible_step_fails_the_replay() {
 fn directory_is_replayed_as_traces() {
     let directory = std::env::temp_dir().join(format!("trellis-model-traces-{}", std::process::id()));
     fs::create_dir_all(&directory).unwrap();
-    let nothing = run(&["replay", directory.to_str().unwrap()]);
+    let empty = run(&["replay", directory.to_str().unwrap()]);
     fs::write(directory.join("0-1.trace"), "no trace").unwrap();
-    let other = run(&["replay", directory.to_str().unwrap()]);
+    let malformed = run(&["replay", directory.to_str().unwrap()]);
     fs::remove_dir_all(&directory).unwrap();
-    assert!(!nothing.status.success() && !other.status.success());
-    assert!(String::from_utf8_lossy(&nothing.stdout).contains("nothing to check"));
-    assert!(String::from_utf8_lossy(&other.stdout).contains("0-1.trace, record 0"));
+    assert!(!empty.status.success() && !malformed.status.success());
+    assert!(String::from_utf8_lossy(&empty.stdout).contains("nothing to check"));
+    assert!(String::from_utf8_lossy(&malformed.stdout).contains("0-1.trace, record 0"));
 }
 
 #[test]
@@ -268,7 +271,10 @@ fn comparison_page_matches_the_output_of_compare() {
     assert!(compared.status.success());
     let printed = String::from_utf8_lossy(&compared.stdout);
     for (on_page, line) in tables.trim().lines().zip(printed.trim().lines()) {
-        assert_eq!(on_page, line, "put what `cargo model compare` prints between the marks");
+        assert_eq!(
+            on_page, line,
+            "paste the output of `cargo model compare` between the markers"
+        );
     }
     assert_eq!(tables.trim().lines().count(), printed.trim().lines().count());
 }
@@ -285,13 +291,13 @@ fn compare_accepts_the_documented_zones_example() {
     fs::remove_file(&file).unwrap();
     assert!(compared.status.success());
     let printed = String::from_utf8_lossy(&compared.stdout);
-    for wanted in [
+    for expected in [
         "| protocol | write from Frankfurt | from Dublin | from Ohio | from Lima | read from Frankfurt |",
         // A write passes through Dublin, Frankfurt and Ohio, and a read goes to Ohio. Both return to the client.
         "| chain | 118.0 | 99.3 | 99.3 | 195.0 | 98.0 | 80.0 | 0.6 | 106.0 |",
         "Nodes: 0 in Dublin, 1 in Frankfurt, 2 in Ohio.",
     ] {
-        assert!(printed.contains(wanted), "no {wanted} in {printed}");
+        assert!(printed.contains(expected), "no {expected} in {printed}");
     }
 }
 
@@ -301,7 +307,7 @@ struct Explorer(Child, SocketAddr);
 impl Explorer {
     /// Starts an explorer. If another process takes the port first, the explorer exits and a different port is tried.
     fn start(claim: &str) -> Self {
-        let listens = |explorer: &mut Self| {
+        let wait_until_listening = |explorer: &mut Self| {
             while explorer.get("/").is_err() {
                 if explorer
                     .0
@@ -317,18 +323,18 @@ impl Explorer {
         };
         let mut started = (0..10).map(|_| Explorer::try_start(claim));
         started
-            .find_map(|mut explorer| listens(&mut explorer).then_some(explorer))
+            .find_map(|mut explorer| wait_until_listening(&mut explorer).then_some(explorer))
             .expect("the explorer listens")
     }
 
     fn try_start(claim: &str) -> Self {
-        let free = TcpListener::bind("127.0.0.1:0").expect("there is a free port");
-        let address = free.local_addr().expect("the listener has an address");
-        drop(free);
-        let mut program = Command::new(env!("CARGO_BIN_EXE_trellis-model"));
-        program.args(["explore", claim, "--address", &address.to_string()]);
+        let listener = TcpListener::bind("127.0.0.1:0").expect("there is a free port");
+        let address = listener.local_addr().expect("the listener has an address");
+        drop(listener);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_trellis-model"));
+        command.args(["explore", claim, "--address", &address.to_string()]);
         Explorer(
-            program.stdout(Stdio::null()).spawn().expect("the binary starts"),
+            command.stdout(Stdio::null()).spawn().expect("the binary starts"),
             address,
         )
     }
@@ -358,7 +364,7 @@ fn explorer_serves_diagrams_for_rows_and_workbench() {
     let rows = Explorer::start("C1").get("/.states/").unwrap();
     assert!(rows.contains("200 OK") && rows.contains("<svg"), "{rows}");
     let chain = Explorer::start("chain").get("/.states/0").unwrap();
-    for wanted in ["<svg", "#0: queued", "#0 starts to write: ask write by #0"] {
-        assert!(chain.contains(wanted), "no {wanted} in {chain}");
+    for expected in ["<svg", "#0: queued", "#0 starts to write: request write by #0"] {
+        assert!(chain.contains(expected), "no {expected} in {chain}");
     }
 }

@@ -1,4 +1,7 @@
-//! The notation of the proof, and the refinement check. `verification/proof/test_prove.py` has the tests that need solvers.
+//! The notation of the proof, and the refinement check (see `docs/development/verification/proof.md`).
+//! `verification/proof/test_prove.py` has the tests that need solvers.
+//!
+//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -23,7 +26,7 @@ fn check_edited(title: &str, (old, new): (&str, &str), limits: Limits) -> Report
     assert!(text().contains(old), "{old}");
     let system = System::parse(&text().replacen(old, new, 1)).expect("the edit is valid");
     let mut worlds = refinement::worlds().into_iter();
-    let (_, world) = worlds.find(|(of, _)| of == title).expect("the size exists");
+    let (_, world) = worlds.find(|(name, _)| name == title).expect("the size exists");
     refinement::check(&system, title, &world, limits)
 }
 
@@ -34,7 +37,7 @@ fn error_with(name: &str, contents: &str, arguments: &[&str]) -> String {
     let file = path.to_str().expect("the path is text");
     let arguments: Vec<&str> = arguments
         .iter()
-        .map(|of| if *of == "FILE" { file } else { of })
+        .map(|argument| if *argument == "FILE" { file } else { argument })
         .collect();
     let output = run(&arguments);
     fs::remove_file(&path).expect("the file exists");
@@ -50,7 +53,7 @@ const NEAREST: Limits = Limits {
 
 #[test]
 fn every_size_in_scope_refines_the_proved_system_and_every_action_occurs() {
-    let (system, mut taken) = (system(), BTreeSet::new());
+    let (system, mut executed) = (system(), BTreeSet::new());
     let limits = Limits {
         states: 60,
         walks: 20,
@@ -58,13 +61,16 @@ fn every_size_in_scope_refines_the_proved_system_and_every_action_occurs() {
     };
     for (title, world) in refinement::worlds() {
         let report = refinement::check(&system, &title, &world, limits);
-        if let Some(found) = report.counterexample {
-            panic!("{title} violates {}\n{}", found.violation, found.walk.text);
+        if let Some(counterexample) = report.counterexample {
+            panic!(
+                "{title} violates {}\n{}",
+                counterexample.violation, counterexample.walk.text
+            );
         }
-        taken.extend(report.actions);
+        executed.extend(report.actions);
     }
     let all: BTreeSet<String> = system.actions.iter().map(|action| action.name.clone()).collect();
-    assert_eq!(taken, all);
+    assert_eq!(executed, all);
 }
 
 #[test]
@@ -89,8 +95,8 @@ fn each_covered_mutant_violates_its_guard() {
     let system = system();
     for (mutant, rule) in mutants::COVERED {
         let (action, guard) = rule.split_once('.').unwrap();
-        let action = system.actions.iter().find(|of| of.name == action).unwrap();
-        assert!(action.guards.iter().any(|of| of.name == guard), "{mutant}: {rule}");
+        let action = system.actions.iter().find(|item| item.name == action).unwrap();
+        assert!(action.guards.iter().any(|item| item.name == guard), "{mutant}: {rule}");
     }
 }
 
@@ -122,11 +128,15 @@ fn sync_that_is_its_own_only_source_settles_its_promises() {
 #[test]
 fn every_mutant_of_the_proved_claims_is_classified() {
     let claims = mutants::CLAIMS.map(|name| claim::find(name).unwrap());
-    let mut all: Vec<&str> = claims.iter().flat_map(|of| &of.mutants).map(|of| of.name).collect();
+    let mut all: Vec<&str> = claims
+        .iter()
+        .flat_map(|item| &item.mutants)
+        .map(|item| item.name)
+        .collect();
     let mut listed: Vec<&str> = mutants::COVERED
         .iter()
         .chain(mutants::NOT_COVERED)
-        .map(|of| of.0)
+        .map(|item| item.0)
         .collect();
     all.sort_unstable();
     listed.sort_unstable();
@@ -158,12 +168,12 @@ fn evaluator_accepts_the_proved_invariants_and_rejects_a_false_one() {
     let title = "C9 W|R;DEL;R (AB, A, AB)";
     let proved = check_edited(title, ("", ""), limits);
     assert!(proved.counterexample.is_none(), "{proved:?}");
-    let wrong = check_edited(
+    let falsified = check_edited(
         title,
         ("invariant ", "invariant idle: !confirmed(R)\ninvariant "),
         limits,
     );
-    assert_eq!(wrong.counterexample.unwrap().violation.rule, "idle");
+    assert_eq!(falsified.counterexample.unwrap().violation.rule, "idle");
 }
 
 #[test]

@@ -1,4 +1,6 @@
 //! The world of range shards: its recorded seeds, and whether its searches are meaningful.
+//!
+//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants.
 
 use trellis_model::claim::{self, Claim, Effort};
 use trellis_model::search::check::Search;

@@ -1,4 +1,7 @@
-//! A search in strides must reach the same rows and outcomes as a search in single steps, and detect the same flaws.
+//! A search in *strides*, which combine several steps into one transition, must reach the same rows and outcomes as a
+//! search in single steps, and detect the same flaws.
+//!
+//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants.
 
 use std::collections::{HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -6,6 +9,7 @@ use std::sync::Arc;
 use std::thread;
 
 use stateright::Model;
+
 use trellis_model::claim::{self, Size};
 use trellis_model::operations::script::Script;
 use trellis_model::search::check::Search;
@@ -25,8 +29,8 @@ fn world(claim: &str, about: &str, script: &str) -> World {
 
 /// Hashes the part of a state that invariants and clients observe: the rows, which nodes have synced or dropped the
 /// partition, the oldest required layout, and the outcomes.
-fn seen(state: &State) -> u64 {
-    let rows = |column: &Arc<_>| shown(column);
+fn observable_hash(state: &State) -> u64 {
+    let rows = |column: &Arc<_>| node_hash(column);
     let columns: Vec<_> = state.columns.iter().map(rows).collect();
     let outcomes = state.ops.iter().map(|op| match &op.progress {
         Progress::Told { outcome, .. } => Some(outcome),
@@ -40,7 +44,7 @@ fn seen(state: &State) -> u64 {
     ))
 }
 
-fn shown(column: &trellis_model::worlds::rows::Column) -> u64 {
+fn node_hash(column: &trellis_model::worlds::rows::Column) -> u64 {
     hash(&(&column.rows, column.seat.synced, column.seat.dropped))
 }
 
@@ -51,22 +55,23 @@ fn hash(value: &impl Hash) -> u64 {
 }
 
 /// Returns the observations of all reachable states, and the number of states.
-fn reached(world: &World, next: impl Fn(&State) -> Vec<State>) -> (HashSet<u64>, usize) {
-    let (mut met, mut all) = (HashSet::new(), HashSet::new());
+fn explore(world: &World, next: impl Fn(&State) -> Vec<State>) -> (HashSet<u64>, usize) {
+    let (mut visited, mut observations) = (HashSet::new(), HashSet::new());
     let mut waiting: VecDeque<State> = world.init_states().into();
     while let Some(state) = waiting.pop_front() {
-        all.insert(seen(&state));
+        observations.insert(observable_hash(&state));
         let mut always = world.properties().into_iter();
-        let fails = always.find(|of| of.expectation.discovery_is_failure() && !(of.condition)(world, &state));
-        assert!(fails.is_none(), "{:?}", fails.map(|of| of.name));
-        let new = |state: &State| met.insert(hash(state));
+        let fails =
+            always.find(|property| property.expectation.discovery_is_failure() && !(property.condition)(world, &state));
+        assert!(fails.is_none(), "{:?}", fails.map(|property| property.name));
+        let new = |state: &State| visited.insert(hash(state));
         waiting.extend(next(&state).into_iter().filter(new));
     }
-    (all, met.len())
+    (observations, visited.len())
 }
 
 fn steps(world: &World) -> (HashSet<u64>, usize) {
-    reached(world, |state| {
+    explore(world, |state| {
         let mut actions = Vec::new();
         world.actions(state, &mut actions);
         let next = actions.into_iter().filter_map(|action| world.next_state(state, action));
@@ -75,8 +80,8 @@ fn steps(world: &World) -> (HashSet<u64>, usize) {
 }
 
 fn strides(world: &World) -> (HashSet<u64>, usize) {
-    let world = world.clone().apart();
-    reached(&world, |state| {
+    let world = world.clone().with_separate_replies();
+    explore(&world, |state| {
         let strides = world.strides(state).into_iter();
         strides.map(|stride| Arc::unwrap_or_clone(stride.end)).collect()
     })
@@ -93,9 +98,12 @@ fn strides_reach_every_observable_state() {
     ];
     let compare = |(about, script)| {
         let world = world("C6", about, script);
-        let ((all, every), (seen, few)) = (steps(&world), strides(&world));
-        assert!(all.is_subset(&seen), "{script} {about}");
-        assert!(few < every, "{script} {about}: {few} states, not {every}");
+        let ((by_steps, step_states), (by_strides, stride_states)) = (steps(&world), strides(&world));
+        assert!(by_steps.is_subset(&by_strides), "{script} {about}");
+        assert!(
+            stride_states < step_states,
+            "{script} {about}: {stride_states} states, not {step_states}"
+        );
     };
     // Run the sizes in parallel, because the largest ones take most of the time.
     thread::scope(|scope| {
@@ -132,7 +140,8 @@ fn strides_detect_the_same_flaws_as_single_steps() {
     for flaw in FLAWS {
         let mut flawed = world("C6", "A, then B", "W|R");
         flawed.protocol = without(flaw);
-        let [by_steps, by_strides] = [Search::Exhaustive, Search::Strides].map(|by| search(&flawed, by).failure);
+        let [by_steps, by_strides] =
+            [Search::Exhaustive, Search::Strides].map(|strategy| search(&flawed, strategy).failure);
         assert_eq!(
             by_steps.is_some(),
             by_strides.is_some(),

@@ -1,16 +1,20 @@
 //! SVG images of scenarios and of the explorer's states.
+//!
+//! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `way` is its
+//! counterexample.
 
 use std::fs;
 use std::process::Command;
 
 use stateright::Model;
+
 use trellis_model::claim;
 use trellis_model::story::svg::Picture;
 use trellis_model::worlds::rows::search::search;
 
 use super::{scenario, scenario_path};
 
-fn drawn(name: &str) -> String {
+fn render(name: &str) -> String {
     Picture::of(&scenario(name).replay().expect("the scenario replays")).to_string()
 }
 
@@ -36,14 +40,14 @@ fn saved_scenarios_render_with_their_final_state() {
         ("suspects-read-again.json", "class=\"ask\"", "no order of effects"),
         ("gate-settled.json", "class=\"lost\"", "layouts 1..2, synced for"),
     ] {
-        let svg = drawn(name);
+        let svg = render(name);
         assert_well_formed(&svg);
-        for wanted in [arrow, state, "replica A", ">row 0<", "client 0 (#0"] {
-            assert!(svg.contains(wanted), "{name}: no {wanted} in {svg}");
+        for expected in [arrow, state, "replica A", ">row 0<", "client 0 (#0"] {
+            assert!(svg.contains(expected), "{name}: no {expected} in {svg}");
         }
-        let tips = svg.matches("marker-end").count();
+        let arrowheads = svg.matches("marker-end").count();
         let lines = svg.matches("<path class").count();
-        assert!(tips == lines && lines > 4, "{tips} of {lines}");
+        assert!(arrowheads == lines && lines > 4, "{arrowheads} of {lines}");
     }
 }
 
@@ -65,10 +69,10 @@ fn explorer_draws_the_path_to_a_state() {
 fn svg_option_writes_the_image() {
     let file = std::env::temp_dir().join(format!("trellis-svg-{}.svg", std::process::id()));
     let scenario = scenario_path("gate-settled.json");
-    let mut program = Command::new(env!("CARGO_BIN_EXE_trellis-model"));
-    let output = program.arg("replay").arg(&scenario).arg("--svg").arg(&file).output();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_trellis-model"));
+    let output = command.arg("replay").arg(&scenario).arg("--svg").arg(&file).output();
     assert!(output.expect("the binary starts").status.success());
     let svg = fs::read_to_string(&file).expect("the image was written");
     fs::remove_file(&file).expect("the image can be removed");
-    assert_eq!(svg, drawn("gate-settled.json"));
+    assert_eq!(svg, render("gate-settled.json"));
 }

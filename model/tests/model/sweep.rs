@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use stateright::Model;
+
 use trellis_model::sweep::{Case, InitialState, distinct_scripts, scripts};
 use trellis_model::worlds::rows::Clocks;
 use trellis_spec::register::WriteMode;
@@ -37,7 +38,7 @@ fn every_division_of_operations_among_clients_is_enumerated() {
 }
 
 #[test]
-fn orders_of_clients_are_kept_apart_only_if_a_condition_expects_a_different_write() {
+fn client_orders_are_distinct_only_if_a_condition_expects_a_different_write() {
     let orders = |script| {
         distinct_scripts(3)
             .iter()

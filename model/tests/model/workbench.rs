@@ -84,8 +84,8 @@ fn states_of_every_protocol_are_shown_without_rust_syntax() {
     {
         let tables = claim.sizes.iter().flat_map(tables);
         let text = Vec::from_iter(tables.map(|table| table.to_string())).join("\n");
-        for wanted in [" to #0: ", "#0: in progress", "#0: done"] {
-            assert!(text.contains(wanted), "{}: no table contains {wanted}", claim.name);
+        for expected in [" to #0: ", "#0: in progress", "#0: done"] {
+            assert!(text.contains(expected), "{}: no table contains {expected}", claim.name);
         }
         for line in text.lines() {
             let code = ["{", "}", "::", "Some(", "None"]
@@ -190,12 +190,18 @@ fn majority_quorum_waits_for_the_nearer_of_two_remote_nodes() {
 
 #[test]
 fn protocol_that_needs_all_replicas_blocks_until_failed_nodes_are_removed() {
-    let [one, two] = sheet(&ELASTIC).survives;
-    assert_eq!((one.writes, one.reads, one.removed), (0, 0, Some(3)));
-    assert_eq!((two.writes, two.reads, two.removed), (0, 0, Some(3)));
-    let [one, two] = sheet(&ABD).survives;
-    assert_eq!((one.writes, one.reads, one.removed), (3, 3, None));
-    assert_eq!((two.writes, two.reads), (0, 0));
+    let [one_failed, two_failed] = sheet(&ELASTIC).survives;
+    assert_eq!(
+        (one_failed.writes, one_failed.reads, one_failed.removed),
+        (0, 0, Some(3))
+    );
+    assert_eq!(
+        (two_failed.writes, two_failed.reads, two_failed.removed),
+        (0, 0, Some(3))
+    );
+    let [one_failed, two_failed] = sheet(&ABD).survives;
+    assert_eq!((one_failed.writes, one_failed.reads, one_failed.removed), (3, 3, None));
+    assert_eq!((two_failed.writes, two_failed.reads), (0, 0));
 }
 
 fn parsed(zones: &str, delays: &str, nodes: &str) -> Result<Zones, String> {
@@ -209,22 +215,27 @@ fn clients_contact_the_nearest_node() {
     let zones = parsed(r#"["X", "Y", "Z"]"#, delays, r#"["Z", "Y", "Y"]"#).unwrap();
     assert_eq!([0, 1, 2].map(|zone| zones.nearest(zone)), [1, 1, 0]);
     assert_eq!((zones.delay_us(1, 1), zones.round_trip_us(0, 2)), (250, 4000));
-    assert!(zones.homes().eq(["Z", "Y", "Y"]));
+    assert!(zones.node_zones().eq(["Z", "Y", "Y"]));
 }
 
 #[test]
 fn invalid_zones_file_is_rejected_with_the_reason() {
-    let (two, square, nodes) = (r#"["X", "Y"]"#, "[[0, 1], [1, 0]]", r#"["X", "Y", "Y"]"#);
-    assert!(parsed(two, square, nodes).is_ok());
+    let (two_zones, square, nodes) = (r#"["X", "Y"]"#, "[[0, 1], [1, 0]]", r#"["X", "Y", "Y"]"#);
+    assert!(parsed(two_zones, square, nodes).is_ok());
     for (zones, delays, nodes, expected) in [
         (r#"["X", "X"]"#, square, nodes, "two zones are called X"),
-        (two, "[[0, 1]]", nodes, "1 rows for 2 zones"),
-        (two, "[[0, 1], [1]]", nodes, "1 delays from Y to 2 zones"),
-        (two, "[[0, -1], [1, 0]]", nodes, "-1 ms from X to Y"),
-        (two, "[[0, 1], [1e9, 0]]", nodes, "from Y to X is not between"),
-        (two, square, r#"["X", "Y"]"#, "there are 3 nodes"),
-        (two, square, r#"["X", "Y", "V"]"#, "a node is in V, but"),
-        (two, square, r#"["X", "Y", "Y"], "more": 1"#, "unknown field `more`"),
+        (two_zones, "[[0, 1]]", nodes, "1 rows for 2 zones"),
+        (two_zones, "[[0, 1], [1]]", nodes, "1 delays from Y to 2 zones"),
+        (two_zones, "[[0, -1], [1, 0]]", nodes, "-1 ms from X to Y"),
+        (two_zones, "[[0, 1], [1e9, 0]]", nodes, "from Y to X is not between"),
+        (two_zones, square, r#"["X", "Y"]"#, "there are 3 nodes"),
+        (two_zones, square, r#"["X", "Y", "V"]"#, "a node is in V, but"),
+        (
+            two_zones,
+            square,
+            r#"["X", "Y", "Y"], "more": 1"#,
+            "unknown field `more`",
+        ),
     ] {
         let error = parsed(zones, delays, nodes).unwrap_err();
         assert!(error.contains(expected), "{error}");

@@ -1,4 +1,7 @@
 //! Valid and forged traces of block operations.
+//!
+//! `docs/design/blocks.md` describes references, their owners (the rows of objects) and the marks of unreferenced
+//! blocks.
 
 use trellis_spec::block::{
     self, Data, DropOutcome, InquirySubject, Mark, StorePayload, StoreReply, StoreStep, UploadVerdict,
@@ -12,7 +15,7 @@ use trellis_spec::trace::{
 
 use super::*;
 
-const P: Partition = Partition(9);
+const PARTITION: Partition = Partition(9);
 const NAME: BlockName = BlockName([0xab; 32]);
 
 fn version(number: u8) -> VersionId {
@@ -35,24 +38,24 @@ fn owner() -> Address {
     }
 }
 
-fn kept(number: u8, brought: StorePayload) -> Entry {
+fn block_store(number: u8, payload: StorePayload) -> Entry {
     let first = StoreEvent::Done(StoreStep::Refer);
-    let second = match brought {
+    let second = match payload {
         StorePayload::Data => StoreEvent::Done(StoreStep::Fill),
         StorePayload::Nothing => StoreEvent::Looked(Data::Verified),
     };
     Entry::Record(Record::Kept(StoreRun {
-        partition: P,
+        partition: PARTITION,
         block: NAME,
         version: version(number),
-        brought,
+        brought: payload,
         events: vec![first, second, StoreEvent::Answered(StoreReply::Both)],
     }))
 }
 
 fn released(number: u8, others: bool, dropped: DropOutcome) -> Entry {
     Entry::Record(Record::Released(ReleaseStep {
-        partition: P,
+        partition: PARTITION,
         reference: reference(number),
         why: Release::Dead(InquirySubject {
             owner: owner(),
@@ -65,30 +68,30 @@ fn released(number: u8, others: bool, dropped: DropOutcome) -> Entry {
     }))
 }
 
-fn deleted(now_us: u64, held: block::ReferenceState, may_go: bool) -> Entry {
+fn deleted(now_us: u64, references: block::ReferenceState, may_delete: bool) -> Entry {
     Entry::Record(Record::Deleted(DeleteStep {
-        partition: P,
+        partition: PARTITION,
         block: NAME,
-        held,
+        held: references,
         now_us,
         grace_us: 500,
-        may_go,
+        may_go: may_delete,
     }))
 }
 
 fn placed() -> Entry {
-    let placed = |verdict| PlacingStatus {
+    let status = |verdict| PlacingStatus {
         verdict,
         needs_data: false,
     };
     Entry::Record(Record::Placed(PlaceRun {
-        partition: P,
+        partition: PARTITION,
         view: View::default(),
         block: Block { name: NAME, length: 7 },
         sets: ReplicaSets::new(vec![NODES.to_vec()]),
         events: vec![
-            (NODES[1], StoreReply::Both, placed(Verdict::Pending)),
-            (NODES[0], StoreReply::Both, placed(Verdict::Reached)),
+            (NODES[1], StoreReply::Both, status(Verdict::Pending)),
+            (NODES[0], StoreReply::Both, status(Verdict::Reached)),
         ],
     }))
 }
@@ -96,7 +99,7 @@ fn placed() -> Entry {
 fn pulled() -> Entry {
     let reported = |data| vec![(NAME, version(1), data)];
     Entry::Record(Record::Pulled(PullRun {
-        partition: P,
+        partition: PARTITION,
         view: View::default(),
         sources: ReplicaSets::new(vec![NODES.to_vec()]),
         events: vec![
@@ -113,7 +116,7 @@ const RELEASED: usize = 4;
 const LAST: usize = 5;
 const DELETED: usize = 6;
 const PULLED: usize = 7;
-const FATE: usize = 8;
+const UPLOAD_VERDICT: usize = 8;
 
 /// The lifecycle of a block that two versions reference, followed by a pull and an aborted upload.
 fn lifecycle() -> Vec<Entry> {
@@ -125,38 +128,38 @@ fn lifecycle() -> Vec<Entry> {
         state: UploadState::Aborted,
         until: 50,
     };
-    let fate = UploadVerdictStep {
+    let verdict = UploadVerdictStep {
         key: b"u".to_vec(),
         upload,
         fate: UploadVerdict::UpToObject(50),
     };
     vec![
-        opened(1, 0),
-        kept(1, StorePayload::Data),
-        kept(2, StorePayload::Nothing),
+        header(1, 0),
+        block_store(1, StorePayload::Data),
+        block_store(2, StorePayload::Nothing),
         placed(),
         released(1, true, DropOutcome::Gone),
         released(2, false, DropOutcome::Replaced(mark)),
         deleted(1500, block::ReferenceState::Marked(mark), true),
         pulled(),
-        Entry::Record(Record::Fate(fate)),
+        Entry::Record(Record::Fate(verdict)),
     ]
 }
 
-fn forged_lifecycle(forge: impl FnOnce(&mut Vec<Entry>)) -> String {
-    forged_of(lifecycle(), forge)
+fn forged_lifecycle_report(forge: impl FnOnce(&mut Vec<Entry>)) -> String {
+    forged_report_of(lifecycle(), forge)
 }
 
 #[test]
 fn valid_block_lifecycle_replays() {
-    let replayed = one(&lifecycle());
-    assert!(replayed.is_good(), "{replayed}");
-    assert_eq!((replayed.tally.blocks, replayed.tally.told), (8, 6 + 2 + 3));
+    let report = replay_single(&lifecycle());
+    assert!(report.is_good(), "{report}");
+    assert_eq!((report.tally.blocks, report.tally.told), (8, 6 + 2 + 3));
 }
 
 #[test]
 fn wrong_block_store_or_placement_is_reported() {
-    let text = forged_lifecycle(|entries| entries[FIRST].kept().events.swap(0, 1));
+    let text = forged_lifecycle_report(|entries| entries[FIRST].block_store().events.swap(0, 1));
     assert_contains(
         &text,
         &[
@@ -166,12 +169,12 @@ fn wrong_block_store_or_placement_is_reported() {
             "recorded  the data was written",
         ],
     );
-    let text = forged_lifecycle(|entries| _ = entries[SECOND].kept().events.remove(1));
+    let text = forged_lifecycle_report(|entries| _ = entries[SECOND].block_store().events.remove(1));
     assert_contains(
         &text,
         &["expected  first a check of the data", "recorded  both are on disk"],
     );
-    let text = forged_lifecycle(|entries| entries[3].placed().events[0].2.verdict = Verdict::Reached);
+    let text = forged_lifecycle_report(|entries| entries[3].placed().events[0].2.verdict = Verdict::Reached);
     assert_contains(
         &text,
         &[
@@ -181,13 +184,13 @@ fn wrong_block_store_or_placement_is_reported() {
             "recorded  it is stored",
         ],
     );
-    let text = forged_lifecycle(|entries| entries[3].placed().events[1].0 = NODES[1]);
+    let text = forged_lifecycle_report(|entries| entries[3].placed().events[1].0 = NODES[1]);
     assert_contains(&text, &["exactly one reply from each replica"]);
 }
 
 #[test]
 fn reference_dropped_too_early_is_reported() {
-    let text = forged_lifecycle(|entries| {
+    let text = forged_lifecycle_report(|entries| {
         entries[RELEASED] = released(1, false, DropOutcome::Replaced(Mark { since_us: 1000 }))
     });
     assert_contains(
@@ -197,21 +200,21 @@ fn reference_dropped_too_early_is_reported() {
             "expected  another reference: that of 02020202",
         ],
     );
-    let text = forged_lifecycle(|entries| entries[RELEASED].released().reference.until = 51);
+    let text = forged_lifecycle_report(|entries| entries[RELEASED].released().reference.until = 51);
     assert_contains(&text, &["expected  it is kept", "recorded  it is deleted"]);
-    let text = forged_lifecycle(|entries| entries[LAST].released().dropped = DropOutcome::Gone);
+    let text = forged_lifecycle_report(|entries| entries[LAST].released().dropped = DropOutcome::Gone);
     assert_contains(
         &text,
         &["expected  it is deleted, and a mark of 1000 µs takes its place"],
     );
-    let mut left = lifecycle();
-    left[LAST].released().why = Release::Left;
-    assert!(one(&left).is_good(), "a node that leaves needs no proof");
+    let mut leaving = lifecycle();
+    leaving[LAST].released().why = Release::Left;
+    assert!(replay_single(&leaving).is_good(), "a node that leaves needs no proof");
 }
 
 #[test]
 fn block_deleted_too_early_is_reported() {
-    let text = forged_lifecycle(|entries| entries[DELETED].deleted().now_us = 1499);
+    let text = forged_lifecycle_report(|entries| entries[DELETED].deleted().now_us = 1499);
     assert_contains(
         &text,
         &[
@@ -220,13 +223,14 @@ fn block_deleted_too_early_is_reported() {
             "recorded  it can be deleted",
         ],
     );
-    let text = forged_lifecycle(|entries| _ = entries.remove(LAST));
+    let text = forged_lifecycle_report(|entries| _ = entries.remove(LAST));
     assert_contains(
         &text,
         &["expected  it is referenced", "recorded  unreferenced since 1000 µs"],
     );
     let older = Mark { since_us: 1 };
-    let text = forged_lifecycle(|entries| entries[DELETED].deleted().held = block::ReferenceState::Marked(older));
+    let text =
+        forged_lifecycle_report(|entries| entries[DELETED].deleted().held = block::ReferenceState::Marked(older));
     assert_contains(
         &text,
         &[
@@ -237,17 +241,17 @@ fn block_deleted_too_early_is_reported() {
     // After a crash, the replay cannot know which changes were undone.
     let mut entries = lifecycle();
     entries.truncate(LAST + 1);
-    let next = [opened(2, 0), deleted(1500, block::ReferenceState::Referenced, false)];
-    let replayed = replay([part(1, &entries), part(2, &next)]);
-    assert!(replayed.is_good(), "{replayed}");
+    let next = [header(2, 0), deleted(1500, block::ReferenceState::Referenced, false)];
+    let report = replay([part(1, &entries), part(2, &next)]);
+    assert!(report.is_good(), "{report}");
     entries.push(Entry::Record(Record::Closed));
-    let replayed = replay([part(1, &entries), part(2, &next)]);
-    assert_contains(&replayed.to_string(), &["expected  unreferenced since 1000 µs"]);
+    let report = replay([part(1, &entries), part(2, &next)]);
+    assert_contains(&report.to_string(), &["expected  unreferenced since 1000 µs"]);
 }
 
 #[test]
 fn wrong_pull_or_upload_decision_is_reported() {
-    let text = forged_lifecycle(|entries| {
+    let text = forged_lifecycle_report(|entries| {
         entries[PULLED].pulled().events[0] = PullEvent::Pulled(NODES[1], Vec::new(), true);
     });
     assert_contains(
@@ -259,13 +263,14 @@ fn wrong_pull_or_upload_decision_is_reported() {
             "recorded  enough have replied",
         ],
     );
-    let text = forged_lifecycle(|entries| entries[PULLED].pulled().events[2] = PullEvent::Judged(vec![NAME], true));
+    let text =
+        forged_lifecycle_report(|entries| entries[PULLED].pulled().events[2] = PullEvent::Judged(vec![NAME], true));
     assert_contains(
         &text,
         &["all was fetched except 1 blocks", "expected  something is missing"],
     );
-    let text = forged_lifecycle(|entries| {
-        entries[FATE].fate().fate = UploadVerdict::UpToObject(0);
+    let text = forged_lifecycle_report(|entries| {
+        entries[UPLOAD_VERDICT].upload_verdict().fate = UploadVerdict::UpToObject(0);
     });
     assert_contains(
         &text,

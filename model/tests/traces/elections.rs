@@ -1,4 +1,9 @@
 //! Valid and forged traces of elections and bucket deletions.
+//!
+//! An *election* chooses the next layout by single-decree Paxos, whose acceptors are the *electors*; see
+//! `docs/design/layouts.md`.
+//!
+//! In the records, a `Told` event is an input to a state machine together with its output.
 
 use super::*;
 
@@ -10,11 +15,11 @@ pub(super) fn election() -> Entry {
         Conditional::new(sets.clone(), op, Nomination::new(candidate), u64::MAX);
     let mut events = Vec::new();
     let mut push_step = |input: Input<Candidate>, step: Step<Candidate, ConditionalOutcome<Candidate>>| {
-        let same = |candidate: &Candidate| *candidate;
-        let output = trace::step(&step, &mut { same }, |outcome, _| trace::elected(outcome, same));
+        let identity = |candidate: &Candidate| *candidate;
+        let output = trace::step(&step, &mut { identity }, |outcome, _| trace::elected(outcome, identity));
         events.push(Event::Told(input, output));
-        if let Step::Ask(ask) = &step {
-            events.extend(NODES.map(|node| Event::Sent(node, ask.request.clone())));
+        if let Step::Ask(outgoing) = &step {
+            events.extend(NODES.map(|node| Event::Sent(node, outgoing.request.clone())));
         }
     };
     push_step(Input::Start(stamp(3)), election.start(stamp(3)));
@@ -40,7 +45,7 @@ pub(super) fn election() -> Entry {
 /// Returns the record of an elector's step, and the resulting state.
 pub(super) fn elector(cell: &Cell<Candidate>, request: Request<Candidate>, position: u64) -> (Entry, Cell<Candidate>) {
     let served = serve_elector::<Candidate, Sound>(cell, &request);
-    let left = served.changed.clone().unwrap_or_else(|| cell.clone());
+    let resulting_cell = served.changed.clone().unwrap_or_else(|| cell.clone());
     let step = ElectorStep {
         version: LayoutVersion(2),
         cell: cell.clone(),
@@ -52,7 +57,7 @@ pub(super) fn elector(cell: &Cell<Candidate>, request: Request<Candidate>, posit
             .map_or(Replacement::AsItWas, |_| Replacement::Replaced(position)),
         changed: served.changed,
     };
-    (Entry::Record(Record::Elector(step)), left)
+    (Entry::Record(Record::Elector(step)), resulting_cell)
 }
 
 pub(super) fn prepare(time: u64) -> Request<Candidate> {
@@ -78,7 +83,7 @@ pub(super) fn deletion() -> Entry {
 
 #[test]
 fn wrong_election_step_is_reported() {
-    let text = forged(|entries| {
+    let text = forged_report(|entries| {
         let events = &mut entries[ELECTION].election().events;
         let last = events.len() - 1;
         let Event::Told(_, output) = &mut events[last] else {
@@ -95,9 +100,9 @@ fn wrong_election_step_is_reported() {
             "recorded  done: unknown",
         ],
     );
-    let text = forged(|entries| _ = entries[ELECTION].election().events.remove(1));
+    let text = forged_report(|entries| _ = entries[ELECTION].election().events.remove(1));
     assert_contains(&text, &["sent to node 0000000000000001", "it was not, before"]);
-    let text = forged(|entries| entries[ELECTOR].elector().reply = Reply::Accept);
+    let text = forged_report(|entries| entries[ELECTOR].elector().reply = Reply::Accept);
     assert_contains(
         &text,
         &[
@@ -106,31 +111,32 @@ fn wrong_election_step_is_reported() {
             "recorded  accepted; it is then: nothing, promised 4.0007",
         ],
     );
-    let text = forged(|entries| entries[ELECTOR].elector().kept = Replacement::AsItWas);
+    let text = forged_report(|entries| entries[ELECTOR].elector().kept = Replacement::AsItWas);
     assert_contains(&text, &["expected  a change to nothing, promised 4.0007"]);
-    let text = forged(|entries| entries[ELECTOR] = elector(&Cell::default(), prepare(4), 9).0);
+    let text = forged_report(|entries| entries[ELECTOR] = elector(&Cell::default(), prepare(4), 9).0);
     assert_contains(&text, &["as it was left: nothing, promised 3.0007"]);
 }
 
 #[test]
 fn elector_must_keep_durable_promises_across_a_crash() {
     let (entries, _) = valid_trace();
-    let again = |cell: &Cell<Candidate>| {
+    let after_restart = |cell: &Cell<Candidate>| {
         let (step, _) = elector(cell, prepare(9), 1);
-        replay([part(1, &entries), part(2, &[opened(2, 0), step])])
+        replay([part(1, &entries), part(2, &[header(2, 0), step])])
     };
     let promised = |time| elector(&Cell::default(), prepare(time), 0).1;
-    assert!(again(&promised(4)).is_good() && again(&promised(5)).is_good());
+    assert!(after_restart(&promised(4)).is_good() && after_restart(&promised(5)).is_good());
     assert_contains(
-        &again(&promised(3)).to_string(),
+        &after_restart(&promised(3)).to_string(),
         &["as it was durable before the crash, or newer: nothing, promised 4.0007"],
     );
 }
 
 #[test]
 fn wrong_bucket_deletion_step_is_reported() {
-    let text =
-        forged(|entries| entries[DELETION].deletion().events[2].1 = DeletionStep::Decide(DeletionDecision::Active));
+    let text = forged_report(|entries| {
+        entries[DELETION].deletion().events[2].1 = DeletionStep::Decide(DeletionDecision::Active)
+    });
     assert_contains(
         &text,
         &[
@@ -140,6 +146,6 @@ fn wrong_bucket_deletion_step_is_reported() {
             "recorded  decide: it is kept",
         ],
     );
-    let text = forged(|entries| _ = entries[DELETION].deletion().events.remove(1));
+    let text = forged_report(|entries| _ = entries[DELETION].deletion().events.remove(1));
     assert_contains(&text, &["a reply to: set the gate Closed under 4.0007"]);
 }

@@ -1,13 +1,13 @@
 //! The entries of a test trace, with accessors for modifying them.
 
-use trellis_model::trace::Part;
+use trellis_model::trace::TraceFile;
 use trellis_spec::trace::{
     AttemptRun, ClearedStep, DeleteStep, DeletionRun, ElectionRun, ElectorStep, LayoutsKnown, LayoutsStep, ListingRun,
     MAGIC, PageStep, PlaceRun, PullRun, PurgeDecisionStep, PurgedRow, RaisedFloor, Record, RefusedStep, ReleaseStep,
     ReportStep, RowCommit, RowStep, StoreRun, SyncRun, UploadVerdictStep,
 };
 
-/// One frame.
+/// One frame of a trace file.
 #[derive(Clone)]
 pub(super) enum Entry {
     Record(Record),
@@ -16,13 +16,13 @@ pub(super) enum Entry {
 
 /// Defines an accessor for each kind of record, which panics if the entry has another kind.
 macro_rules! accessors {
-    ($($name:ident: $kind:ident($held:ty),)*) => {
+    ($($name:ident: $kind:ident($contents:ty),)*) => {
         impl Entry {
-            $(pub(super) fn $name(&mut self) -> &mut $held {
-                let Entry::Record(Record::$kind(held)) = self else {
+            $(pub(super) fn $name(&mut self) -> &mut $contents {
+                let Entry::Record(Record::$kind(record)) = self else {
                     panic!("the entry is not of kind {}", stringify!($kind))
                 };
-                held
+                record
             })*
         }
     };
@@ -35,37 +35,37 @@ accessors! {
     election: Election(ElectionRun),
     elector: Elector(ElectorStep),
     deletion: Deletion(DeletionRun),
-    refused: Refused(RefusedStep),
-    known: Known(LayoutsKnown),
+    rejection: Refused(RefusedStep),
+    layout_snapshot: Known(LayoutsKnown),
     layouts: Layouts(LayoutsStep),
     cleared: Cleared(ClearedStep),
     page: Page(PageStep),
     reported: Reported(ReportStep),
-    judged: Judged(PurgeDecisionStep),
-    forgotten: Forgotten(PurgedRow),
+    purge_decision: Judged(PurgeDecisionStep),
+    purge: Forgotten(PurgedRow),
     raised: Raised(RaisedFloor),
-    kept: Kept(StoreRun),
+    block_store: Kept(StoreRun),
     released: Released(ReleaseStep),
     deleted: Deleted(DeleteStep),
     placed: Placed(PlaceRun),
     pulled: Pulled(PullRun),
-    fate: Fate(UploadVerdictStep),
+    upload_verdict: Fate(UploadVerdictStep),
 }
 
 impl Entry {
     pub(super) fn step(&mut self) -> (&mut RowStep, &mut RowCommit) {
         match self {
-            Entry::Step(step, aftermath) => (step, aftermath),
+            Entry::Step(step, commit) => (step, commit),
             Entry::Record(_) => panic!("the entry is not a replica step"),
         }
     }
 
-    fn framed(&self) -> Vec<u8> {
+    fn to_frame(&self) -> Vec<u8> {
         let frame = match self {
             Entry::Record(record) => postcard::to_allocvec(record).unwrap(),
-            Entry::Step(step, aftermath) => {
+            Entry::Step(step, commit) => {
                 let record: Record = Record::Row(step.clone());
-                let both = [postcard::to_allocvec(&record), postcard::to_allocvec(aftermath)];
+                let both = [postcard::to_allocvec(&record), postcard::to_allocvec(commit)];
                 both.map(Result::unwrap).concat()
             }
         };
@@ -74,9 +74,9 @@ impl Entry {
     }
 }
 
-/// A part of the first node's trace.
-pub(super) fn part(number: u64, entries: &[Entry]) -> Part {
-    let frames = entries.iter().flat_map(Entry::framed);
+/// A part (one file) of the first node's trace.
+pub(super) fn part(number: u64, entries: &[Entry]) -> TraceFile {
+    let frames = entries.iter().flat_map(Entry::to_frame);
     let bytes = MAGIC.into_iter().chain(frames).collect();
-    Part::named(format!("0000000000000001-{number:010}.trace"), bytes)
+    TraceFile::new(format!("0000000000000001-{number:010}.trace"), bytes)
 }

@@ -1,8 +1,15 @@
 //! Valid and forged traces of epoch fencing and of changes to the layout state.
+//!
+//! *Epoch fencing* rejects a request whose *view*, the range of layouts that its sender considers active, is outdated;
+//! see `docs/design/layouts.md`.
+//!
+//! In the records, `shown` is the input of epoch fencing, `asked` the request's view, `footing` the node's fencing
+//! state and `said` its decision. `told` is a layout update, `news` its effect, and `heard` the received announcements
+//! of finished syncs. `doors` counts the fencing decisions that were checked.
 
 use super::*;
 
-pub(super) const P: Partition = Partition(5);
+pub(super) const PARTITION: Partition = Partition(5);
 
 pub(super) fn view(lo: u64, hi: u64) -> View {
     View {
@@ -12,11 +19,11 @@ pub(super) fn view(lo: u64, hi: u64) -> View {
 }
 
 /// Returns the inputs of epoch fencing for a request with this view and the node's newest layout.
-pub(super) fn shown(knowledge: &Knowledge, asked: View) -> FencingInput {
+pub(super) fn fencing_input(knowledge: &Knowledge, requested_view: View) -> FencingInput {
     FencingInput {
         known_at: 0,
-        footing: knowledge.fencing_state(NODES[0], P),
-        asked,
+        footing: knowledge.fencing_state(NODES[0], PARTITION),
+        asked: requested_view,
         newest: LayoutMark::of(&knowledge.newest().unwrap().hash()),
         opened: Some(Openness {
             synced: LayoutVersion(1),
@@ -25,7 +32,7 @@ pub(super) fn shown(knowledge: &Knowledge, asked: View) -> FencingInput {
     }
 }
 
-pub(super) fn known() -> Entry {
+pub(super) fn layout_snapshot() -> Entry {
     Entry::Record(Record::Known(LayoutsKnown {
         at: 0,
         knowledge: knowledge(),
@@ -34,25 +41,25 @@ pub(super) fn known() -> Entry {
 }
 
 /// A request under a layout that the node does not know.
-pub(super) fn refused() -> Entry {
-    let shown = FencingInput {
+pub(super) fn rejection() -> Entry {
+    let input = FencingInput {
         opened: None,
-        ..shown(&knowledge(), view(1, 2))
+        ..fencing_input(&knowledge(), view(1, 2))
     };
     Entry::Record(Record::Refused(RefusedStep {
-        partition: P,
+        partition: PARTITION,
         key: b"nphotos".to_vec(),
-        shown,
+        shown: input,
         said: FencingRejection::Refused(Refusal::NeedLayout(LayoutVersion(2))),
     }))
 }
 
 /// The layout in which the node no longer owns the partition.
-pub(super) fn second() -> Layout {
+pub(super) fn second_layout() -> Layout {
     let knowledge = knowledge();
     let first = knowledge.newest().unwrap().clone();
     let mut assignment = first.assignment.clone();
-    assignment[usize::from(P.0)] = vec![1, 2];
+    assignment[usize::from(PARTITION.0)] = vec![1, 2];
     Layout {
         version: LayoutVersion(2),
         previous: first.hash(),
@@ -64,33 +71,33 @@ pub(super) fn second() -> Layout {
 fn synced(node: NodeId) -> Announcement {
     Announcement {
         node,
-        partition: P,
+        partition: PARTITION,
         version: LayoutVersion(2),
     }
 }
 
 /// The node learns the second layout, the other nodes sync for it, and the node drops its rows.
-pub(super) fn left() -> Vec<Entry> {
+pub(super) fn node_leaves() -> Vec<Entry> {
     let learned = LayoutsStep {
-        told: LayoutUpdate::Elected(vec![second()]),
+        told: LayoutUpdate::Elected(vec![second_layout()]),
         news: LayoutDelta {
             learned: vec![LayoutVersion(2)],
             ..LayoutDelta::default()
         },
         written_at: 21,
     };
-    let said = vec![synced(NODES[1]), synced(NODES[2])];
+    let announcements = vec![synced(NODES[1]), synced(NODES[2])];
     let announced = LayoutsStep {
-        told: LayoutUpdate::Synced(said.clone()),
+        told: LayoutUpdate::Synced(announcements.clone()),
         news: LayoutDelta {
-            heard: said,
-            raised: vec![(P, LayoutVersion(2))],
+            heard: announcements,
+            raised: vec![(PARTITION, LayoutVersion(2))],
             ..LayoutDelta::default()
         },
         written_at: 22,
     };
     let cleared = ClearedStep {
-        partition: P,
+        partition: PARTITION,
         entered: Some(LayoutVersion(1)),
         known_at: 22,
     };
@@ -103,8 +110,9 @@ pub(super) fn left() -> Vec<Entry> {
 
 #[test]
 fn wrong_fencing_decision_is_reported() {
-    let text =
-        forged(|entries| entries[REFUSED].refused().said = FencingRejection::Refused(Refusal::Stale(view(1, 1))));
+    let text = forged_report(|entries| {
+        entries[REJECTION].rejection().said = FencingRejection::Refused(Refusal::Stale(view(1, 1)))
+    });
     assert_contains(
         &text,
         &[
@@ -116,7 +124,7 @@ fn wrong_fencing_decision_is_reported() {
         ],
     );
     // A request that should have been rejected was served.
-    let text = forged(|entries| entries[STEP_READ].step().0.shown.asked = view(0, 1));
+    let text = forged_report(|entries| entries[STEP_READ].step().0.shown.asked = view(0, 1));
     assert_contains(
         &text,
         &[
@@ -124,16 +132,19 @@ fn wrong_fencing_decision_is_reported() {
             "recorded  admitted under view 1-1, entered at layout 1",
         ],
     );
-    let text = forged(|entries| {
-        let opened = &mut entries[STEP_READ].step().0.shown.opened;
-        *opened = Some(Openness {
+    let text = forged_report(|entries| {
+        let openness = &mut entries[STEP_READ].step().0.shown.opened;
+        *openness = Some(Openness {
             synced: LayoutVersion::default(),
             raised: LayoutVersion::default(),
         });
-        entries.remove(KNOWN);
+        entries.remove(LAYOUT_SNAPSHOT);
     });
-    assert_contains(&text, &["expected  rejected: the node does not know its floor"]);
-    let text = forged(|entries| entries[STEP_READ].step().0.shown.newest = LayoutMark(7));
+    assert_contains(
+        &text,
+        &["expected  rejected: the node does not know its purge watermark"],
+    );
+    let text = forged_report(|entries| entries[STEP_READ].step().0.shown.newest = LayoutMark(7));
     assert_contains(
         &text,
         &[
@@ -146,10 +157,11 @@ fn wrong_fencing_decision_is_reported() {
 #[test]
 fn fencing_state_that_contradicts_the_layouts_is_reported() {
     let mut newer = knowledge();
-    newer.learn(second()).unwrap();
-    let text = forged(|entries| {
+    newer.learn(second_layout()).unwrap();
+    let text = forged_report(|entries| {
         let step = &mut entries[STEP_READ].step().0;
-        (step.shown.footing, step.shown.asked, step.view) = (newer.fencing_state(NODES[0], P), view(1, 2), view(1, 2));
+        (step.shown.footing, step.shown.asked, step.view) =
+            (newer.fencing_state(NODES[0], PARTITION), view(1, 2), view(1, 2));
     });
     assert_contains(
         &text,
@@ -158,9 +170,9 @@ fn fencing_state_that_contradicts_the_layouts_is_reported() {
             "recorded  view 1-2, a role from layout 1 to 1",
         ],
     );
-    let text = forged(|entries| {
-        let opened = &mut entries[STEP_READ].step().0.shown.opened;
-        opened.as_mut().unwrap().synced = LayoutVersion(2);
+    let text = forged_report(|entries| {
+        let openness = &mut entries[STEP_READ].step().0.shown.opened;
+        openness.as_mut().unwrap().synced = LayoutVersion(2);
     });
     assert_contains(
         &text,
@@ -170,17 +182,17 @@ fn fencing_state_that_contradicts_the_layouts_is_reported() {
 
 #[test]
 fn wrongly_applied_layout_update_is_reported() {
-    let text = forged(|entries| entries[LEARNED].layouts().news.learned.clear());
+    let text = forged_report(|entries| entries[LEARNED].layouts().news.learned.clear());
     assert_contains(
         &text,
         &[
-            "record 15: what node 0000000000000001 knows of layouts",
+            "record 15: the layout state of node 0000000000000001",
             "input     layouts 2",
             "expected  layout 2 is new",
             "recorded  nothing new",
         ],
     );
-    let text = forged(|entries| entries[ANNOUNCED].layouts().news.raised.clear());
+    let text = forged_report(|entries| entries[ANNOUNCED].layouts().news.raised.clear());
     assert_contains(
         &text,
         &[
@@ -190,15 +202,15 @@ fn wrongly_applied_layout_update_is_reported() {
         ],
     );
     // One of two nodes is not a majority.
-    let text = forged(|entries| {
+    let text = forged_report(|entries| {
         let step = entries[ANNOUNCED].layouts();
         step.told = LayoutUpdate::Synced(vec![synced(NODES[1])]);
         step.news.heard.pop();
     });
     assert_contains(&text, &["recorded  new:", "partition 5 needs layout 2 and newer"]);
-    let text = forged(|entries| {
-        let again = entries[ANNOUNCED].clone();
-        entries.insert(CLEARED, again);
+    let text = forged_report(|entries| {
+        let duplicate = entries[ANNOUNCED].clone();
+        entries.insert(CLEARED, duplicate);
         *entries[CLEARED].layouts() = LayoutsStep {
             news: LayoutDelta::default(),
             written_at: 23,
@@ -209,19 +221,19 @@ fn wrongly_applied_layout_update_is_reported() {
         &text,
         &["input     2 syncs", "expected  a change", "recorded  nothing new"],
     );
-    let text = forged(|entries| entries[ANNOUNCED].layouts().written_at = 20);
+    let text = forged_report(|entries| entries[ANNOUNCED].layouts().written_at = 20);
     assert_contains(&text, &["a position after the last change"]);
 }
 
 #[test]
 fn partition_dropped_too_early_is_reported() {
-    let text = forged(|entries| {
+    let text = forged_report(|entries| {
         entries[CLEARED].cleared().known_at = 21;
     });
     assert_contains(
         &text,
         &[
-            "record 17: what node 0000000000000001 holds of partition 5",
+            "record 17: the data of node 0000000000000001 in partition 5",
             "can the node drop the rows that it holds since layout 1?",
             "expected  no: they are kept",
         ],
@@ -231,26 +243,29 @@ fn partition_dropped_too_early_is_reported() {
 #[test]
 fn durable_layout_state_must_survive_a_restart() {
     let (entries, _) = valid_trace();
-    let knows = |knowledge: Knowledge, heard: &[Announcement]| {
-        let known = LayoutsKnown {
+    let snapshot_of = |knowledge: Knowledge, announcements: &[Announcement]| {
+        let snapshot = LayoutsKnown {
             at: 0,
             knowledge,
-            heard: heard.iter().copied().collect(),
+            heard: announcements.iter().copied().collect(),
         };
-        Entry::Record(Record::Known(known))
+        Entry::Record(Record::Known(snapshot))
     };
     let mut newer = knowledge();
-    newer.learn(second()).unwrap();
-    let again = |known: Entry, end: &[Entry]| {
+    newer.learn(second_layout()).unwrap();
+    let after_restart = |snapshot: Entry, end: &[Entry]| {
         let before: Vec<Entry> = entries.iter().chain(end).cloned().collect();
-        replay([part(1, &before), part(2, &[opened(2, 0), known])])
+        replay([part(1, &before), part(2, &[header(2, 0), snapshot])])
     };
     // The change was not durable before the crash, so it may or may not survive.
-    for known in [knows(knowledge(), &[]), knows(newer.clone(), &[synced(NODES[1])])] {
-        let replayed = again(known, &[]);
-        assert!(replayed.is_good(), "{replayed}");
+    for snapshot in [
+        snapshot_of(knowledge(), &[]),
+        snapshot_of(newer.clone(), &[synced(NODES[1])]),
+    ] {
+        let report = after_restart(snapshot, &[]);
+        assert!(report.is_good(), "{report}");
     }
-    let text = again(knows(Knowledge::default(), &[]), &[]).to_string();
+    let text = after_restart(snapshot_of(Knowledge::default(), &[]), &[]).to_string();
     assert_contains(
         &text,
         &[
@@ -260,7 +275,7 @@ fn durable_layout_state_must_survive_a_restart() {
     );
     // After a clean shutdown, every change must survive.
     let closed = [Entry::Record(Record::Closed)];
-    let text = again(knows(newer, &[synced(NODES[1])]), &closed).to_string();
+    let text = after_restart(snapshot_of(newer, &[synced(NODES[1])]), &closed).to_string();
     assert_contains(
         &text,
         &[
@@ -268,35 +283,43 @@ fn durable_layout_state_must_survive_a_restart() {
             "recorded  layouts up to 2",
         ],
     );
-    assert!(entries[KNOWN].clone().known().heard.announcements().next().is_none());
+    assert!(
+        entries[LAYOUT_SNAPSHOT]
+            .clone()
+            .layout_snapshot()
+            .heard
+            .announcements()
+            .next()
+            .is_none()
+    );
 }
 
 #[test]
 fn later_part_is_checked_against_its_own_snapshot() {
     let (entries, _) = valid_trace();
-    let mut later = vec![opened(1, 1), entries[KNOWN].clone()];
-    later.extend(entries[KNOWN + 1..].iter().cloned());
-    let replayed = replay([part(2, &later)]);
-    assert!(replayed.is_good() && replayed.tally.doors == 6, "{replayed}");
+    let mut later = vec![header(1, 1), entries[LAYOUT_SNAPSHOT].clone()];
+    later.extend(entries[LAYOUT_SNAPSHOT + 1..].iter().cloned());
+    let report = replay([part(2, &later)]);
+    assert!(report.is_good() && report.tally.doors == 6, "{report}");
     // The snapshot may precede the records of changes that it includes.
     let mut newer = knowledge();
-    newer.learn(second()).unwrap();
-    *later[1].known() = LayoutsKnown {
+    newer.learn(second_layout()).unwrap();
+    *later[1].layout_snapshot() = LayoutsKnown {
         at: 21,
         knowledge: newer,
         heard: AnnouncementSet::default(),
     };
-    let replayed = replay([part(2, &later)]);
-    assert!(replayed.is_good() && replayed.tally.doors == 0, "{replayed}");
+    let report = replay([part(2, &later)]);
+    assert!(report.is_good() && report.tally.doors == 0, "{report}");
     // If both parts are present, the snapshot must equal the result of the recorded changes.
-    *later[1].known() = LayoutsKnown {
+    *later[1].layout_snapshot() = LayoutsKnown {
         heard: [synced(NODES[1])].into_iter().collect(),
-        ..later[1].known().clone()
+        ..later[1].layout_snapshot().clone()
     };
     later.truncate(2);
-    let replayed = replay([part(1, &entries), part(2, &later)]);
+    let report = replay([part(1, &entries), part(2, &later)]);
     assert_contains(
-        &replayed.to_string(),
+        &report.to_string(),
         &["expected  as its changes left it: layouts up to 2"],
     );
 }
@@ -305,29 +328,26 @@ fn later_part_is_checked_against_its_own_snapshot() {
 fn snapshot_after_a_gap_restores_the_layout_state() {
     let (mut entries, _) = valid_trace();
     let lost = Entry::Record(Record::Lost(4));
-    entries.insert(KNOWN + 1, lost);
-    let replayed = one(&entries);
-    assert!(replayed.is_good() && replayed.tally.doors == 0, "{replayed}");
-    assert_contains(
-        &replayed.to_string(),
-        &["6 of all these without the node's layout state"],
-    );
+    entries.insert(LAYOUT_SNAPSHOT + 1, lost);
+    let report = replay_single(&entries);
+    assert!(report.is_good() && report.tally.doors == 0, "{report}");
+    assert_contains(&report.to_string(), &["6 of all these without the node's layout state"]);
     // A snapshot before the gap is discarded, but one after the gap is used.
-    let known = entries.remove(KNOWN);
-    entries.insert(KNOWN + 1, known);
-    let replayed = one(&entries);
-    assert!(replayed.is_good() && replayed.tally.doors == 6, "{replayed}");
-    assert_contains(
-        &replayed.to_string(),
-        &["0 of all these without the node's layout state"],
-    );
+    let snapshot = entries.remove(LAYOUT_SNAPSHOT);
+    entries.insert(LAYOUT_SNAPSHOT + 1, snapshot);
+    let report = replay_single(&entries);
+    assert!(report.is_good() && report.tally.doors == 6, "{report}");
+    assert_contains(&report.to_string(), &["0 of all these without the node's layout state"]);
     // A change that the snapshot includes is skipped, and a later change is checked.
     let mut newer = knowledge();
-    newer.learn(second()).unwrap();
-    let known = entries[KNOWN + 1].known();
-    (known.at, known.knowledge) = (21, newer);
-    let replayed = one(&entries);
-    assert!(replayed.is_good() && replayed.tally.layouts == 3, "{replayed}");
+    newer.learn(second_layout()).unwrap();
+    let snapshot = entries[LAYOUT_SNAPSHOT + 1].layout_snapshot();
+    (snapshot.at, snapshot.knowledge) = (21, newer);
+    let report = replay_single(&entries);
+    assert!(report.is_good() && report.tally.layouts == 3, "{report}");
     entries[ANNOUNCED + 1].layouts().news.raised.clear();
-    assert_contains(&one(&entries).to_string(), &["partition 5 needs layout 2 and newer"]);
+    assert_contains(
+        &replay_single(&entries).to_string(),
+        &["partition 5 needs layout 2 and newer"],
+    );
 }

@@ -1,4 +1,9 @@
 //! Tests of trace replay. Valid traces must pass, and a trace with one forged detail must fail at that record.
+//!
+//! A *trace* records the inputs and outputs of a node's protocol code; see `docs/development/verification/traces.md`.
+//! `docs/concepts/glossary.md` defines layouts, views, stamps, syncs and gates.
+//!
+//! In the records, a `Told` event is an input to a state machine together with its output.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail like tests")]
 
@@ -13,12 +18,7 @@ mod versions;
 
 use std::cell::RefCell;
 
-use elections::{deletion, election, elector, prepare};
-use entry::{Entry, part};
-use fencing::{known, refused, shown};
-use pages::{listing, sync};
-use scans::{pull, scan};
-use trellis_model::trace::{Part, ReplayReport, replay};
+use trellis_model::trace::{ReplayReport, TraceFile, replay};
 use trellis_spec::digest::leaves::{Extent, LeafSet};
 use trellis_spec::flaw::Sound;
 use trellis_spec::gate::{
@@ -44,8 +44,15 @@ use trellis_spec::trace::{
     RowStep, Run, Sink, SyncEvent, SyncInput, SyncRun, Traced, ValueRef, Values,
 };
 
+use elections::{deletion, election, elector, prepare};
+use entry::{Entry, part};
+use fencing::{fencing_input, layout_snapshot, rejection};
+use pages::{listing, sync};
+use scans::{pull, scan};
+
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
-const KNOWN: usize = 1;
+// The indices of the entries of `valid_trace`.
+const LAYOUT_SNAPSHOT: usize = 1;
 const STEP_READ: usize = 3;
 const ATTEMPT: usize = 4;
 const LISTING: usize = 5;
@@ -56,7 +63,7 @@ const DELETION: usize = 10;
 const STEP_LATER: usize = 11;
 const SCAN: usize = 12;
 const PULL: usize = 13;
-const REFUSED: usize = 14;
+const REJECTION: usize = 14;
 const LEARNED: usize = 15;
 const ANNOUNCED: usize = 16;
 const CLEARED: usize = 17;
@@ -83,22 +90,28 @@ fn step(cell: &Cell<Row>, request: &Request<Row>, position: u64, durable: u64) -
         gate: GateState::default(),
     };
     let knowledge = knowledge();
-    let shown = shown(&knowledge, knowledge.view(Partition(5)));
-    let at = RowContext {
-        admitted: shown.footing.admit::<Sound>(Partition(5), shown.asked).unwrap(),
-        shown,
+    let fencing = fencing_input(&knowledge, knowledge.view(Partition(5)));
+    let context = RowContext {
+        admitted: fencing.footing.admit::<Sound>(Partition(5), fencing.asked).unwrap(),
+        shown: fencing,
         key: b"nphotos",
         gate_key: None,
         now_us: 1000,
         skew_us: 1000,
     };
-    let served = serve_row::<Row, Sound>(&at.admitted, &stored, at.now_us, at.skew_us, request);
-    let encoded = postcard::to_allocvec(&RowStep::taken(at, &stored, request, &served)).unwrap();
-    let kept = served
+    let served = serve_row::<Row, Sound>(&context.admitted, &stored, context.now_us, context.skew_us, request);
+    let encoded = postcard::to_allocvec(&RowStep::from_served(context, &stored, request, &served)).unwrap();
+    let replacement = served
         .changed
         .as_ref()
         .map_or(Replacement::AsItWas, |_| Replacement::Replaced(position));
-    let entry = Entry::Step(postcard::from_bytes(&encoded).unwrap(), RowCommit { kept, durable });
+    let entry = Entry::Step(
+        postcard::from_bytes(&encoded).unwrap(),
+        RowCommit {
+            kept: replacement,
+            durable,
+        },
+    );
     (entry, served.changed.unwrap_or(stored.cell))
 }
 
@@ -122,9 +135,9 @@ impl Sink for CapturingSink {
 
 /// Returns the record that a node writes for a state machine that receives the inputs from `drive`.
 fn recorded<M, R: Run<M>>(machine: M, run: R, drive: impl FnOnce(&mut Recorded<'_, M, R, CapturingSink>)) -> Entry {
-    let taken = CapturingSink::default();
-    drive(&mut Recorded::new(machine, Some(&taken), |_| run));
-    Entry::Record(taken.0.take().unwrap())
+    let sink = CapturingSink::default();
+    drive(&mut Recorded::new(machine, Some(&sink), |_| run));
+    Entry::Record(sink.0.take().unwrap())
 }
 
 /// A write that two of three replicas accept.
@@ -149,7 +162,7 @@ fn attempt() -> Entry {
             panic!("a write starts by sending a request")
         };
         for node in NODES {
-            write.also(|run| run.sent(node, &ask.request));
+            write.record_event(|run| run.record_sent(node, &ask.request));
         }
         for node in &NODES[..2] {
             write.on(Input::Reply(ask.round, *node, Reply::Accept));
@@ -157,10 +170,10 @@ fn attempt() -> Entry {
     })
 }
 
-fn opened(life: u64, part: u32) -> Entry {
+fn header(incarnation: u64, part: u32) -> Entry {
     Entry::Record(Record::Opened(Opened {
         node: NODES[0],
-        life,
+        life: incarnation,
         part,
     }))
 }
@@ -168,35 +181,43 @@ fn opened(life: u64, part: u32) -> Entry {
 /// A valid trace: a write at stamp 3, a read, one run of each kind of machine, two promises of an elector, a write at
 /// stamp 4, two pages, a rejected request and a layout change.
 fn valid_trace() -> (Vec<Entry>, Cell<Row>) {
-    let (write, left) = step(&Cell::default(), &Request::Write(value(3)), 10, 0);
-    let (read, left) = step(&left, &Request::Read(Fetch::Head), 0, 10);
-    let (later, left) = step(&left, &Request::Write(value(4)), 11, 10);
+    let (write, cell) = step(&Cell::default(), &Request::Write(value(3)), 10, 0);
+    let (read, cell) = step(&cell, &Request::Read(Fetch::Head), 0, 10);
+    let (later, cell) = step(&cell, &Request::Write(value(4)), 11, 10);
     let (first, promised) = elector(&Cell::default(), prepare(3), 8);
     let (second, _) = elector(&promised, prepare(4), 9);
-    let mut entries = vec![opened(1, 0), known(), write, read, attempt(), listing(), sync()];
+    let mut entries = vec![
+        header(1, 0),
+        layout_snapshot(),
+        write,
+        read,
+        attempt(),
+        listing(),
+        sync(),
+    ];
     entries.extend([election(), first, second, deletion(), later]);
-    entries.extend([scan(&left), pull(&left), refused()]);
-    entries.extend(fencing::left());
-    (entries, left)
+    entries.extend([scan(&cell), pull(&cell), rejection()]);
+    entries.extend(fencing::node_leaves());
+    (entries, cell)
 }
 
-fn one(entries: &[Entry]) -> ReplayReport {
+fn replay_single(entries: &[Entry]) -> ReplayReport {
     replay([part(1, entries)])
 }
 
 /// Applies `forge` to the valid trace, and returns the report of the failed replay.
-fn forged(forge: impl FnOnce(&mut Vec<Entry>)) -> String {
-    forged_of(valid_trace().0, forge)
+fn forged_report(forge: impl FnOnce(&mut Vec<Entry>)) -> String {
+    forged_report_of(valid_trace().0, forge)
 }
 
-/// Like [`forged`], for another valid trace.
-fn forged_of(mut entries: Vec<Entry>, forge: impl FnOnce(&mut Vec<Entry>)) -> String {
-    let replayed = one(&entries);
-    assert!(replayed.is_good(), "{replayed}");
+/// Like [`forged_report`], for another valid trace.
+fn forged_report_of(mut entries: Vec<Entry>, forge: impl FnOnce(&mut Vec<Entry>)) -> String {
+    let report = replay_single(&entries);
+    assert!(report.is_good(), "{report}");
     forge(&mut entries);
-    let replayed = one(&entries);
-    assert!(!replayed.is_good(), "{replayed}");
-    replayed.to_string()
+    let report = replay_single(&entries);
+    assert!(!report.is_good(), "{report}");
+    report.to_string()
 }
 
 fn assert_contains(text: &str, words: &[&str]) {
@@ -208,9 +229,9 @@ fn assert_contains(text: &str, words: &[&str]) {
 #[test]
 fn valid_trace_replays_with_the_expected_counts() {
     let (entries, _) = valid_trace();
-    let replayed = one(&entries);
-    assert!(replayed.is_good(), "{replayed}");
-    let tally = replayed.tally;
+    let report = replay_single(&entries);
+    assert!(report.is_good(), "{report}");
+    let tally = report.tally;
     assert_eq!(
         (tally.steps, tally.linked, tally.attempts, tally.listings),
         (3, 2, 1, 1)
@@ -228,24 +249,24 @@ fn valid_trace_replays_with_the_expected_counts() {
 
 #[test]
 fn trace_truncated_at_any_byte_has_no_divergence() {
-    let whole = part(1, &valid_trace().0);
-    let steps = one(&valid_trace().0).tally.steps;
-    for length in 0..whole.bytes.len() {
-        let part = Part {
-            bytes: whole.bytes[..length].to_vec(),
-            ..whole.clone()
+    let complete = part(1, &valid_trace().0);
+    let steps = replay_single(&valid_trace().0).tally.steps;
+    for length in 0..complete.bytes.len() {
+        let part = TraceFile {
+            bytes: complete.bytes[..length].to_vec(),
+            ..complete.clone()
         };
-        let replayed = replay([part]);
+        let report = replay([part]);
         assert!(
-            replayed.divergence.is_none() && replayed.tally.steps <= steps,
-            "{length}: {replayed}"
+            report.divergence.is_none() && report.tally.steps <= steps,
+            "{length}: {report}"
         );
     }
 }
 
 #[test]
 fn forged_reply_is_reported_with_location_and_description() {
-    let text = forged(|entries| entries[STEP_READ].step().0.reply = Reply::Accept);
+    let text = forged_report(|entries| entries[STEP_READ].step().0.reply = Reply::Accept);
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(
         lines[0],
@@ -268,7 +289,7 @@ fn forged_reply_is_reported_with_location_and_description() {
 #[test]
 fn row_changed_between_two_steps_is_reported() {
     let (other, _) = step(&Cell::default(), &Request::Read(Fetch::Head), 0, 10);
-    let text = forged(|entries| entries[STEP_READ] = other);
+    let text = forged_report(|entries| entries[STEP_READ] = other);
     assert_contains(
         &text,
         &["expected  on the row as it was left", "recorded  on this row: nothing"],
@@ -277,7 +298,7 @@ fn row_changed_between_two_steps_is_reported() {
 
 #[test]
 fn unstored_or_spurious_row_change_is_reported() {
-    let text = forged(|entries| entries[STEP_LATER].step().1.kept = Replacement::AsItWas);
+    let text = forged_report(|entries| entries[STEP_LATER].step().1.kept = Replacement::AsItWas);
     assert_contains(
         &text,
         &[
@@ -285,13 +306,13 @@ fn unstored_or_spurious_row_change_is_reported() {
             "recorded  none",
         ],
     );
-    let text = forged(|entries| entries[STEP_READ].step().1.kept = Replacement::Replaced(12));
+    let text = forged_report(|entries| entries[STEP_READ].step().1.kept = Replacement::Replaced(12));
     assert_contains(&text, &["expected  no change of the row"]);
 }
 
 #[test]
 fn driver_deviating_from_its_attempt_is_reported() {
-    let text = forged(|entries| _ = entries[ATTEMPT].attempt().events.remove(2));
+    let text = forged_report(|entries| _ = entries[ATTEMPT].attempt().events.remove(2));
     assert_contains(
         &text,
         &[
@@ -300,8 +321,9 @@ fn driver_deviating_from_its_attempt_is_reported() {
             "it was not, before",
         ],
     );
-    let text =
-        forged(|entries| entries[ATTEMPT].attempt().events[2] = Event::Sent(NODES[0], Request::Read(Fetch::Head)));
+    let text = forged_report(|entries| {
+        entries[ATTEMPT].attempt().events[2] = Event::Sent(NODES[0], Request::Read(Fetch::Head))
+    });
     assert_contains(
         &text,
         &[
@@ -309,15 +331,16 @@ fn driver_deviating_from_its_attempt_is_reported() {
             "recorded  read (Head) to node 0000000000000001",
         ],
     );
-    let text =
-        forged(|entries| entries[ATTEMPT].attempt().events[3] = Event::Sent(NodeId(8), Request::Read(Fetch::Head)));
+    let text = forged_report(|entries| {
+        entries[ATTEMPT].attempt().events[3] = Event::Sent(NodeId(8), Request::Read(Fetch::Head))
+    });
     assert_contains(&text, &["once", "to node 0000000000000008"]);
-    let text = forged(|entries| {
+    let text = forged_report(|entries| {
         let events = &mut entries[ATTEMPT].attempt().events;
         events[5] = events[4].clone();
     });
     assert_contains(&text, &["a reply only to a request of that round"]);
-    let text = forged(|entries| {
+    let text = forged_report(|entries| {
         let events = &mut entries[ATTEMPT].attempt().events;
         events.push(Event::Told(Input::Patience, Step::Wait));
     });
@@ -326,7 +349,7 @@ fn driver_deviating_from_its_attempt_is_reported() {
 
 #[test]
 fn attempt_with_quorums_outside_its_view_is_reported() {
-    let text = forged(|entries| entries[ATTEMPT].attempt().sets = ReplicaSets::new(vec![vec![NODES[0]]]));
+    let text = forged_report(|entries| entries[ATTEMPT].attempt().sets = ReplicaSets::new(vec![vec![NODES[0]]]));
     assert_contains(
         &text,
         &[
@@ -340,7 +363,7 @@ fn attempt_with_quorums_outside_its_view_is_reported() {
 
 #[test]
 fn wrong_attempt_step_or_non_increasing_stamp_is_reported() {
-    let text = forged(|entries| {
+    let text = forged_report(|entries| {
         let events = &mut entries[ATTEMPT].attempt().events;
         events.truncate(5);
         let nack = Reply::Nack { seen: stamp(8) };
@@ -351,7 +374,7 @@ fn wrong_attempt_step_or_non_increasing_stamp_is_reported() {
         &text,
         &["rejected for 8.0007", "expected  retry above 8.0007", "recorded  wait"],
     );
-    let text = forged(|entries| {
+    let text = forged_report(|entries| {
         let events = &mut entries[ATTEMPT].attempt().events;
         events.truncate(4);
         let nack = Reply::Nack { seen: stamp(8) };
@@ -366,14 +389,14 @@ fn wrong_attempt_step_or_non_increasing_stamp_is_reported() {
 fn crash_may_lose_only_changes_that_were_not_durable() {
     let (mut entries, _) = valid_trace();
     entries.truncate(SCAN);
-    let again = |cell: &Cell<Row>| {
+    let after_restart = |cell: &Cell<Row>| {
         let (read, _) = step(cell, &Request::Read(Fetch::Head), 0, 0);
-        replay([part(1, &entries), part(2, &[opened(2, 0), read])])
+        replay([part(1, &entries), part(2, &[header(2, 0), read])])
     };
     let (_, durable) = step(&Cell::default(), &Request::Write(value(3)), 10, 0);
     let (_, newer) = step(&durable, &Request::Write(value(6)), 10, 0);
-    assert!(again(&durable).is_good() && again(&newer).is_good());
-    let text = again(&Cell::default()).to_string();
+    assert!(after_restart(&durable).is_good() && after_restart(&newer).is_good());
+    let text = after_restart(&Cell::default()).to_string();
     assert_contains(
         &text,
         &[
@@ -384,8 +407,8 @@ fn crash_may_lose_only_changes_that_were_not_durable() {
     // After a clean shutdown, every change must survive.
     let closed: Vec<Entry> = entries.iter().cloned().chain([Entry::Record(Record::Closed)]).collect();
     let (read, _) = step(&durable, &Request::Read(Fetch::Head), 0, 0);
-    let replayed = replay([part(1, &closed), part(2, &[opened(2, 0), read])]);
-    assert_contains(&replayed.to_string(), &["as it was left"]);
+    let report = replay([part(1, &closed), part(2, &[header(2, 0), read])]);
+    assert_contains(&report.to_string(), &["as it was left"]);
 }
 
 #[test]
@@ -395,61 +418,61 @@ fn gaps_are_counted_and_nothing_is_concluded_across_them() {
     let (read, _) = step(&Cell::default(), &Request::Read(Fetch::Head), 0, 0);
     let mut with_loss = entries.clone();
     with_loss.extend([Entry::Record(Record::Lost(4)), read.clone()]);
-    let replayed = one(&with_loss);
-    assert!(replayed.is_good() && replayed.tally.lost == 4, "{replayed}");
+    let report = replay_single(&with_loss);
+    assert!(report.is_good() && report.tally.lost == 4, "{report}");
     // One part is missing, or an entire run of the node.
-    for (number, next) in [(2, opened(1, 2)), (3, opened(3, 0))] {
-        let replayed = replay([part(1, &entries), part(number, &[next, read.clone()])]);
-        assert!(replayed.is_good() && replayed.tally.gaps == 1, "{replayed}");
+    for (number, next) in [(2, header(1, 2)), (3, header(3, 0))] {
+        let report = replay([part(1, &entries), part(number, &[next, read.clone()])]);
+        assert!(report.is_good() && report.tally.gaps == 1, "{report}");
     }
     // Durable positions from before the gap do not apply to later runs.
     let (write, _) = step(&Cell::default(), &Request::Write(value(3)), 3, 0);
-    let lives = [
+    let incarnations = [
         part(1, &entries),
-        part(3, &[opened(3, 0), write]),
-        part(4, &[opened(4, 0), read.clone()]),
+        part(3, &[header(3, 0), write]),
+        part(4, &[header(4, 0), read.clone()]),
     ];
-    let replayed = replay(lives);
-    assert!(replayed.is_good() && replayed.tally.gaps == 1, "{replayed}");
+    let report = replay(incarnations);
+    assert!(report.is_good() && report.tally.gaps == 1, "{report}");
     // A part contains at most a header.
     for length in 0..=MAGIC.len() {
-        let mut begun = part(2, &[]);
-        begun.bytes.truncate(length);
-        let replayed = replay([part(1, &entries), begun]);
-        assert!(replayed.is_good() && replayed.tally.gaps == 1, "{replayed}");
+        let mut started = part(2, &[]);
+        started.bytes.truncate(length);
+        let report = replay([part(1, &entries), started]);
+        assert!(report.is_good() && report.tally.gaps == 1, "{report}");
     }
-    let mut cut = part(1, &entries);
-    cut.bytes.pop();
-    let replayed = replay([cut]);
+    let mut truncated = part(1, &entries);
+    truncated.bytes.pop();
+    let report = replay([truncated]);
     assert!(
-        replayed.is_good() && replayed.tally.gaps == 1 && replayed.tally.steps == 2,
-        "{replayed}"
+        report.is_good() && report.tally.gaps == 1 && report.tally.steps == 2,
+        "{report}"
     );
 }
 
 #[test]
 fn malformed_trace_is_rejected_without_panic() {
     let (entries, _) = valid_trace();
-    let whole = part(1, &entries);
-    for at in (0..whole.bytes.len()).step_by(3) {
-        let mut damaged = whole.clone();
-        damaged.bytes[at] ^= 0x55;
+    let complete = part(1, &entries);
+    for offset in (0..complete.bytes.len()).step_by(3) {
+        let mut corrupt = complete.clone();
+        corrupt.bytes[offset] ^= 0x55;
         // Any result is acceptable, but the replay must not panic.
-        let _ = replay([damaged]).to_string();
+        let _ = replay([corrupt]).to_string();
     }
     assert_contains(
-        &one(&entries[1..]).to_string(),
+        &replay_single(&entries[1..]).to_string(),
         &["the first record must identify the node"],
     );
-    let text = Part::named("a.trace".to_owned(), b"{}".to_vec());
+    let text = TraceFile::new("a.trace".to_owned(), b"{}".to_vec());
     assert_contains(
         &replay([text]).to_string(),
         &["a.trace, record 0", "must start with the trace header of this version"],
     );
-    let text = forged(|entries| {
-        let far = ValueRef { value: 9, whole: true };
-        let held = value(3);
-        entries[STEP_READ].step().0.request = Request::Write(trace::accepted(&held, &mut |_| far));
+    let text = forged_report(|entries| {
+        let dangling = ValueRef { value: 9, whole: true };
+        let accepted = value(3);
+        entries[STEP_READ].step().0.request = Request::Write(trace::accepted(&accepted, &mut |_| dangling));
     });
     assert_contains(&text, &["every value that a record mentions must be in it"]);
 }

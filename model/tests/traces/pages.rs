@@ -1,4 +1,8 @@
 //! Valid and forged traces of listings and syncs.
+//!
+//! A *sync* copies a partition to a node for a new layout; see `docs/design/layouts.md`.
+//!
+//! In the records, a `Told` event is an input to a state machine together with its output.
 
 use super::*;
 
@@ -6,7 +10,7 @@ use super::*;
 pub(super) fn listing() -> Entry {
     let view = knowledge().view(Partition(5));
     let sets = knowledge().replica_sets::<Sound>(Partition(5), view);
-    let shown = |keys: &[&[u8]]| Scanned {
+    let scanned = |keys: &[&[u8]]| Scanned {
         rows: keys.iter().map(|key| (key.to_vec(), value(3))).collect(),
         bound: None,
         gate: GateState::default(),
@@ -23,8 +27,8 @@ pub(super) fn listing() -> Entry {
         events: NODES.map(ListingEvent::Asked).to_vec(),
     };
     recorded(listing, run, |listing| {
-        listing.on((NODES[0], shown(&[b"na", b"nb"])));
-        listing.on((NODES[1], shown(&[b"na"])));
+        listing.on((NODES[0], scanned(&[b"na", b"nb"])));
+        listing.on((NODES[1], scanned(&[b"na"])));
     })
 }
 
@@ -54,7 +58,7 @@ pub(super) fn sync() -> Entry {
 
 #[test]
 fn wrongly_merged_or_requested_listing_is_reported() {
-    let text = forged(|entries| {
+    let text = forged_report(|entries| {
         let ListingEvent::Scanned(_, _, ListingStep::Done(page)) = &mut entries[LISTING].listing().events[4] else {
             panic!("the second reply completes the page");
         };
@@ -64,19 +68,19 @@ fn wrongly_merged_or_requested_listing_is_reported() {
         &text,
         &[
             "record 5: a listing from row `n` in partition 5 at node 0000000000000001",
-            "input     node 0000000000000002 shows 1 rows",
+            "input     node 0000000000000002 returns 1 rows",
             "expected  a page of 2 rows up to the end, 1 of them to be read again; row `nb` is a value of operation 09090909",
             "recorded  a page of 2 rows up to the end, 0 of them",
         ],
     );
-    let text = forged(|entries| _ = entries[LISTING].listing().events.remove(1));
+    let text = forged_report(|entries| _ = entries[LISTING].listing().events.remove(1));
     assert_contains(&text, &["node 0000000000000002 queried as well"]);
-    let text = forged(|entries| {
+    let text = forged_report(|entries| {
         let events = &mut entries[LISTING].listing().events;
         events[4] = events[3].clone();
     });
     assert_contains(&text, &["replies only from queried nodes, and one from each"]);
-    let text = forged(|entries| {
+    let text = forged_report(|entries| {
         let ListingEvent::Scanned(_, page, _) = &mut entries[LISTING].listing().events[3] else {
             panic!("this event is the first reply");
         };
@@ -85,13 +89,13 @@ fn wrongly_merged_or_requested_listing_is_reported() {
     assert_contains(&text, &["rows in order, of the range"]);
     let (mut entries, _) = valid_trace();
     entries[LISTING].listing().events[4] = ListingEvent::LeftOut;
-    let replayed = one(&entries);
-    assert!(replayed.is_good() && replayed.tally.cut_off == 1, "{replayed}");
+    let report = replay_single(&entries);
+    assert!(report.is_good() && report.tally.cut_off == 1, "{report}");
 }
 
 #[test]
 fn wrong_sync_step_is_reported() {
-    let text = forged(|entries| {
+    let text = forged_report(|entries| {
         let SyncEvent::Told(_, SyncStep::Copy(rows)) = &mut entries[SYNC].sync().events[3] else {
             panic!("the sync copies the pulled rows");
         };
@@ -101,22 +105,28 @@ fn wrong_sync_step_is_reported() {
         &text,
         &[
             "record 6: a sync of partition 5 at node 0000000000000001",
-            "input     the floor is raised",
+            "input     the purge watermark is raised",
             "expected  copy 1 rows; row `na` is a value of operation 09090909 under 3.0007",
             "recorded  copy 1 rows; row `na` is a value of operation 09090909 under 2.0007",
         ],
     );
-    let text = forged(|entries| _ = entries[SYNC].sync().events.remove(3));
+    let text = forged_report(|entries| _ = entries[SYNC].sync().events.remove(3));
     assert_contains(
         &text,
-        &["input     the rows are copied, except 0", "the floor raised first"],
+        &[
+            "input     the rows are copied, except 0",
+            "the purge watermark raised first",
+        ],
     );
-    let text = forged(|entries| {
+    let text = forged_report(|entries| {
         let events = &mut entries[SYNC].sync().events;
         events[2] = events[1].clone();
     });
-    assert_contains(&text, &["returns 1 rows in round 1, floor 1.0007", "and one from each"]);
-    let text = forged(|entries| {
+    assert_contains(
+        &text,
+        &["returns 1 rows in round 1, purge watermark 1.0007", "and one from each"],
+    );
+    let text = forged_report(|entries| {
         let events = &mut entries[SYNC].sync().events;
         events.push(SyncEvent::Told(SyncInput::Patience, SyncStep::Wait));
     });

@@ -1,87 +1,98 @@
-//! Valid and forged traces of the pages that replicas return.
+//! Valid and forged traces of the pages that replicas return to a scan (for a listing) or to a pull (for a sync).
 
 use super::*;
 
 /// A page with one row, whose scan started when the first write was durable.
-fn page(cell: &Cell<Row>, from: &[u8], of: PageOf) -> Entry {
+fn page(cell: &Cell<Row>, from: &[u8], purpose: PageOf) -> Entry {
     let knowledge = knowledge();
     let view = knowledge.view(Partition(5));
-    let shown = shown(&knowledge, view);
-    let at = Reading {
+    let fencing = fencing_input(&knowledge, view);
+    let reading = Reading {
         durable: 10,
-        admitted: shown.footing.admit::<Sound>(Partition(5), view).unwrap(),
-        shown,
+        admitted: fencing.footing.admit::<Sound>(Partition(5), view).unwrap(),
+        shown: fencing,
     };
     let cells = [(b"nphotos".to_vec(), cell.clone())];
-    Entry::Record(Record::Page(PageStep::read(at, from.to_vec(), 3, &cells, None, of)))
+    Entry::Record(Record::Page(PageStep::from_cells(
+        reading,
+        from.to_vec(),
+        3,
+        &cells,
+        None,
+        purpose,
+    )))
 }
 
 /// A page for a listing.
 pub(super) fn scan(cell: &Cell<Row>) -> Entry {
-    let of = PageOf::Scan {
+    let purpose = PageOf::Scan {
         to: b"o".to_vec(),
         gate_key: None,
         gate: GateState::default(),
         told: vec![cell.ballot()],
     };
-    page(cell, b"n", of)
+    page(cell, b"n", purpose)
 }
 
 /// A page for a sync.
 pub(super) fn pull(cell: &Cell<Row>) -> Entry {
-    let of = PageOf::Pull {
+    let purpose = PageOf::Pull {
         extent: Extent::Everything,
         floor: stamp(1),
     };
-    page(cell, b"", of)
+    page(cell, b"", purpose)
 }
 
 #[test]
 fn page_with_missing_or_stale_rows_is_reported() {
-    let text = forged(|entries| {
+    let text = forged_report(|entries| {
         let page = entries[SCAN].page();
         page.cells.clear();
-        let PageOf::Scan { told, .. } = &mut page.of else {
+        let PageOf::Scan { told: reported, .. } = &mut page.of else {
             panic!("the page belongs to a scan")
         };
-        told.clear();
+        reported.clear();
     });
     assert_contains(
         &text,
         &[
-            "record 12: what node 0000000000000001 shows of partition 5 to a scan from row `n`",
+            "record 12: the page of node 0000000000000001 in partition 5 for a scan from row `n`",
             "input     at most 3 rows; found 0 up to the end, gate Open under 0",
             "expected  that row, or newer, where row `nphotos` was: the name of a bucket",
             "recorded  it is not among the rows",
         ],
     );
-    let text = forged(|entries| entries[PULL].page().cells.clear());
+    let text = forged_report(|entries| entries[PULL].page().cells.clear());
     assert_contains(
         &text,
-        &["record 13: what", "to a pull from row ``", "it is not among the rows"],
+        &[
+            "record 13: the page of",
+            "for a pull from row ``",
+            "it is not among the rows",
+        ],
     );
-    let held = |time| {
+    let pull_at = |time| {
         let (_, cell) = step(&Cell::default(), &Request::Write(value(time)), 0, 0);
         pull(&cell)
     };
-    let text = forged(|entries| entries[PULL] = held(2));
+    let text = forged_report(|entries| entries[PULL] = pull_at(2));
     assert_contains(
         &text,
-        &["or newer, where row `nphotos` was", "recorded  held under 2.0007"],
+        &["or newer, where row `nphotos` was", "recorded  a value under 2.0007"],
     );
     // The row may be as it was when the scan started, or newer than any recorded state.
     for time in [3, 9] {
         let (mut entries, _) = valid_trace();
-        entries[PULL] = held(time);
-        let replayed = one(&entries);
-        assert!(replayed.is_good(), "{replayed}");
+        entries[PULL] = pull_at(time);
+        let report = replay_single(&entries);
+        assert!(report.is_good(), "{report}");
     }
     // A row that was not durable when the scan started may be absent.
     let (mut entries, _) = valid_trace();
     entries[PULL].page().durable = 9;
     entries[PULL].page().cells.clear();
-    let replayed = one(&entries);
-    assert!(replayed.is_good(), "{replayed}");
+    let report = replay_single(&entries);
+    assert!(report.is_good(), "{report}");
 }
 
 #[test]
@@ -90,10 +101,10 @@ fn tombstone_missing_from_a_pull_must_be_covered_by_the_watermark() {
         content: Content::Tombstone,
         ..value(5)
     };
-    let shown = |floor| {
-        let (mut entries, left) = valid_trace();
-        let (deleted, _) = step(&left, &Request::Write(deletion.clone()), 12, 12);
-        let mut page = pull(&left);
+    let replay_with_floor = |floor| {
+        let (mut entries, cell) = valid_trace();
+        let (deleted, _) = step(&cell, &Request::Write(deletion.clone()), 12, 12);
+        let mut page = pull(&cell);
         page.page().cells.clear();
         page.page().durable = 12;
         page.page().of = PageOf::Pull {
@@ -101,36 +112,36 @@ fn tombstone_missing_from_a_pull_must_be_covered_by_the_watermark() {
             floor: stamp(floor),
         };
         entries.splice(SCAN.., [deleted, page]);
-        one(&entries)
+        replay_single(&entries)
     };
-    assert!(shown(5).is_good());
+    assert!(replay_with_floor(5).is_good());
     assert_contains(
-        &shown(4).to_string(),
+        &replay_with_floor(4).to_string(),
         &[
-            "expected  the tombstone, or a floor of at least 5.0007",
-            "recorded  the floor 4.0007",
+            "expected  the tombstone, or a purge watermark of at least 5.0007",
+            "recorded  the purge watermark 4.0007",
         ],
     );
 }
 
 #[test]
 fn page_that_differs_from_its_request_or_reply_is_reported() {
-    let text = forged(|entries| entries[SCAN].page().limit = 0);
+    let text = forged_report(|entries| entries[SCAN].page().limit = 0);
     assert_contains(&text, &["rows in order, of the range that was requested"]);
-    let text = forged(|entries| entries[PULL].page().from = b"o".to_vec());
+    let text = forged_report(|entries| entries[PULL].page().from = b"o".to_vec());
     assert_contains(&text, &["rows in order, of the range that was requested"]);
-    let text = forged(|entries| {
+    let text = forged_report(|entries| {
         entries[PULL].page().of = PageOf::Pull {
             extent: Extent::Leaves(LeafSet::default()),
             floor: stamp(1),
         };
     });
     assert_contains(&text, &["rows of the requested leaves", "recorded  row `nphotos`"]);
-    let text = forged(|entries| {
-        let PageOf::Scan { told, .. } = &mut entries[SCAN].page().of else {
+    let text = forged_report(|entries| {
+        let PageOf::Scan { told: reported, .. } = &mut entries[SCAN].page().of else {
             panic!("the page belongs to a scan")
         };
-        told.clear();
+        reported.clear();
     });
     assert_contains(
         &text,
@@ -139,7 +150,7 @@ fn page_that_differs_from_its_request_or_reply_is_reported() {
             "recorded  rows under [] reported",
         ],
     );
-    let text = forged(|entries| entries[SCAN].page().shown.asked = View::default());
+    let text = forged_report(|entries| entries[SCAN].page().shown.asked = View::default());
     assert_contains(
         &text,
         &[
@@ -155,7 +166,7 @@ fn scan_with_a_stale_gate_is_reported() {
         content: Content::Value(Row::Gate(gate)),
         ..value(time)
     };
-    let seen = |state: GateState| {
+    let replay_with_gate = |state: GateState| {
         let (mut entries, _) = valid_trace();
         let (closed, _) = step(&Cell::default(), &Request::Write(gate(Gate::Closed, 6)), 10, 10);
         let mut scan = entries[SCAN].clone();
@@ -164,25 +175,25 @@ fn scan_with_a_stale_gate_is_reported() {
         }
         scan.page().cells.clear();
         scan.page().bound = Some(b"n".to_vec());
-        if let PageOf::Scan { told, .. } = &mut scan.page().of {
-            told.clear();
+        if let PageOf::Scan { told: reported, .. } = &mut scan.page().of {
+            reported.clear();
         }
-        entries.splice(KNOWN + 1.., [closed, scan]);
-        one(&entries)
+        entries.splice(LAYOUT_SNAPSHOT + 1.., [closed, scan]);
+        replay_single(&entries)
     };
     let closed = GateState {
         gate: Gate::Closed,
         ballot: stamp(6),
     };
-    assert!(seen(closed).is_good());
+    assert!(replay_with_gate(closed).is_good());
     assert_contains(
-        &seen(GateState::default()).to_string(),
+        &replay_with_gate(GateState::default()).to_string(),
         &["the gate Closed under 6.0007, or newer", "recorded  another gate"],
     );
 }
 
 #[test]
 fn sync_receiving_rows_of_other_leaves_is_reported() {
-    let text = forged(|entries| entries[SYNC].sync().extent = Extent::Leaves(LeafSet::default()));
+    let text = forged_report(|entries| entries[SYNC].sync().extent = Extent::Leaves(LeafSet::default()));
     assert_contains(&text, &["rows of the leaves being synced"]);
 }

@@ -1,4 +1,4 @@
-//! Traces of the current version, and of the releases that wrote version 7.
+//! Traces in the current format version, and those of the releases that wrote format version 7.
 
 use trellis_spec::flaw::{Flaw, Rules};
 use trellis_spec::register::Read;
@@ -40,9 +40,9 @@ fn interrupted_read<R: Rules>() -> Entry {
     ];
     recorded(read, run, |read| {
         for input in inputs {
-            if let Step::Ask(ask) = read.on(input) {
+            if let Step::Ask(outgoing) = read.on(input) {
                 for node in NODES {
-                    read.also(|run| run.sent(node, &ask.request));
+                    read.record_event(|run| run.record_sent(node, &outgoing.request));
                 }
             }
         }
@@ -50,7 +50,7 @@ fn interrupted_read<R: Rules>() -> Entry {
 }
 
 fn replays_as(version: u8, entry: Entry) -> bool {
-    let mut part = part(1, &[opened(1, 0), known(), entry]);
+    let mut part = part(1, &[header(1, 0), layout_snapshot(), entry]);
     part.bytes[MAGIC.len() - 1] = version;
     replay([part]).is_good()
 }
@@ -86,11 +86,11 @@ fn sync_of_an_entering_node_must_store_its_gates() {
         }
         sync.on(layout::SyncInput::Copied(Vec::new()));
     });
-    let text = forged_of(vec![opened(1, 0), known(), entry], |entries| {
+    let text = forged_report_of(vec![header(1, 0), layout_snapshot(), entry], |entries| {
         let SyncEvent::Told(_, step) = &mut entries[2].sync().events[2] else {
             panic!("the second reply completes the page");
         };
         *step = SyncStep::Raise(stamp(1));
     });
-    assert_contains(&text, &["expected  copy 1 rows", "recorded  raise the floor"]);
+    assert_contains(&text, &["expected  copy 1 rows", "recorded  raise the purge watermark"]);
 }

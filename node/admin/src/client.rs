@@ -59,7 +59,7 @@ pub enum ClientError {
 
 /// A connection to the admin API of a node.
 pub struct Client {
-    folder: PathBuf,
+    data_dir: PathBuf,
     sender: SendRequest<Full<Bytes>>,
 }
 
@@ -67,32 +67,32 @@ impl Client {
     /// Connects to the node in a data directory. If the directory holds a development cluster, connects to the first of
     /// its nodes that is running.
     #[boxed]
-    pub async fn connect(folder: &Path) -> Result<Self, ClientError> {
-        let mut failure = None;
-        let candidates = candidates(folder).map_err(|error| connect_error(folder.to_owned(), &error))?;
+    pub async fn connect(data_dir: &Path) -> Result<Self, ClientError> {
+        let mut first_error = None;
+        let candidates = candidate_directories(data_dir).map_err(|error| connect_error(data_dir.to_owned(), &error))?;
         for candidate in candidates {
             match Self::connect_to(&candidate).await {
                 Ok(client) => return Ok(client),
-                Err(error) => failure = failure.or(Some(error)),
+                Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        Err(failure.unwrap_or(ClientError::NotRunning {
-            folder: folder.to_owned(),
+        Err(first_error.unwrap_or(ClientError::NotRunning {
+            folder: data_dir.to_owned(),
         }))
     }
 
-    async fn connect_to(folder: &Path) -> Result<Self, ClientError> {
-        let folder = folder.to_owned();
-        let stream = match socket::connect(&folder).await {
+    async fn connect_to(data_dir: &Path) -> Result<Self, ClientError> {
+        let data_dir = data_dir.to_owned();
+        let stream = match socket::connect(&data_dir).await {
             Ok(stream) => stream,
-            Err(error) => return Err(connect_error(folder, &error)),
+            Err(error) => return Err(connect_error(data_dir, &error)),
         };
         match http1::handshake(TokioIo::new(stream)).await {
             Ok((sender, connection)) => {
                 drop(tokio::runtime::Handle::current().spawn(connection));
-                Ok(Client { folder, sender })
+                Ok(Client { data_dir, sender })
             }
-            Err(error) => Err(response_error(folder, &error)),
+            Err(error) => Err(response_error(data_dir, &error)),
         }
     }
 
@@ -113,7 +113,7 @@ impl Client {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
-        let body = serde_json::to_vec(body).map_err(|error| response_error(self.folder.clone(), &error))?;
+        let body = serde_json::to_vec(body).map_err(|error| response_error(self.data_dir.clone(), &error))?;
         self.request_within(timeout, Method::POST, path, body.into()).await
     }
 
@@ -148,15 +148,16 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<T, ClientError> {
-        let folder = self.folder.clone();
+        let data_dir = self.data_dir.clone();
         let response = tokio::time::timeout(timeout, self.exchange(method, path, body)).await;
-        let response = response.map_err(|_| response_error(folder.clone(), &format!("timed out after {timeout:?}")))?;
-        let (status, bytes) = response.map_err(|error| response_error(folder.clone(), &*error))?;
-        let json = |error| response_error(folder.clone(), &error);
+        let response =
+            response.map_err(|_| response_error(data_dir.clone(), &format!("timed out after {timeout:?}")))?;
+        let (status, bytes) = response.map_err(|error| response_error(data_dir.clone(), &*error))?;
+        let parse_error = |error| response_error(data_dir.clone(), &error);
         if status.is_success() {
-            return serde_json::from_slice(&bytes).map_err(json);
+            return serde_json::from_slice(&bytes).map_err(parse_error);
         }
-        let mut error: AdminError = serde_json::from_slice(&bytes).map_err(json)?;
+        let mut error: AdminError = serde_json::from_slice(&bytes).map_err(parse_error)?;
         error.status = status.as_u16();
         Err(error.into())
     }
@@ -177,13 +178,13 @@ impl Client {
     }
 }
 
-/// The directories to try: `folder` itself if it has a socket, or else the node directories in it. Fails if the caller
-/// may not read `folder`.
-fn candidates(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    if folder.join(SOCKET_FILE).try_exists()? {
-        return Ok(vec![folder.to_owned()]);
+/// The directories to try: `data_dir` itself if it has a socket, or else the node directories in it. Fails if the
+/// caller may not read `data_dir`.
+fn candidate_directories(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
+    if data_dir.join(SOCKET_FILE).try_exists()? {
+        return Ok(vec![data_dir.to_owned()]);
     }
-    let entries = std::fs::read_dir(folder)?.flatten();
+    let entries = std::fs::read_dir(data_dir)?.flatten();
     let mut nodes: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     // Inaccessible node directories are included, so that connecting to them reports the permission error.
     let has_node_name = |path: &Path| {
@@ -198,20 +199,23 @@ fn candidates(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(nodes)
 }
 
-fn connect_error(folder: PathBuf, error: &io::Error) -> ClientError {
-    let is = |kinds: &[io::ErrorKind]| kinds.contains(&error.kind());
-    if is(&[io::ErrorKind::NotFound, io::ErrorKind::ConnectionRefused]) {
-        ClientError::NotRunning { folder }
-    } else if is(&[io::ErrorKind::PermissionDenied]) {
-        ClientError::NotAllowed { folder }
-    } else if is(&[io::ErrorKind::NotADirectory]) {
-        ClientError::NoFolder { path: folder }
+fn connect_error(data_dir: PathBuf, error: &io::Error) -> ClientError {
+    let is_any_of = |kinds: &[io::ErrorKind]| kinds.contains(&error.kind());
+    if is_any_of(&[io::ErrorKind::NotFound, io::ErrorKind::ConnectionRefused]) {
+        ClientError::NotRunning { folder: data_dir }
+    } else if is_any_of(&[io::ErrorKind::PermissionDenied]) {
+        ClientError::NotAllowed { folder: data_dir }
+    } else if is_any_of(&[io::ErrorKind::NotADirectory]) {
+        ClientError::NoFolder { path: data_dir }
     } else {
-        response_error(folder, error)
+        response_error(data_dir, error)
     }
 }
 
-fn response_error(folder: PathBuf, problem: &(impl ToString + ?Sized)) -> ClientError {
+fn response_error(data_dir: PathBuf, problem: &(impl ToString + ?Sized)) -> ClientError {
     let problem = problem.to_string();
-    ClientError::NoAnswer { folder, problem }
+    ClientError::NoAnswer {
+        folder: data_dir,
+        problem,
+    }
 }

@@ -1,10 +1,13 @@
 //! Property tests: arbitrary admin requests and responses, including meaningless ones, survive a JSON round trip.
 //! `layout/encodings.rs` covers the layout types.
+//!
+//! Each function generates a value from `Choices`, a sequence of random bytes. `one_of` lists the variants of an enum
+//! as a chain: its closure maps each variant to the next, so the compiler checks that none is omitted.
 
 use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
 use trellis_cluster::WorkerReport;
 use trellis_cluster::folder::NodeName;
-use trellis_env::choices::{Choices, is_kept_as_json};
+use trellis_env::choices::{Choices, assert_json_round_trip};
 use trellis_storage::FolderState;
 use trellis_store::{KeySummary, ShardReport};
 use trellis_strategies::{any_value, from_choices};
@@ -40,8 +43,8 @@ pub(crate) fn node(choices: &mut Choices) -> NodeStatus {
 }
 
 fn storage(choices: &mut Choices) -> StorageStatus {
-    let how = |choices: &mut Choices| {
-        choices.one_of(|before, choices| match before {
+    let state = |choices: &mut Choices| {
+        choices.one_of(|previous, choices| match previous {
             None => Some(FolderState::InUse),
             Some(FolderState::InUse) => Some(FolderState::ReadOnly(choices.any())),
             Some(FolderState::ReadOnly(_)) => Some(FolderState::Away(choices.any())),
@@ -49,12 +52,12 @@ fn storage(choices: &mut Choices) -> StorageStatus {
             Some(FolderState::Emptied(_)) => None,
         })
     };
-    let folder = |choices: &mut Choices| BlockFolderStatus {
+    let directory = |choices: &mut Choices| BlockFolderStatus {
         path: choices.any(),
         capacity_bytes: choices.any(),
         used_bytes: choices.any(),
         free_bytes: choices.any(),
-        how: how(choices),
+        how: state(choices),
     };
     StorageStatus {
         start_counter: choices.any(),
@@ -62,7 +65,7 @@ fn storage(choices: &mut Choices) -> StorageStatus {
         log_bytes: choices.any(),
         index_bytes: choices.any(),
         blocks_bytes: choices.any(),
-        block_folders: choices.some(folder),
+        block_folders: choices.list_of(directory),
         free_bytes: choices.any(),
         min_free_bytes: choices.any(),
         taking: choices.any(),
@@ -78,7 +81,7 @@ fn layout(choices: &mut Choices) -> LayoutStatus {
         replication_factor: choices.any(),
         partitions: choices.any(),
         partitions_warning: choices.any(),
-        transition: choices.one_of(|before, choices| match before {
+        transition: choices.one_of(|previous, choices| match previous {
             None => Some(Transition::Done),
             Some(Transition::Done) => Some(Transition::Waiting { nodes: choices.any() }),
             Some(Transition::Waiting { .. }) => Some(Transition::Copying { shares: choices.any() }),
@@ -96,7 +99,7 @@ pub(crate) fn status(choices: &mut Choices) -> Status {
         uptime_seconds: choices.any(),
         health: choices.any(),
         layout: layout(choices),
-        nodes: choices.some(node),
+        nodes: choices.list_of(node),
         storage: storage(choices),
         copies: choices.any(),
         overall: choices.any(),
@@ -128,12 +131,12 @@ proptest! {
         copies in any_value::<CopiesStatus>(),
         health in any_value::<HealthReport>(),
         workers in any_value::<Vec<WorkerReport>>(),
-        cut in any::<usize>(),
+        prefix_len in any::<usize>(),
     ) {
-        is_kept_as_json(&status, cut);
-        is_kept_as_json(&copies, cut);
-        is_kept_as_json(&health, cut);
-        is_kept_as_json(&workers, cut);
+        assert_json_round_trip(&status, prefix_len);
+        assert_json_round_trip(&copies, prefix_len);
+        assert_json_round_trip(&health, prefix_len);
+        assert_json_round_trip(&workers, prefix_len);
     }
 
     #[test]
@@ -142,13 +145,13 @@ proptest! {
         buckets in any_value::<Vec<BucketSummary>>(),
         shards in any_value::<ShardReport>(),
         message in any_value::<String>(),
-        cut in any::<usize>(),
+        prefix_len in any::<usize>(),
     ) {
-        is_kept_as_json(&keys, cut);
-        is_kept_as_json(&buckets, cut);
-        is_kept_as_json(&shards, cut);
+        assert_json_round_trip(&keys, prefix_len);
+        assert_json_round_trip(&buckets, prefix_len);
+        assert_json_round_trip(&shards, prefix_len);
         // The status is sent as the HTTP status, not in the body.
-        is_kept_as_json(&AdminError { status: 0, message }, cut);
+        assert_json_round_trip(&AdminError { status: 0, message }, prefix_len);
     }
 
     /// `KeySecret` does not implement `Debug`, so the shared round-trip helper cannot check it.
@@ -172,16 +175,16 @@ proptest! {
         forgotten in any_value::<ForgottenNode>(),
         key in any_value::<NewKeyName>(),
         bucket in any_value::<NewBucket>(),
-        right in any_value::<NewRight>(),
-        creates in any_value::<NewKeyRights>(),
-        cut in any::<usize>(),
+        permission in any_value::<NewRight>(),
+        key_permissions in any_value::<NewKeyRights>(),
+        prefix_len in any::<usize>(),
     ) {
-        is_kept_as_json(&node, cut);
-        is_kept_as_json(&forget, cut);
-        is_kept_as_json(&forgotten, cut);
-        is_kept_as_json(&key, cut);
-        is_kept_as_json(&bucket, cut);
-        is_kept_as_json(&right, cut);
-        is_kept_as_json(&creates, cut);
+        assert_json_round_trip(&node, prefix_len);
+        assert_json_round_trip(&forget, prefix_len);
+        assert_json_round_trip(&forgotten, prefix_len);
+        assert_json_round_trip(&key, prefix_len);
+        assert_json_round_trip(&bucket, prefix_len);
+        assert_json_round_trip(&permission, prefix_len);
+        assert_json_round_trip(&key_permissions, prefix_len);
     }
 }

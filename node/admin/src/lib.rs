@@ -50,7 +50,9 @@ pub use api::versioning::{
     BucketVersioning, DefaultRetention, NewVersioning, ObjectLock, RetentionMode, VersioningReport, VersioningStatus,
 };
 pub use api::{AdminServer, serve};
-pub use api::{buckets::bucket_name, check_key_name, exposure::public_access_blocked_message, key_names::matching};
+pub use api::{
+    buckets::bucket_name, check_key_name, exposure::public_access_blocked_message, key_names::matching_keys,
+};
 pub use client::{Client, ClientError};
 pub use error::AdminError;
 pub use port::AdminPages;

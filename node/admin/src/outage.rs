@@ -21,13 +21,13 @@ const VERIFIED_TTL: Duration = Duration::from_secs(3600);
 
 /// The operator keys that were recently verified with a quorum.
 #[derive(Default)]
-pub(crate) struct Operators(Mutex<BTreeMap<AccessKey, Verified>>);
+pub(crate) struct OperatorKeyCache(Mutex<BTreeMap<AccessKey, VerifiedKey>>);
 
-struct Verified {
+struct VerifiedKey {
     key: KeySummary,
     secret: Secret,
     /// The node's uptime at the verification.
-    at: Duration,
+    verified_at: Duration,
 }
 
 /// Whether a request may be authenticated without a quorum.
@@ -35,20 +35,29 @@ pub(crate) fn is_diagnostic(method: &Method, path: &str) -> bool {
     method == Method::GET && ROUTES.contains(&path)
 }
 
-impl Operators {
+impl OperatorKeyCache {
     /// Records the result of looking up a key with a quorum.
-    pub(crate) fn record(&self, id: &AccessKey, found: Option<(KeySummary, Secret)>, at: Duration) {
+    pub(crate) fn record(&self, id: &AccessKey, entry: Option<(KeySummary, Secret)>, verified_at: Duration) {
         let mut verified = self.verified();
-        verified.retain(|known, verified| known != id && at.saturating_sub(verified.at) < VERIFIED_TTL);
-        if let Some((key, secret)) = found.filter(|(key, _)| key.operator) {
-            verified.insert(id.clone(), Verified { key, secret, at });
+        verified.retain(|other_id, verified| {
+            other_id != id && verified_at.saturating_sub(verified.verified_at) < VERIFIED_TTL
+        });
+        if let Some((key, secret)) = entry.filter(|(key, _)| key.operator) {
+            verified.insert(
+                id.clone(),
+                VerifiedKey {
+                    key,
+                    secret,
+                    verified_at,
+                },
+            );
         }
     }
 
     /// An operator key that has not expired, as far as this node knows.
     pub(crate) fn find(&self, context: &AdminContext, id: &AccessKey) -> Option<(KeySummary, Credential)> {
-        let replica = context.store().stale_key(id);
-        let (key, secret) = replica.unwrap_or_else(|| self.recent(id, context.uptime()))?;
+        let replica_key = context.store().stale_key(id);
+        let (key, secret) = replica_key.unwrap_or_else(|| self.recent(id, context.uptime()))?;
         let credential = Credential {
             secret,
             bucket_creation: BucketCreation::Denied,
@@ -60,11 +69,11 @@ impl Operators {
 
     fn recent(&self, id: &AccessKey, now: Duration) -> Option<(KeySummary, Secret)> {
         let verified = self.verified();
-        let found = verified.get(id)?;
-        (now.saturating_sub(found.at) < VERIFIED_TTL).then(|| (found.key.clone(), found.secret.clone()))
+        let entry = verified.get(id)?;
+        (now.saturating_sub(entry.verified_at) < VERIFIED_TTL).then(|| (entry.key.clone(), entry.secret.clone()))
     }
 
-    fn verified(&self) -> MutexGuard<'_, BTreeMap<AccessKey, Verified>> {
+    fn verified(&self) -> MutexGuard<'_, BTreeMap<AccessKey, VerifiedKey>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -75,18 +84,18 @@ mod tests {
 
     #[test]
     fn verified_key_is_kept_until_it_is_old_revoked_or_demoted() {
-        let (operators, id) = (Operators::default(), AccessKey("key".to_owned()));
-        let found = |operator: bool| {
+        let (operators, id) = (OperatorKeyCache::default(), AccessKey("key".to_owned()));
+        let lookup = |operator: bool| {
             let key = serde_json::json!({
                 "id": "key", "name": "", "created_ms": 0, "creates_buckets": true, "operator": operator,
             });
             Some((serde_json::from_value(key).unwrap(), Secret("secret".to_owned())))
         };
-        for later in [None, found(false)] {
-            operators.record(&id, found(true), Duration::ZERO);
+        for later_lookup in [None, lookup(false)] {
+            operators.record(&id, lookup(true), Duration::ZERO);
             assert!(operators.recent(&id, VERIFIED_TTL / 2).is_some());
             assert!(operators.recent(&id, VERIFIED_TTL).is_none());
-            operators.record(&id, later, Duration::ZERO);
+            operators.record(&id, later_lookup, Duration::ZERO);
             assert!(operators.recent(&id, Duration::ZERO).is_none());
         }
     }

@@ -16,17 +16,17 @@ use trellis_store::KeySummary;
 use crate::api::actor::Actor;
 use crate::api::me::Me;
 use crate::api::tokens::{self, TokenSummary};
-use crate::api::{ME, openapi, owners, response, route, to_json};
+use crate::api::{ME_PATH, openapi, owners, response, route, to_json};
 use crate::console;
 use crate::error::{AdminError, admin_error};
-use crate::outage::{Operators, is_diagnostic};
+use crate::outage::{OperatorKeyCache, is_diagnostic};
 use crate::status::context::AdminContext;
 
 const CONSOLE: &str = "/console/";
 
 /// The handler for all requests on the admin port other than S3 requests.
 #[derive(Clone)]
-pub struct AdminPages(AdminContext, Arc<Operators>);
+pub struct AdminPages(AdminContext, Arc<OperatorKeyCache>);
 
 impl PortalHandler for AdminPages {
     async fn credential(
@@ -38,8 +38,8 @@ impl PortalHandler for AdminPages {
         if !is_diagnostic(&request.method, request.uri.path()) {
             return stored.await;
         }
-        let local = || self.1.find(&self.0, key).map(|(_, credential)| credential);
-        self.or_local(stored, local).await
+        let local_lookup = || self.1.find(&self.0, key).map(|(_, credential)| credential);
+        self.or_local(stored, local_lookup).await
     }
 
     async fn answer(&self, request: Result<PortalRequest, PortalError>) -> Response<Bytes> {
@@ -80,14 +80,15 @@ impl AdminPages {
     async fn or_local<T>(
         &self,
         read: impl Future<Output = Result<Option<T>, StoreError>>,
-        local: impl Fn() -> Option<T>,
+        local_lookup: impl Fn() -> Option<T>,
     ) -> Result<Option<T>, StoreError> {
-        // The read would fail only at its deadline.
-        if let Some(found) = self.0.stuck().and_then(|_| local()) {
-            return Ok(Some(found));
+        // If some partition has no quorum, the read might fail only at its deadline, so the local value is used at
+        // once.
+        if let Some(value) = self.0.stuck().and_then(|_| local_lookup()) {
+            return Ok(Some(value));
         }
         match read.await {
-            Err(error @ StoreError::Unavailable(_)) => local().map(Some).ok_or(error),
+            Err(error @ StoreError::Unavailable(_)) => local_lookup().map(Some).ok_or(error),
             result => result,
         }
     }
@@ -96,16 +97,20 @@ impl AdminPages {
     async fn signer(&self, request: &PortalRequest, id: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
         let AdminPages(context, operators) = self;
         if !is_diagnostic(&request.method, request.uri.path()) {
-            return context.store().key_now(id).await;
+            return context.store().key_uncached(id).await;
         }
         let read = async {
-            let key = context.store().key_now(id).await?;
-            let secret = context.store().credential(id).await?.map(|found| found.secret);
+            let key = context.store().key_uncached(id).await?;
+            let secret = context
+                .store()
+                .credential(id)
+                .await?
+                .map(|credential| credential.secret);
             operators.record(id, key.clone().zip(secret), context.uptime());
             Ok(key)
         };
-        let local = || operators.find(context, id).map(|(key, _)| key);
-        self.or_local(read, local).await
+        let local_lookup = || operators.find(context, id).map(|(key, _)| key);
+        self.or_local(read, local_lookup).await
     }
 
     #[boxed]
@@ -114,32 +119,32 @@ impl AdminPages {
         if (method, path) == (&Method::GET, openapi::PATH) {
             return Ok(Bytes::from_static(openapi::DOCUMENT.as_bytes()));
         }
-        let (who, result) = match &request.visitor {
+        let (sender, result) = match &request.visitor {
             PortalCaller::Stranger => return Err(unauthenticated_error()),
             PortalCaller::Key(key) => {
-                let me = self.signer(request, key).await?.ok_or_else(unauthenticated_error)?;
-                let result = match me.operator && path != ME {
-                    true => route(context, &Actor::of_key(&me), method, path, &request.body).await,
-                    false => owners::route(context, me, method, path, &request.body).await,
+                let caller = self.signer(request, key).await?.ok_or_else(unauthenticated_error)?;
+                let result = match caller.operator && path != ME_PATH {
+                    true => route(context, &Actor::of_key(&caller), method, path, &request.body).await,
+                    false => owners::route(context, caller, method, path, &request.body).await,
                 };
                 (key.0.clone(), result)
             }
             PortalCaller::Bearer(token) => {
                 let token = tokens::find(context, token).await?.ok_or_else(invalid_token_error)?;
-                let who = format!("token {}", token.name);
+                let sender = format!("token {}", token.name);
                 let result = match (method, path) {
-                    (&Method::GET, ME) => Ok(to_json(&Me::of_token(context, token))),
+                    (&Method::GET, ME_PATH) => Ok(to_json(&Me::of_token(context, token))),
                     _ if token.scope.covers(method, path) => {
                         route(context, &Actor::of_token(&token), method, path, &request.body).await
                     }
                     _ => Err(scope_error(&token)),
                 };
-                (who, result)
+                (sender, result)
             }
         };
         if *method != Method::GET {
             let status = result.as_ref().err().map_or(200, |error| error.status);
-            tracing::info!(who, %method, path, status, "admin request");
+            tracing::info!(who = sender, %method, path, status, "admin request");
         }
         result
     }

@@ -128,11 +128,11 @@ mod tests {
     use proptest::prelude::proptest;
     use serde_json::to_value;
     use serde_json::value::Serializer;
+    use trellis_s3api::bucket;
     use trellis_strategies::any_value;
 
     use super::{Consistency, ContentAddressing, PublicSetting, Quota, Rate, Usage, WebsiteScope, WriteAdmission};
     use super::{cluster, consistency, exposure, quota, storage};
-    use trellis_s3api::bucket;
 
     proptest! {
         #[test]

@@ -30,39 +30,39 @@ pub struct SocketError {
 /// A path to a directory that is short enough for a socket address. It is valid until this value is dropped.
 struct ShortPath {
     path: PathBuf,
-    _open: Option<File>,
+    _handle: Option<File>,
 }
 
 impl ShortPath {
-    fn of(folder: &Path) -> io::Result<Self> {
-        if folder.as_os_str().as_bytes().len() + 1 + NEW_SOCKET_FILE.len() <= ADDRESS_MAX_BYTES {
-            let path = folder.to_owned();
-            return Ok(ShortPath { path, _open: None });
+    fn of(directory: &Path) -> io::Result<Self> {
+        if directory.as_os_str().as_bytes().len() + 1 + NEW_SOCKET_FILE.len() <= ADDRESS_MAX_BYTES {
+            let path = directory.to_owned();
+            return Ok(ShortPath { path, _handle: None });
         }
-        let open = File::open(folder)?;
-        let path = PathBuf::from(format!("/proc/self/fd/{}", open.as_raw_fd()));
+        let handle = File::open(directory)?;
+        let path = PathBuf::from(format!("/proc/self/fd/{}", handle.as_raw_fd()));
         Ok(ShortPath {
             path,
-            _open: Some(open),
+            _handle: Some(handle),
         })
     }
 }
 
 /// Listens in a data directory, and replaces any socket that a killed process left behind. The caller must hold the
 /// directory's lock.
-pub(crate) fn listen(folder: &Path) -> Result<UnixListener, SocketError> {
+pub(crate) fn listen(directory: &Path) -> Result<UnixListener, SocketError> {
     let bind = || {
-        let short = ShortPath::of(folder)?;
-        let temporary = short.path.join(NEW_SOCKET_FILE);
+        let short_path = ShortPath::of(directory)?;
+        let temporary = short_path.path.join(NEW_SOCKET_FILE);
         remove(&temporary)?;
         let listener = UnixListener::bind(&temporary)?;
         // The socket gets its final name only after other users have lost access to it.
         fs::set_permissions(&temporary, Permissions::from_mode(SOCKET_MODE))?;
-        fs::rename(&temporary, short.path.join(SOCKET_FILE))?;
+        fs::rename(&temporary, short_path.path.join(SOCKET_FILE))?;
         Ok(listener)
     };
     bind().map_err(|source| SocketError {
-        folder: folder.to_owned(),
+        folder: directory.to_owned(),
         source,
     })
 }
@@ -76,17 +76,17 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Connects to the node that runs in a data directory.
-pub(crate) async fn connect(folder: &Path) -> io::Result<UnixStream> {
-    let short = ShortPath::of(folder)?;
-    UnixStream::connect(short.path.join(SOCKET_FILE)).await
+pub(crate) async fn connect(directory: &Path) -> io::Result<UnixStream> {
+    let short_path = ShortPath::of(directory)?;
+    UnixStream::connect(short_path.path.join(SOCKET_FILE)).await
 }
 
 /// Whether the peer process runs as root or as the same user as this process.
 pub(crate) fn is_operator(stream: &UnixStream) -> bool {
-    let own = rustix::process::geteuid().as_raw();
+    let own_uid = rustix::process::geteuid().as_raw();
     stream
         .peer_cred()
-        .is_ok_and(|peer| peer.uid() == own || peer.uid() == ROOT)
+        .is_ok_and(|peer| peer.uid() == own_uid || peer.uid() == ROOT)
 }
 
 #[cfg(test)]
@@ -95,19 +95,19 @@ mod tests {
 
     #[tokio::test]
     async fn socket_is_private_and_replaces_a_stale_one_at_any_path_length() {
-        let home = tempfile::tempdir().unwrap();
+        let root = tempfile::tempdir().unwrap();
         for name in ["short".to_owned(), "long".repeat(40)] {
-            let folder = home.path().join(name);
-            fs::create_dir(&folder).unwrap();
-            drop(listen(&folder).unwrap());
-            assert!(connect(&folder).await.is_err(), "a stale socket rejects connections");
-            let listener = listen(&folder).unwrap();
-            let mode = fs::metadata(folder.join(SOCKET_FILE)).unwrap().permissions().mode();
+            let directory = root.path().join(name);
+            fs::create_dir(&directory).unwrap();
+            drop(listen(&directory).unwrap());
+            assert!(connect(&directory).await.is_err(), "a stale socket rejects connections");
+            let listener = listen(&directory).unwrap();
+            let mode = fs::metadata(directory.join(SOCKET_FILE)).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, SOCKET_MODE);
-            let (connected, accepted) = tokio::join!(connect(&folder), listener.accept());
+            let (connected, accepted) = tokio::join!(connect(&directory), listener.accept());
             connected.unwrap();
             assert!(is_operator(&accepted.unwrap().0));
-            assert!(!folder.join(NEW_SOCKET_FILE).exists());
+            assert!(!directory.join(NEW_SOCKET_FILE).exists());
         }
     }
 }

@@ -4,6 +4,10 @@
 //! All nodes are queried concurrently, so that writes in flight rarely appear as differences. Each node returns the
 //! root of its digest tree, and leaves are requested only if the roots are inconclusive.
 //! [`trellis_spec::digest::comparison`] evaluates the result for repairs, and [`Sources::compare`] for syncs.
+//!
+//! A *leaf* is one hash range of a partition's digest tree (`docs/design/anti-entropy.md`). A *sync* copies a partition
+//! to a node that owns it in a new layout (`docs/design/layouts.md`). A *place* is a partition with its replicas in the
+//! active layouts.
 
 use std::time::Duration;
 
@@ -57,25 +61,25 @@ pub(crate) struct Difference {
 impl Difference {
     /// Combines this round with a later one. A leaf is in sync if either round found it on a quorum.
     fn and(self, later: Difference) -> Difference {
-        let doubtful = self.doubtful.both(&later.doubtful);
+        let doubtful = self.doubtful.intersection(&later.doubtful);
         Difference { doubtful, ..later }
     }
 }
 
-/// Returns `None` if too few replicas respond.
+/// Compares a partition with its other replicas, in up to three rounds. Returns `None` if too few replicas respond.
 pub(crate) async fn compare(coordinator: &Coordinator, place: &Place) -> Option<Difference> {
     let replica = &coordinator.replica;
     let missing = replica.repairs().copies.missing_leaves(place.partition);
     let first = compare_once(coordinator, place, DigestScope::ALL_ROWS).await?;
     // Data that was already missing in the previous comparison is not in flight, so waiting would not help.
-    if first.doubtful.is_empty() || !first.doubtful.both(&missing).is_empty() {
+    if first.doubtful.is_empty() || !first.doubtful.intersection(&missing).is_empty() {
         return Some(first);
     }
     // Writes that were in flight have usually reached every replica after this delay.
     let straggler_timeout = Duration::from_millis(coordinator.limits.patience_ms);
     coordinator.env.clock.sleep(straggler_timeout).await;
     let second = first.and(compare_once(coordinator, place, DigestScope::ALL_ROWS).await?);
-    if second.doubtful.is_empty() || replica.is_of_blocks(place.partition) {
+    if second.doubtful.is_empty() || replica.is_block_partition(place.partition) {
         return Some(second);
     }
     // Old tombstones can also make digests differ when nothing is missing.
@@ -95,6 +99,7 @@ fn without_old_tombstones(coordinator: &Coordinator) -> DigestScope {
     }
 }
 
+/// Runs one round of the comparison.
 async fn compare_once(coordinator: &Coordinator, place: &Place, scope: DigestScope) -> Option<Difference> {
     let comparison = Comparison {
         me: coordinator.me(),
@@ -104,7 +109,7 @@ async fn compare_once(coordinator: &Coordinator, place: &Place, scope: DigestSco
     let replies = summaries(coordinator, place, comparison, scope, ROOT_TIMEOUT).await?;
     let roots = replies.iter().map(|(node, summary)| (*node, summary.tree.root()));
     Some(Difference {
-        doubtful: comparison.doubtful(&replies)?,
+        doubtful: comparison.suspect_leaves(&replies)?,
         has_same_root: comparison.evaluate_roots(&roots.collect(), |_| true) == Roots::Alike,
         scope,
     })
@@ -118,7 +123,7 @@ pub(crate) async fn newest_fences(coordinator: &Coordinator, place: &Place) -> O
         limit: u32::MAX,
         gate: None,
     };
-    let read = |call_reply| {
+    let rows_in = |call_reply| {
         let CallReply::Scanned(page) = call_reply else {
             return None;
         };
@@ -134,9 +139,9 @@ pub(crate) async fn newest_fences(coordinator: &Coordinator, place: &Place) -> O
         };
         place.sets.verdict(vote) == Verdict::Reached
     };
-    let queried = place.sets.members().into_iter().map(|node| (node, scan.clone()));
+    let requests = place.sets.members().into_iter().map(|node| (node, scan.clone()));
     let replies = coordinator
-        .poll(place, Lane::Control, queried, LEAVES_TIMEOUT, read, is_quorum)
+        .poll(place, Lane::Control, requests, LEAVES_TIMEOUT, rows_in, is_quorum)
         .await;
     let mut newest = Fences::new();
     for (_, row) in replies.values().flatten() {
@@ -169,10 +174,10 @@ pub(crate) async fn compare_to_sync(
         straggler_timeout,
     )
     .await?;
-    let own = &replies.get(&comparison.me)?.tree;
-    match coordinator.replica.is_of_blocks(place.partition) {
-        true => sources.compare_references::<NodeRules>(own, &replies),
-        false => sources.compare::<NodeRules>(own, &replies),
+    let own_tree = &replies.get(&comparison.me)?.tree;
+    match coordinator.replica.is_block_partition(place.partition) {
+        true => sources.compare_references::<NodeRules>(own_tree, &replies),
+        false => sources.compare::<NodeRules>(own_tree, &replies),
     }
 }
 
@@ -189,7 +194,11 @@ async fn summaries(
 ) -> Option<Replies<Summary>> {
     // Do not wait for nodes that cannot compute a root now, or whose latest request of any kind went unanswered.
     let evaluate = |replies: &Replies<Option<Root>>| {
-        let unreachable = coordinator.replica.repairs().contact.away(|node| node != comparison.me);
+        let unreachable = coordinator
+            .replica
+            .repairs()
+            .contact
+            .unreachable(|node| node != comparison.me);
         comparison.evaluate_roots(&roots(replies), |node| {
             replies.contains_key(&node) || unreachable.contains(&node)
         })
@@ -221,12 +230,12 @@ async fn summaries(
             is_enough,
         )
         .await;
-    let others = match evaluate(&replies) {
+    let selection = match evaluate(&replies) {
         Roots::TooFew => return None,
-        Roots::Alike => TreeSelection::Alike,
+        Roots::Alike => TreeSelection::MatchingOwn,
         Roots::Differing | Roots::Open => TreeSelection::All,
     };
-    trees(coordinator, place, comparison.me, &replies, others).await
+    trees(coordinator, place, comparison.me, &replies, selection).await
 }
 
 /// Fetches the trees for these roots. Nodes with the same root as this node are not queried, because they have its
@@ -236,24 +245,24 @@ async fn trees(
     place: &Place,
     me: NodeId,
     replies: &Replies<Option<Root>>,
-    others: TreeSelection,
+    selection: TreeSelection,
 ) -> Option<Replies<Summary>> {
     let roots = roots(replies);
-    let own = *roots.get(&me)?;
-    let is_queried = |node: NodeId, root: Digest| node == me || others == TreeSelection::All && root != own;
+    let own_root = *roots.get(&me)?;
+    let is_queried = |node: NodeId, root: Digest| node == me || selection == TreeSelection::All && root != own_root;
     let queried = roots.iter().filter(|(node, root)| is_queried(**node, **root));
     let requests = queried.map(|(node, root)| (*node, Call::Leaves(*root)));
     let never_enough = |_: &Replies<Tree>| false;
     let trees = coordinator
         .poll(place, Lane::Bulk, requests, LEAVES_TIMEOUT, leaves, never_enough)
         .await;
-    let known = |node: NodeId, root: Digest| {
-        let from = if root == own { me } else { node };
+    let tree_of = |node: NodeId, root: Digest| {
+        let from = if root == own_root { me } else { node };
         trees.get(&from).filter(|tree| tree.root() == root).cloned()
     };
     let summaries = replies.iter().filter_map(|(node, reply)| {
         let (root, floor) = (*reply)?;
-        let tree = known(*node, root)?;
+        let tree = tree_of(*node, root)?;
         Some((*node, Summary { tree, floor }))
     });
     Some(summaries.collect())
@@ -265,12 +274,12 @@ enum TreeSelection {
     /// The trees of all nodes that returned a root.
     All,
     /// Only the trees that equal this node's.
-    Alike,
+    MatchingOwn,
 }
 
 fn roots(replies: &Replies<Option<Root>>) -> Replies<Digest> {
-    let known = replies.iter().filter_map(|(node, root)| Some((*node, (*root)?.0)));
-    known.collect()
+    let roots_by_node = replies.iter().filter_map(|(node, root)| Some((*node, (*root)?.0)));
+    roots_by_node.collect()
 }
 
 fn root(call_reply: CallReply) -> Option<Root> {

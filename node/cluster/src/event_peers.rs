@@ -48,8 +48,8 @@ impl Nodes for EventPeers {
     }
 
     fn all(&self) -> Vec<NodeId> {
-        let known = self.calls.replica.layouts().now();
-        let knowledge = &known.peer.knowledge;
+        let snapshot = self.calls.replica.layouts().now();
+        let knowledge = &snapshot.peer.knowledge;
         let members = in_use(knowledge).flat_map(|layout| &layout.members);
         let mut nodes: Vec<NodeId> = members.map(|member| member.id).chain([self.calls.me]).collect();
         nodes.retain(|node| !knowledge.lost().contains(node));

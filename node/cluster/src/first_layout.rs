@@ -27,15 +27,15 @@ pub enum FirstLayoutState {
 
 /// Compares `layout` with the recorded first layout, without changing anything. Fails if it differs and the recorded
 /// one is in use.
-pub fn first_layout_state(folder: &Path, layout: &LayoutHash) -> Result<FirstLayoutState, FolderError> {
-    match read_public(&folder.join(LAYOUT_FILE))? {
+pub fn first_layout_state(directory: &Path, layout: &LayoutHash) -> Result<FirstLayoutState, FolderError> {
+    match read_public(&directory.join(LAYOUT_FILE))? {
         None => Ok(FirstLayoutState::New),
         Some(text) if unhex(text.trim()) == Some(*layout) => Ok(FirstLayoutState::Same),
-        Some(_) if !has_known_peers(folder)? && is_untouched(&folder.join(ROWS_FOLDER).join(LOG_FOLDER))? => {
+        Some(_) if !has_known_peers(directory)? && is_untouched(&directory.join(ROWS_FOLDER).join(LOG_FOLDER))? => {
             Ok(FirstLayoutState::Corrected)
         }
         Some(_) => Err(FolderError::OtherLayout {
-            folder: folder.to_owned(),
+            folder: directory.to_owned(),
             differences: String::new(),
         }),
     }
@@ -43,9 +43,9 @@ pub fn first_layout_state(folder: &Path, layout: &LayoutHash) -> Result<FirstLay
 
 /// Whether the node has ever been in contact with a peer that has the same first layout. Any other peer is rejected
 /// before it can be recorded.
-fn has_known_peers(folder: &Path) -> Result<bool, FolderError> {
-    let peers = read_public(&folder.join(PEERS_FILE))?.unwrap_or_default();
-    let contacts = read_public(&folder.join(CONTACTS_FILE))?.unwrap_or_default();
+fn has_known_peers(directory: &Path) -> Result<bool, FolderError> {
+    let peers = read_public(&directory.join(PEERS_FILE))?.unwrap_or_default();
+    let contacts = read_public(&directory.join(CONTACTS_FILE))?.unwrap_or_default();
     let contacts: Value = serde_json::from_str(&contacts).unwrap_or_default();
     let has_contacts = contacts["contacts"].as_array().is_some_and(|others| !others.is_empty());
     Ok(!peers.is_empty() || has_contacts)
@@ -54,21 +54,15 @@ fn has_known_peers(folder: &Path) -> Result<bool, FolderError> {
 impl NodeFolder {
     /// Records the node's first layout. Fails if a different one has been recorded.
     pub fn record_first_layout(&self, layout: &LayoutHash) -> Result<(), FolderError> {
-        let folder = self.folder.path();
-        match read_public(&folder.join(LAYOUT_FILE))? {
+        let directory = self.folder.path();
+        match read_public(&directory.join(LAYOUT_FILE))? {
             None => self.write_first_layout(layout),
             Some(text) if unhex(text.trim()) == Some(*layout) => Ok(()),
             Some(_) => Err(FolderError::OtherLayout {
-                folder: folder.to_owned(),
+                folder: directory.to_owned(),
                 differences: String::new(),
             }),
         }
-    }
-
-    /// The released name of [`Self::record_first_layout`].
-    #[doc(hidden)]
-    pub fn begin_with(&self, layout: &LayoutHash) -> Result<(), FolderError> {
-        self.record_first_layout(layout)
     }
 
     /// Replaces the first layout; valid only for [`FirstLayoutState::Corrected`]. The commit log keeps its position,
@@ -76,8 +70,8 @@ impl NodeFolder {
     pub fn correct_first_layout(&self, layout: &LayoutHash, env: &Env, rows: RowsConfig) -> Result<(), FolderError> {
         let (rows, _) = DiskRows::open(&self.folder, rows, env.random.clone())?;
         // If the power fails before the file is written, the next start repeats this step.
-        let forgotten = forget_first_layout(&rows).and_then(|()| rows.close());
-        forgotten.map_err(|error| OpenError::Io {
+        let result = forget_first_layout(&rows).and_then(|()| rows.close());
+        result.map_err(|error| OpenError::Io {
             folder: self.rows(),
             error: std::io::Error::other(error),
         })?;

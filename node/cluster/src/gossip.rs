@@ -3,6 +3,9 @@
 //! Both kinds of fact stay true forever, so any node may relay them to any other, late, twice or out of order. A node
 //! starts exchanges when it learns something, and periodically. It sends a summary of its knowledge, and receives what
 //! it is missing. Elections of the next layout use the same messages.
+//!
+//! An *announcement* states that a node has synced a partition for a layout (`docs/design/layouts.md`). A *decree*
+//! ranks a forced layout by its epoch and hash (`docs/design/forced-layouts.md`).
 
 mod rounds;
 
@@ -16,7 +19,7 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Reply, Request};
 
 use crate::coordinator::quorum::calls::Calls;
-use crate::inventory::evidence::ReplicaReport;
+use crate::inventory::repair_state::ReplicaReport;
 use crate::layouts::epochs::Overruled;
 use crate::layouts::{LayoutSnapshot, Layouts, LayoutsError};
 use crate::peers::trust::PeerTrust;
@@ -88,7 +91,7 @@ pub struct Gossip {
     /// The newest forced layout that the sender knows.
     decree: Decree,
     /// A digest of all sync announcements that the sender has received.
-    heard: u64,
+    announcements_digest: u64,
     layouts: Vec<Layout>,
     /// The decision times of `layouts`, where known.
     decided_ms: Vec<(LayoutVersion, u64)>,
@@ -97,12 +100,12 @@ pub struct Gossip {
 
 impl Gossip {
     /// A message with only the summary of this node's knowledge.
-    fn summary(known: &LayoutSnapshot) -> Self {
+    fn summary(snapshot: &LayoutSnapshot) -> Self {
         Gossip {
-            newest: known.newest(),
-            hash: known.hash,
-            decree: known.decree,
-            heard: known.digests().total,
+            newest: snapshot.newest(),
+            hash: snapshot.hash,
+            decree: snapshot.decree,
+            announcements_digest: snapshot.digests().total,
             layouts: Vec::new(),
             decided_ms: Vec::new(),
             announcements: Vec::new(),
@@ -111,54 +114,62 @@ impl Gossip {
 
     /// The knowledge that the sender of `self` is missing, up to the size of one message. `rotation` must differ
     /// between calls, so that successive messages carry different announcements.
-    fn delta_for_sender(&self, known: &LayoutSnapshot, rotation: usize) -> Self {
-        self.delta_among(known, rotation, |_| true)
+    fn delta_for_sender(&self, snapshot: &LayoutSnapshot, rotation: usize) -> Self {
+        self.delta_among(snapshot, rotation, |_| true)
     }
 
     /// Like [`Gossip::delta_for_sender`], for a peer with these range digests. Also returns the range digests to send
     /// to it.
-    fn delta_in_ranges(&self, theirs: &[u64], known: &LayoutSnapshot, rotation: usize) -> (Self, Vec<u64>) {
-        let ours = known.digests();
-        let gossip = self.delta_among(known, rotation, |announcement| ours.differs(theirs, announcement));
-        match ours.total == self.heard {
+    fn delta_in_ranges(&self, peer_digests: &[u64], snapshot: &LayoutSnapshot, rotation: usize) -> (Self, Vec<u64>) {
+        let own_digests = snapshot.digests();
+        let gossip = self.delta_among(snapshot, rotation, |announcement| {
+            own_digests.differs(peer_digests, announcement)
+        });
+        match own_digests.total == self.announcements_digest {
             true => (gossip, Vec::new()),
-            false => (gossip, ours.ranges.clone()),
+            false => (gossip, own_digests.ranges.clone()),
         }
     }
 
     fn delta_among(
         &self,
-        known: &LayoutSnapshot,
+        snapshot: &LayoutSnapshot,
         rotation: usize,
         may_be_missing: impl Fn(&Announcement) -> bool,
     ) -> Self {
-        let layouts = layouts_for_message(known.peer.knowledge.since(self.newest.next()));
-        let date = |layout: &Layout| Some((layout.version, known.dates(layout.version).decided_ms?));
+        let layouts = layouts_for_message(snapshot.peer.knowledge.since(self.newest.next()));
+        let date = |layout: &Layout| Some((layout.version, snapshot.dates(layout.version).decided_ms?));
         let mut gossip = Gossip {
             decided_ms: layouts.iter().filter_map(date).collect(),
             layouts,
-            ..Gossip::summary(known)
+            ..Gossip::summary(snapshot)
         };
-        if gossip.heard != self.heard {
-            gossip.announcements =
-                announcements_for_message(known.heard().announcements().filter(may_be_missing).collect(), rotation);
+        if gossip.announcements_digest != self.announcements_digest {
+            gossip.announcements = announcements_for_message(
+                snapshot
+                    .announcements()
+                    .announcements()
+                    .filter(may_be_missing)
+                    .collect(),
+                rotation,
+            );
         }
         gossip
     }
 
     /// Whether the sender does not know this node's newest layout.
-    pub(crate) fn is_behind(&self, known: &LayoutSnapshot) -> bool {
-        self.newest < known.newest()
+    pub(crate) fn is_behind(&self, snapshot: &LayoutSnapshot) -> bool {
+        self.newest < snapshot.newest()
     }
 
     /// Whether the sender may be missing a layout or an announcement.
-    fn is_missing_knowledge(&self, known: &LayoutSnapshot) -> bool {
-        self.is_behind(known) || self.heard != known.digests().total
+    fn is_missing_knowledge(&self, snapshot: &LayoutSnapshot) -> bool {
+        self.is_behind(snapshot) || self.announcements_digest != snapshot.digests().total
     }
 }
 
 /// The leading layouts that fit into one message; at least one.
-fn layouts_for_message<'a>(all: impl Iterator<Item = &'a Layout>) -> Vec<Layout> {
+fn layouts_for_message<'a>(layouts: impl Iterator<Item = &'a Layout>) -> Vec<Layout> {
     const LAYOUTS_MAX_BYTES: usize = 256 << 10;
     let mut bytes = 0;
     let fits = |layout: &&Layout| {
@@ -166,15 +177,16 @@ fn layouts_for_message<'a>(all: impl Iterator<Item = &'a Layout>) -> Vec<Layout>
         bytes += encode(*layout).len();
         is_first || bytes <= LAYOUTS_MAX_BYTES
     };
-    all.take_while(fits).cloned().collect()
+    layouts.take_while(fits).cloned().collect()
 }
 
 /// The announcements that fit into one message, starting at an offset that rotates with `rotation`.
-fn announcements_for_message(all: Vec<Announcement>, rotation: usize) -> Vec<Announcement> {
+fn announcements_for_message(announcements: Vec<Announcement>, rotation: usize) -> Vec<Announcement> {
     const ANNOUNCEMENTS_MAX: usize = 30_000;
-    let count = all.len();
+    let count = announcements.len();
     let start = rotation.wrapping_mul(ANNOUNCEMENTS_MAX) % count.max(1);
-    all.into_iter()
+    announcements
+        .into_iter()
         .cycle()
         .skip(start)
         .take(count.min(ANNOUNCEMENTS_MAX))
@@ -182,8 +194,8 @@ fn announcements_for_message(all: Vec<Announcement>, rotation: usize) -> Vec<Ann
 }
 
 /// Whether the peer knows a newer layout than this node.
-fn is_behind_peer(known: &LayoutSnapshot, remote: &Gossip) -> bool {
-    known.newest() < remote.newest
+fn is_behind_peer(snapshot: &LayoutSnapshot, remote: &Gossip) -> bool {
+    snapshot.newest() < remote.newest
 }
 
 impl Layouts {
@@ -214,13 +226,21 @@ impl Layouts {
     }
 
     /// Resolves a conflict: the node with the lower decree is fenced, and the other node ignores its layouts.
-    fn resolve_conflict(&self, version: LayoutVersion, theirs: Decree) {
-        let known = self.now();
-        if theirs <= known.decree || known.overruled.is_some_and(|overruled| theirs <= overruled.theirs) {
+    fn resolve_conflict(&self, version: LayoutVersion, peer_decree: Decree) {
+        let snapshot = self.now();
+        if peer_decree <= snapshot.decree
+            || snapshot
+                .overruled
+                .is_some_and(|overruled| peer_decree <= overruled.theirs)
+        {
             return;
         }
-        let ours = known.decree.epoch;
-        self.overrule(Overruled { version, ours, theirs });
+        let own_epoch = snapshot.decree.epoch;
+        self.overrule(Overruled {
+            version,
+            ours: own_epoch,
+            theirs: peer_decree,
+        });
         if let Some(fenced) = self.now().fenced() {
             tracing::error!("{fenced}");
         }
@@ -234,7 +254,7 @@ impl Layouts {
         let learned = self.learn(&gossip.layouts, decided_ms);
         learned.and_then(|()| self.check_for_conflict(gossip))?;
         // Announcements for layouts that this node does not know yet will be sent again.
-        self.hear_synced(&gossip.announcements)
+        self.record_announcements(&gossip.announcements)
     }
 }
 
@@ -267,14 +287,17 @@ impl LayoutServer<'_> {
         let response = match request {
             LayoutRequest::Gossip(remote) => {
                 layouts.apply_gossip_request(&remote)?;
-                LayoutResponse::Gossip(remote.delta_for_sender(&layouts.now(), layouts.next_turn()))
+                LayoutResponse::Gossip(remote.delta_for_sender(&layouts.now(), layouts.next_rotation()))
             }
-            LayoutRequest::Ranges(remote, theirs) => {
+            LayoutRequest::Ranges(remote, peer_digests) => {
                 layouts.apply_gossip_request(&remote)?;
-                let (gossip, ours) = remote.delta_in_ranges(&theirs, &layouts.now(), layouts.next_turn());
-                LayoutResponse::Ranges(gossip, ours)
+                let (gossip, own_digests) =
+                    remote.delta_in_ranges(&peer_digests, &layouts.now(), layouts.next_rotation());
+                LayoutResponse::Ranges(gossip, own_digests)
             }
-            LayoutRequest::Elect(version, after, vote) => self.serve_election(version, after, &vote).await?,
+            LayoutRequest::Elect(version, predecessor, elector_request) => {
+                self.serve_election(version, predecessor, &elector_request).await?
+            }
             // A node whose row store has failed has no replicas to report on.
             LayoutRequest::Evidence | LayoutRequest::BriefEvidence if self.replica.cells().check().is_err() => {
                 LayoutResponse::Nothing
@@ -282,9 +305,9 @@ impl LayoutServer<'_> {
             LayoutRequest::Evidence | LayoutRequest::BriefEvidence => {
                 self.replica.digests().spot_check_blocks().await;
                 let mut report = ReplicaReport {
-                    is_old_copy: self.replica.standing().is_some_and(PeerTrust::is_stale),
+                    is_old_copy: self.replica.peer_trust().is_some_and(PeerTrust::is_stale),
                     disk_away: self.replica.block_store().has_unavailable_disk(),
-                    ..self.replica.repairs().evidence(&self.replica.env, &layouts.now())
+                    ..self.replica.repairs().replica_report(&self.replica.env, &layouts.now())
                 };
                 if request == LayoutRequest::BriefEvidence {
                     report.held.clear();
@@ -301,46 +324,50 @@ impl LayoutServer<'_> {
     async fn serve_election(
         &self,
         version: LayoutVersion,
-        after: LayoutMark,
+        predecessor: LayoutMark,
         request: &Request<Layout>,
     ) -> Result<LayoutResponse, LayoutsError> {
-        let (layouts, known) = (self.replica.layouts(), self.replica.layouts().now());
-        if version == known.newest().next() && after != known.mark() {
-            return Ok(LayoutResponse::Gossip(Gossip::summary(&known)));
+        let (layouts, snapshot) = (self.replica.layouts(), self.replica.layouts().now());
+        if version == snapshot.newest().next() && predecessor != snapshot.mark() {
+            return Ok(LayoutResponse::Gossip(Gossip::summary(&snapshot)));
         }
-        if version != known.newest().next() {
+        if version != snapshot.newest().next() {
             let remote = Gossip {
                 newest: LayoutVersion(version.0.saturating_sub(1)),
-                ..Gossip::summary(&known)
+                ..Gossip::summary(&snapshot)
             };
             return Ok(LayoutResponse::Gossip(
-                remote.delta_for_sender(&known, layouts.next_turn()),
+                remote.delta_for_sender(&snapshot, layouts.next_rotation()),
             ));
         }
-        let is_trusted = match self.replica.standing() {
-            Some(standing) => standing.is_accepted().await && !standing.is_refused(),
+        let is_trusted = match self.replica.peer_trust() {
+            Some(peer_trust) => peer_trust.is_accepted().await && !peer_trust.is_refused(),
             None => true,
         };
-        let is_elector = known
+        let is_elector = snapshot
             .peer
             .knowledge
             .newest()
-            .is_some_and(|newest| newest.member(known.peer.me).is_some());
+            .is_some_and(|newest| newest.member(snapshot.peer.me).is_some());
         // The vote in a decided election can have been removed.
         let is_decided = version <= layouts.now().newest();
-        if !is_trusted || !is_elector || is_decided || known.fenced().is_some() {
+        if !is_trusted || !is_elector || is_decided || snapshot.fenced().is_some() {
             return Ok(LayoutResponse::Nothing);
         }
         let (reply, position) = layouts.serve_election(version, request)?;
-        self.replica.cells().durable(position).await.map_err(|_| closed())?;
+        self.replica
+            .cells()
+            .durable(position)
+            .await
+            .map_err(|_| row_store_failed())?;
         if let Some(recorder) = self.replica.recorder() {
-            recorder.durable(position);
+            recorder.record_durable(position);
         }
         Ok(LayoutResponse::Elector(reply))
     }
 }
 
-fn closed() -> LayoutsError {
+fn row_store_failed() -> LayoutsError {
     LayoutsError::Rows(trellis_storage::RowsError::Closed("the row store failed".to_owned()))
 }
 
@@ -353,7 +380,7 @@ impl Calls {
             true => LayoutRequest::Ranges(gossip, Vec::new()),
             false => LayoutRequest::Gossip(gossip),
         };
-        let mut before = None;
+        let mut previous_versions = None;
         loop {
             let (remote, ranges) = match self.send_layout_request(node, &request).await? {
                 LayoutResponse::Gossip(remote) => (remote, None),
@@ -363,20 +390,22 @@ impl Calls {
             if !self.apply_gossip(&remote) {
                 return None;
             }
-            let known = self.layouts().now();
-            let now = Some((known.newest(), remote.newest));
-            let is_first = before.is_none();
-            if !remote.is_missing_knowledge(&known) && !is_behind_peer(&known, &remote) || now == before && !is_first {
+            let snapshot = self.layouts().now();
+            let versions = Some((snapshot.newest(), remote.newest));
+            let is_first = previous_versions.is_none();
+            if !remote.is_missing_knowledge(&snapshot) && !is_behind_peer(&snapshot, &remote)
+                || versions == previous_versions && !is_first
+            {
                 return Some(remote.newest);
             }
-            before = now;
-            let rotation = self.layouts().next_turn();
+            previous_versions = versions;
+            let rotation = self.layouts().next_rotation();
             request = match ranges {
-                Some(theirs) => {
-                    let (gossip, ours) = remote.delta_in_ranges(&theirs, &known, rotation);
-                    LayoutRequest::Ranges(gossip, ours)
+                Some(peer_digests) => {
+                    let (gossip, own_digests) = remote.delta_in_ranges(&peer_digests, &snapshot, rotation);
+                    LayoutRequest::Ranges(gossip, own_digests)
                 }
-                None => LayoutRequest::Gossip(remote.delta_for_sender(&known, rotation)),
+                None => LayoutRequest::Gossip(remote.delta_for_sender(&snapshot, rotation)),
             };
         }
     }

@@ -6,6 +6,8 @@
 //! background workers.
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
+//!
+//! `docs/concepts/glossary.md` defines the terms of this crate, such as *view*, *stamp* and *gate*.
 
 pub mod anti_entropy;
 pub mod bandwidth;
@@ -18,6 +20,7 @@ pub(crate) mod event_peers;
 pub mod events;
 pub mod first_layout;
 pub mod folder;
+mod former_names;
 pub mod gc;
 pub mod gossip;
 pub mod health;
@@ -78,12 +81,12 @@ pub use health::redundancy::{
 pub use health::traffic::{NodeHistory, TrafficReply, traffic_of_peers};
 pub use health::workers::worker_reports;
 pub use inventory::contact::Absence;
+pub use inventory::copy_counter::CopyCounter;
 pub use inventory::corrupt::CorruptRows;
 pub use inventory::disks::{DiskContents, DiskProbe, DiskReport, DiskState};
-pub use inventory::evidence::{RepairState, ReplicaReport};
 pub use inventory::lost::LostBlocks;
-pub use inventory::moves::CopyCounter;
 pub use inventory::recovery::RecoveryStage;
+pub use inventory::repair_state::{RepairState, ReplicaReport};
 pub use inventory::traffic::{INTERVAL_MS, INTERVALS, Sample};
 pub use inventory::workers::{PartitionWork, WorkProgress, Worker, WorkerError, WorkerReport, WorkerState, Workers};
 pub use layouts::dates::Dates;

@@ -6,6 +6,9 @@
 //! row, because they must never be turned off. Derived rows are computed again, including the current row of a
 //! versioned key, attempt logs and bucket names. Gates, fences, block references and marks stay corrupt until the node
 //! restores them. Other lost rows are dropped, because no request can replace them.
+//!
+//! A *salvage* copies what is still readable into a new store, while the node is stopped. A row's *head* is the row
+//! without its inline body. `docs/concepts/glossary.md` defines gates, fences and references.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,7 +70,7 @@ pub struct Salvaged {
 type Sink<'a> = dyn FnMut(Bytes, Bytes) -> Result<(), RowsError> + 'a;
 
 struct Salvage<'a> {
-    remains: &'a Remains,
+    damaged_store: &'a Remains,
     put: &'a mut Sink<'a>,
     buckets: BTreeMap<BucketId, String>,
     /// The bucket of each shard. The fields below use the IDs under which rows are stored.
@@ -91,10 +94,10 @@ struct Salvage<'a> {
     lost_items: BTreeSet<Vec<u8>>,
 }
 
-/// Passes every row to keep to `put`.
-pub fn salvage<'a>(remains: &'a Remains, put: &'a mut Sink<'a>) -> Result<Salvaged, SalvageError> {
+/// Passes every row that the new store keeps to `put`.
+pub fn salvage<'a>(damaged_store: &'a Remains, put: &'a mut Sink<'a>) -> Result<Salvaged, SalvageError> {
     let mut salvage = Salvage {
-        remains,
+        damaged_store,
         put,
         buckets: BTreeMap::new(),
         shards: BTreeMap::new(),
@@ -110,15 +113,15 @@ pub fn salvage<'a>(remains: &'a Remains, put: &'a mut Sink<'a>) -> Result<Salvag
     };
     // Layouts form a chain. Without one of them the node starts from the first layout, and learns the others again.
     let mut has_layouts = true;
-    for_each_key(remains, &[LAYOUTS], |key| {
-        has_layouts &= !is_knowledge(key) || remains.get(key)? != Some(Remnant::Lost);
+    for_each_key(damaged_store, &[LAYOUTS], |key| {
+        has_layouts &= !is_knowledge(key) || damaged_store.get(key)? != Some(Remnant::Lost);
         Ok(())
     })?;
-    for_each_key(remains, &[], |key| match key.first() {
+    for_each_key(damaged_store, &[], |key| match key.first() {
         Some(&(INLINE_BODIES | TALLIES | CORRUPT_KEYS)) => Ok(()),
         Some(&LAYOUTS) if !has_layouts => Ok(()),
         _ if key == COUNTED_AT => Ok(()),
-        _ => salvage.row(key),
+        _ => salvage.salvage_row(key),
     })?;
     salvage.replace_settings()?;
     salvage.rebuild_names()?;
@@ -126,13 +129,13 @@ pub fn salvage<'a>(remains: &'a Remains, put: &'a mut Sink<'a>) -> Result<Salvag
 }
 
 fn for_each_key(
-    remains: &Remains,
+    damaged_store: &Remains,
     prefix: &[u8],
     mut visit: impl FnMut(&Bytes) -> Result<(), SalvageError>,
 ) -> Result<(), SalvageError> {
     let mut from = prefix.to_vec();
     loop {
-        let mut keys = remains.keys(&from, PAGE_KEYS)?;
+        let mut keys = damaged_store.keys(&from, PAGE_KEYS)?;
         keys.retain(|key| key.starts_with(prefix));
         keys.iter().try_for_each(&mut visit)?;
         match keys.last() {
@@ -163,41 +166,41 @@ fn rebuilt(row: Row) -> Bytes {
 }
 
 impl Salvage<'_> {
-    fn row(&mut self, stored: &Bytes) -> Result<(), SalvageError> {
-        match (self.remains.get(stored)?, register_of(stored)) {
+    fn salvage_row(&mut self, physical_key: &Bytes) -> Result<(), SalvageError> {
+        match (self.damaged_store.get(physical_key)?, register_of(physical_key)) {
             (None, _) => {}
-            (Some(Remnant::Value(value)), None) => (self.put)(stored.clone(), value)?,
-            (Some(Remnant::Value(head)), Some((epoch, key))) => self.register(epoch, key, head)?,
+            (Some(Remnant::Value(value)), None) => (self.put)(physical_key.clone(), value)?,
+            (Some(Remnant::Value(head)), Some((epoch, key))) => self.salvage_register(epoch, key, head)?,
             // The repair of a corrupt row rebuilds it from the item's other rows, where that is possible.
-            (Some(Remnant::Lost), None) if stored.first().is_some_and(|table| ITEM_TABLES.contains(table)) => {
-                let value_of = item_of(stored).filter(|_| stored[0] == ITEM_VALUES);
-                self.lost_items.extend(value_of.map(<[u8]>::to_vec));
-                (self.put)(stored.clone(), Bytes::from_static(CORRUPT_VALUE))?;
-                (self.put)(corrupt_key(stored), Bytes::new())?;
+            (Some(Remnant::Lost), None) if physical_key.first().is_some_and(|table| ITEM_TABLES.contains(table)) => {
+                let damaged_item = item_of(physical_key).filter(|_| physical_key[0] == ITEM_VALUES);
+                self.lost_items.extend(damaged_item.map(<[u8]>::to_vec));
+                (self.put)(physical_key.clone(), Bytes::from_static(CORRUPT_VALUE))?;
+                (self.put)(corrupt_key(physical_key), Bytes::new())?;
             }
             // Without its reference, a live block would be collected. The node replaces these rows after it has
             // started.
-            (Some(Remnant::Lost), None) if matches!(stored.first(), Some(&(BLOCK_REFERENCES | BLOCK_MARKS))) => {
+            (Some(Remnant::Lost), None) if matches!(physical_key.first(), Some(&(BLOCK_REFERENCES | BLOCK_MARKS))) => {
                 self.lost.push(None);
-                (self.put)(stored.clone(), Bytes::from_static(CORRUPT_VALUE))?;
-                (self.put)(corrupt_key(stored), Bytes::new())?;
+                (self.put)(physical_key.clone(), Bytes::from_static(CORRUPT_VALUE))?;
+                (self.put)(corrupt_key(physical_key), Bytes::new())?;
             }
             (Some(Remnant::Lost), None) => {
                 self.lost.push(None);
                 // Only the presence of a mark matters.
-                if stored.first() == Some(&DISAGREEMENTS) {
-                    (self.put)(stored.clone(), encode(&()))?;
+                if physical_key.first() == Some(&DISAGREEMENTS) {
+                    (self.put)(physical_key.clone(), encode(&()))?;
                 }
             }
             (Some(Remnant::Lost), Some((epoch, key))) => {
                 self.lost.push(Some(key.to_vec()));
                 match key.first() {
                     Some(b'o' | b'v' | b'f' | b'g') => {
-                        (self.put)(stored.clone(), Bytes::from_static(CORRUPT_VALUE))?;
-                        (self.put)(corrupt_key(stored), Bytes::new())?;
+                        (self.put)(physical_key.clone(), Bytes::from_static(CORRUPT_VALUE))?;
+                        (self.put)(corrupt_key(physical_key), Bytes::new())?;
                     }
                     Some(b'l') => self.rebuild_attempt_log(epoch, key)?,
-                    Some(b'n') => self.lost_names.push(stored.clone()),
+                    Some(b'n') => self.lost_names.push(physical_key.clone()),
                     _ => _ = self.drop_if_current(epoch, key)?,
                 }
             }
@@ -205,7 +208,8 @@ impl Salvage<'_> {
         Ok(())
     }
 
-    fn register(&mut self, epoch: PartitionEpoch, key: &[u8], head: Bytes) -> Result<(), SalvageError> {
+    /// Salvages a register whose head is intact, and collects what it shows about its bucket.
+    fn salvage_register(&mut self, epoch: PartitionEpoch, key: &[u8], head: Bytes) -> Result<(), SalvageError> {
         let mut cell: Cell<Row> = decode(&head).unwrap_or_default();
         if let Some(row) = live_mut(&mut cell) {
             if let Some((bucket, id)) = row.bucket().zip(key.get(1..).and_then(|id| id.try_into().ok())) {
@@ -221,8 +225,8 @@ impl Salvage<'_> {
                 self.shards
                     .extend(map.gates().into_iter().map(|shard| (shard, map.bucket())));
             }
-            self.note_versioning(key, row);
-            if self.body(epoch, key, row.body_digest())? {
+            self.record_versioning(key, row);
+            if self.salvage_body(epoch, key, row.body_digest())? {
                 let is_object = row.object().is_some() && !key.starts_with(b"c");
                 if let Some(bucket) = bucket_of(key).filter(|_| is_object) {
                     *self.objects.entry(bucket).or_default() += 1;
@@ -253,17 +257,18 @@ impl Salvage<'_> {
         Ok(true)
     }
 
-    /// Lists every version that stores the log's object, or may do so. Without the log, its blocks would be collected.
+    /// Rebuilds a lost attempt log from every version that stores its object, or may do so. Without the log, the
+    /// object's blocks would be collected.
     fn rebuild_attempt_log(&mut self, epoch: PartitionEpoch, log: &[u8]) -> Result<(), SalvageError> {
         let (Some(key), Some(object)) = (VersionedKey::of_attempt_log(log, 0), log.last_chunk()) else {
             return Ok(());
         };
-        let (remains, object, mut attempts) = (self.remains, row::VersionId(*object), Vec::new());
-        let mut visit = |stored: &Bytes| -> Result<(), SalvageError> {
-            let Some((_, RowId::Version(id))) = VersionedKey::of_row(&stored[PREFIX_BYTES..], 0) else {
+        let (damaged_store, object, mut attempts) = (self.damaged_store, row::VersionId(*object), Vec::new());
+        let mut visit = |physical_key: &Bytes| -> Result<(), SalvageError> {
+            let Some((_, RowId::Version(id))) = VersionedKey::of_row(&physical_key[PREFIX_BYTES..], 0) else {
                 return Ok(());
             };
-            let stamp = match remains.get(stored)? {
+            let stamp = match damaged_store.get(physical_key)? {
                 Some(Remnant::Value(head)) => {
                     let mut cell: Cell<Row> = decode(&head).unwrap_or_default();
                     let row = live_mut(&mut cell).filter(|row| row.names(object));
@@ -276,7 +281,7 @@ impl Salvage<'_> {
             Ok(())
         };
         visit(&physical(HEADS, epoch, &key.version(VersionId::Null).key))?;
-        for_each_key(remains, &physical(HEADS, epoch, &key.versions()), visit)?;
+        for_each_key(damaged_store, &physical(HEADS, epoch, &key.versions()), visit)?;
         let rebuilt = rebuilt(Row::AttemptLog(AttemptLog { object, attempts }));
         Ok((self.put)(physical(HEADS, epoch, log), rebuilt)?)
     }
@@ -284,19 +289,20 @@ impl Salvage<'_> {
     /// Gives each lost name to the bucket that was created under it, unless that bucket has another name. An
     /// interrupted creation can leave a second candidate, which is empty.
     fn rebuild_names(&mut self) -> Result<(), SalvageError> {
-        for stored in std::mem::take(&mut self.lost_names) {
-            let is_candidate =
-                |id: &BucketId| !self.named.contains(id) && self.buckets[id].as_bytes() == &stored[PREFIX_BYTES + 1..];
+        for physical_key in std::mem::take(&mut self.lost_names) {
+            let is_candidate = |id: &BucketId| {
+                !self.named.contains(id) && self.buckets[id].as_bytes() == &physical_key[PREFIX_BYTES + 1..]
+            };
             let has_objects = |id: &BucketId| self.objects.keys().any(|shard| self.bucket_of_shard(*shard) == *id);
             let candidates = self.created_ms.iter().filter(|(id, _)| is_candidate(id));
             if let Some((&bucket, _)) = candidates.max_by_key(|(id, created_ms)| (has_objects(id), **created_ms)) {
-                (self.put)(stored, rebuilt(Row::Name(BucketName { bucket })))?;
+                (self.put)(physical_key, rebuilt(Row::Name(BucketName { bucket })))?;
             }
         }
         Ok(())
     }
 
-    fn note_versioning(&mut self, key: &[u8], row: &Row) {
+    fn record_versioning(&mut self, key: &[u8], row: &Row) {
         let Some(bucket) = key.get(1..).and_then(<[u8]>::first_chunk).copied().map(BucketId) else {
             return;
         };
@@ -356,11 +362,16 @@ impl Salvage<'_> {
 
     /// Keeps the inline body with this digest. Returns false if it is lost: the body of an earlier version may have
     /// taken its place.
-    fn body(&mut self, epoch: PartitionEpoch, key: &[u8], digest: Option<BlockName>) -> Result<bool, SalvageError> {
+    fn salvage_body(
+        &mut self,
+        epoch: PartitionEpoch,
+        key: &[u8],
+        digest: Option<BlockName>,
+    ) -> Result<bool, SalvageError> {
         let Some(digest) = digest else { return Ok(true) };
-        let stored = physical(INLINE_BODIES, epoch, key);
-        match self.remains.get(&stored)? {
-            Some(Remnant::Value(body)) if BlockName::of(&body) == digest => (self.put)(stored, body)?,
+        let physical_key = physical(INLINE_BODIES, epoch, key);
+        match self.damaged_store.get(&physical_key)? {
+            Some(Remnant::Value(body)) if BlockName::of(&body) == digest => (self.put)(physical_key, body)?,
             Some(Remnant::Value(_) | Remnant::Lost) | None => return Ok(false),
         }
         Ok(true)
@@ -368,9 +379,9 @@ impl Salvage<'_> {
 
     fn finish(self) -> Salvaged {
         let name = |key: &[u8]| {
-            let settings_of = || Some(BucketId(key.strip_prefix(b"b")?.try_into().ok()?));
+            let bucket_of_settings = || Some(BucketId(key.strip_prefix(b"b")?.try_into().ok()?));
             self.buckets
-                .get(&self.bucket_of_shard(bucket_of(key).or_else(settings_of)?))
+                .get(&self.bucket_of_shard(bucket_of(key).or_else(bucket_of_settings)?))
                 .map(String::as_str)
         };
         let describe = |key: &Option<Vec<u8>>| describe(key.as_deref(), key.as_deref().and_then(name));

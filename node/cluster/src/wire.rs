@@ -1,6 +1,9 @@
 //! Encoding of messages and rows: a version byte, then postcard.
 //!
 //! Nodes send and store the same types that the model checker explores. Decoding rejects unknown versions.
+//!
+//! A *data format* is the number of the set of row kinds that a release can read, and a *link version* is that of its
+//! messages (`docs/development/format-changes.md`).
 
 use std::collections::BTreeMap;
 
@@ -238,9 +241,9 @@ pub fn assert_encoding_round_trip<T: Serialize + DeserializeOwned + PartialEq + 
     cut: usize,
 ) {
     let bytes = encode(value);
-    let read = decode::<T>(&bytes).expect("a freshly encoded value can be decoded");
-    assert_eq!(read, *value);
-    assert_eq!(encode(&read), bytes);
+    let decoded = decode::<T>(&bytes).expect("a freshly encoded value can be decoded");
+    assert_eq!(decoded, *value);
+    assert_eq!(encode(&decoded), bytes);
     let truncated = decode::<T>(&bytes[..cut % bytes.len()]);
     assert!(truncated.is_err(), "a truncated encoding was accepted: {truncated:?}");
 }

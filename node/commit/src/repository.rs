@@ -26,20 +26,20 @@ pub(crate) fn head(root: &Path, archived: &str) -> Head {
     }
     // In a linked worktree or a submodule, `.git` is a file that names the directory.
     let linked = read(&root.join(".git")).and_then(|text| Some(root.join(text.strip_prefix("gitdir: ")?)));
-    let own = linked.unwrap_or_else(|| root.join(".git"));
-    let Some(head) = read(&own.join("HEAD")) else {
+    let git_dir = linked.unwrap_or_else(|| root.join(".git"));
+    let Some(head) = read(&git_dir.join("HEAD")) else {
         return Head::default();
     };
-    let common = read(&own.join("commondir")).map_or_else(|| own.clone(), |path| own.join(path));
+    let common_dir = read(&git_dir.join("commondir")).map_or_else(|| git_dir.clone(), |path| git_dir.join(path));
     // The log also changes when a commit turns a packed reference into a file that did not exist before.
-    let mut files = Vec::from(["HEAD", "logs/HEAD", "reftable/tables.list"].map(|name| own.join(name)));
+    let mut files = Vec::from(["HEAD", "logs/HEAD", "reftable/tables.list"].map(|name| git_dir.join(name)));
     let commit = match head.strip_prefix("ref: ") {
         None => Some(head),
         Some(name) => {
-            let (loose, packed) = (common.join(name), common.join("packed-refs"));
+            let (loose, packed) = (common_dir.join(name), common_dir.join("packed-refs"));
             let commit = read(&loose).or_else(|| find_packed(&read(&packed)?, name));
             files.extend([loose, packed]);
-            commit.or_else(|| query_git(&own))
+            commit.or_else(|| query_git(&git_dir))
         }
     };
     files.retain(|file| fs::File::open(file).is_ok());
@@ -55,7 +55,8 @@ fn find_packed(references: &str, name: &str) -> Option<String> {
     Some(hash.to_owned())
 }
 
-/// For repositories that store their references in the binary `reftable` format.
+/// Runs `git` to resolve `HEAD`. This is needed for repositories that store their references in the binary `reftable`
+/// format.
 fn query_git(directory: &Path) -> Option<String> {
     let mut git = Command::new("git");
     git.arg("--git-dir").arg(directory).args(["rev-parse", "HEAD"]);

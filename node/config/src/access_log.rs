@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::macros::format_description;
 use tracing::warn;
+
 use trellis_s3api::front::RequestRecord;
 
 /// The maximum number of buffered lines. Further lines are dropped, so that a slow reader never delays clients.
@@ -35,7 +36,7 @@ pub(crate) type RequestLog = Arc<dyn Fn(RequestRecord) + Send + Sync>;
 impl AccessLog {
     /// Starts the writer thread, unless the log is disabled.
     pub fn open(self) -> Option<RequestLog> {
-        let line = match self {
+        let format_line = match self {
             AccessLog::Off => return None,
             AccessLog::Text => text,
             AccessLog::Json => json,
@@ -47,14 +48,14 @@ impl AccessLog {
             return None;
         }
         let is_behind = AtomicBool::new(false);
-        Some(Arc::new(move |record| send(&sender, line(&record), &is_behind)))
+        Some(Arc::new(move |record| send(&sender, format_line(&record), &is_behind)))
     }
 }
 
 /// Queues a line, or drops it if the queue is full. Warns only about the first of consecutive drops.
 fn send(sender: &SyncSender<String>, line: String, is_behind: &AtomicBool) {
-    let lost = matches!(sender.try_send(line), Err(TrySendError::Full(_)));
-    if lost != is_behind.swap(lost, Ordering::Relaxed) && lost {
+    let is_dropped = matches!(sender.try_send(line), Err(TrySendError::Full(_)));
+    if is_dropped != is_behind.swap(is_dropped, Ordering::Relaxed) && is_dropped {
         warn!("access log lines were dropped because standard output is not being read");
     }
 }
@@ -109,16 +110,16 @@ fn text(record: &RequestRecord) -> String {
 /// Escapes quotes, backslashes and all bytes other than printable ASCII as `\xHH`, like nginx, so that a client cannot
 /// end a line or a quoted field.
 fn escape(text: &str) -> String {
-    let mut escape = String::with_capacity(text.len());
+    let mut escaped = String::with_capacity(text.len());
     for byte in text.bytes() {
         if matches!(byte, b' '..=b'~') && !b"\"\\".contains(&byte) {
-            escape.push(char::from(byte));
+            escaped.push(char::from(byte));
         } else {
             // Writing to a string cannot fail.
-            let _ = write!(escape, "\\x{byte:02X}");
+            let _ = write!(escaped, "\\x{byte:02X}");
         }
     }
-    escape
+    escaped
 }
 
 /// One line of the JSON format. Unknown values are `null`.
@@ -170,9 +171,11 @@ fn json(record: &RequestRecord) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::time::Duration;
+
     use trellis_s3api::front::WallTime;
+
+    use super::*;
 
     fn record() -> RequestRecord {
         RequestRecord {
@@ -208,12 +211,12 @@ mod tests {
     fn json_line_escapes_client_input() {
         let line = json(&record());
         assert_eq!(line.matches('\n').count(), 1);
-        let read: serde_json::Value = serde_json::from_str(&line).unwrap();
+        let parsed: serde_json::Value = serde_json::from_str(&line).unwrap();
         assert_eq!(
-            (read["key"].as_str(), read["took_ms"].as_u64()),
+            (parsed["key"].as_str(), parsed["took_ms"].as_u64()),
             (Some("a\nb"), Some(12))
         );
-        assert_eq!(read["time"], "2013-05-24T00:00:00Z");
+        assert_eq!(parsed["time"], "2013-05-24T00:00:00Z");
     }
 
     #[test]

@@ -1,9 +1,10 @@
 //! The addresses at which nodes are dialed.
 
 use serde::{Deserialize, Serialize};
+
 use trellis_cluster::folder::NodeName;
 
-/// A host name of 253 bytes, a colon and a port.
+/// The maximum length of an address: a host name of 253 bytes, a colon and a port.
 const ADDRESS_MAX_BYTES: usize = 260;
 
 /// A possible address of a node, from the configuration or from an operator. The node has not confirmed it.
@@ -18,6 +19,6 @@ pub struct Hint {
 /// Whether `text` has the form `host:port`.
 pub fn is_address(text: &str) -> bool {
     let (host, port) = text.rsplit_once(':').unwrap_or_default();
-    let is_plain = text.len() <= ADDRESS_MAX_BYTES && text.chars().all(|c| c.is_ascii_graphic());
-    is_plain && !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0)
+    let is_printable = text.len() <= ADDRESS_MAX_BYTES && text.chars().all(|c| c.is_ascii_graphic());
+    is_printable && !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0)
 }

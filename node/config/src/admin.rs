@@ -44,7 +44,7 @@ impl<'de> Deserialize<'de> for AdminListen {
 impl Config {
     /// Whether the node may bind the default admin port. It may not if `admin.listen` is set, or if several nodes share
     /// a machine, because another node may need that port.
-    pub fn may_take_admin_port(&self) -> bool {
+    pub fn may_bind_default_admin_port(&self) -> bool {
         self.admin.listen.is_none() && !shares_a_machine(&self.initial_layout)
     }
 }
@@ -52,10 +52,10 @@ impl Config {
 fn shares_a_machine(layout: &InitialLayout) -> bool {
     let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
     let mut hosts: Vec<String> = layout.nodes.iter().filter_map(|node| host(&node.address)).collect();
-    let all = hosts.len();
+    let node_count = hosts.len();
     hosts.sort();
     hosts.dedup();
-    hosts.len() < all
+    hosts.len() < node_count
 }
 
 #[cfg(test)]
@@ -64,12 +64,12 @@ mod tests {
 
     #[test]
     fn admin_listen_is_off_an_address_or_unset() {
-        let read = |text: &str| toml::from_str::<AdminConfig>(text).map(|config| config.listen);
-        assert_eq!(read("").unwrap(), None);
-        assert_eq!(read("listen = \"off\"").unwrap(), Some(AdminListen::Off));
+        let parse = |text: &str| toml::from_str::<AdminConfig>(text).map(|config| config.listen);
+        assert_eq!(parse("").unwrap(), None);
+        assert_eq!(parse("listen = \"off\"").unwrap(), Some(AdminListen::Off));
         let address = AdminListen::At("[::1]:7".parse().unwrap());
-        assert_eq!(read("listen = \"[::1]:7\"").unwrap(), Some(address));
-        let error = read("listen = \"3904\"").unwrap_err().to_string();
+        assert_eq!(parse("listen = \"[::1]:7\"").unwrap(), Some(address));
+        let error = parse("listen = \"3904\"").unwrap_err().to_string();
         assert!(error.contains("127.0.0.1:3900") && error.contains("\"off\""), "{error}");
     }
 }

@@ -8,12 +8,12 @@ use trellis_store::NewKey;
 
 /// Writes a client's variables, to be loaded with `set -a; . FILE`. Only the owner can read the file.
 pub fn write(path: &Path, key: &NewKey, endpoint: &str, region: &str) -> Result<(), SecretFileError> {
-    write_trusting(path, key, endpoint, region, None)
+    write_with_ca_bundle(path, key, endpoint, region, None)
 }
 
 /// Like [`write()`], but can also set `AWS_CA_BUNDLE`, for an endpoint whose certificate authority clients do not trust
 /// by default.
-pub fn write_trusting(
+pub fn write_with_ca_bundle(
     path: &Path,
     key: &NewKey,
     endpoint: &str,
@@ -59,8 +59,9 @@ fn variable(text: &str, name: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::{prop_assert_eq, proptest};
+
+    use super::*;
 
     proptest! {
         /// Covers the characters of generated keys, and base64, which imported secrets often use.
@@ -70,8 +71,8 @@ mod tests {
             let path = home.path().join("credentials.env");
             let key = NewKey { id: AccessKey(id), secret: Secret(secret) };
             write(&path, &key, "http://127.0.0.1:3900", "us-east-1").unwrap();
-            let found = read(&path).unwrap().unwrap();
-            prop_assert_eq!((found.id, found.secret.0), (key.id, key.secret.0));
+            let stored = read(&path).unwrap().unwrap();
+            prop_assert_eq!((stored.id, stored.secret.0), (key.id, key.secret.0));
         }
     }
 
@@ -85,10 +86,10 @@ mod tests {
             secret: Secret("hidden".to_owned()),
         };
         write(&path, &key, "http://127.0.0.1:3900", "us-east-1").unwrap();
-        let found = read(&path).unwrap().unwrap();
-        assert_eq!((found.id, found.secret), (key.id, key.secret));
-        let by_hand = "# mine\nexport AWS_ACCESS_KEY_ID=\"A\"\nAWS_SECRET_ACCESS_KEY='B'\n";
-        secret_file::write(&path, by_hand.as_bytes()).unwrap();
+        let stored = read(&path).unwrap().unwrap();
+        assert_eq!((stored.id, stored.secret), (key.id, key.secret));
+        let handwritten = "# mine\nexport AWS_ACCESS_KEY_ID=\"A\"\nAWS_SECRET_ACCESS_KEY='B'\n";
+        secret_file::write(&path, handwritten.as_bytes()).unwrap();
         assert_eq!(read(&path).unwrap().unwrap().secret.0, "B");
         secret_file::write(&path, b"AWS_ACCESS_KEY_ID=A\n").unwrap();
         assert!(matches!(read(&path), Err(SecretFileError::Malformed { .. })));

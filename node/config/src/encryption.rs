@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+
 use trellis_s3api::settings::encryption::{Defaults, InvalidDefaults};
 
 /// The `[encryption]` section.

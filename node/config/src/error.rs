@@ -101,7 +101,7 @@ impl BadValue {
     }
 }
 
-pub(crate) fn bad(key: impl Into<String>, problem: impl ToString) -> BadValue {
+pub(crate) fn bad_value(key: impl Into<String>, problem: impl ToString) -> BadValue {
     BadValue {
         key: key.into(),
         problem: problem.to_string(),

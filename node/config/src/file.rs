@@ -6,25 +6,28 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 use toml::de::{DeTable, Deserializer};
+
 use trellis_cluster::bandwidth::limit::{InvalidLimit, RATES};
 use trellis_env::text;
 
 use crate::variables::{self, Overlay, Variables};
-use crate::{BadValue, Config, ConfigError, bad, listen, renamed, web};
+use crate::{BadValue, Config, ConfigError, bad_value, listen, renamed, web};
 
-/// All sections of a configuration file. Programs can construct a [`Config`], so it cannot gain fields; newer sections are here.
+/// All sections of a configuration file. Programs can construct a [`Config`], so it cannot gain fields; newer sections
+/// are here.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct ConfigFile {
-    /// All sections but those below.
+    /// All sections other than `[k2v]` and `[bandwidth]`.
     pub node: Config,
     /// The K2V API.
     pub k2v: K2vConfig,
-    /// The use of the links between nodes.
+    /// The use of bandwidth between nodes.
     pub bandwidth: BandwidthConfig,
 }
 
-/// The sections of [`ConfigFile`] that are not in [`Config`]. The keys of both types get their variables automatically.
+/// The sections of [`ConfigFile`] that are not in [`Config`]. The keys of both types automatically get environment
+/// variables.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Sections {
@@ -32,7 +35,8 @@ pub(crate) struct Sections {
     bandwidth: BandwidthConfig,
 }
 
-/// The K2V API. It uses the region, limits, access log and certificates of S3.
+/// The `[k2v]` section, for the K2V key-value API (`docs/use/k2v.md`). It uses the region, limits, access log and
+/// certificates of S3.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -58,14 +62,14 @@ impl BandwidthConfig {
     fn check(&self) -> Result<(), BadValue> {
         match self.background_bytes_per_s {
             rate if rate == 0 || RATES.contains(&rate) => Ok(()),
-            rate => Err(bad("bandwidth.background_bytes_per_s", InvalidLimit::Rate(rate))),
+            rate => Err(bad_value("bandwidth.background_bytes_per_s", InvalidLimit::Rate(rate))),
         }
     }
 }
 
 impl ConfigFile {
-    /// Reads and validates a configuration file, whose keys the `TRELLIS_` variables of this process override. Relative paths
-    /// in the file are resolved against its directory.
+    /// Reads and validates a configuration file, whose keys the `TRELLIS_` variables of this process override. Relative
+    /// paths in the file are resolved against its directory.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let bytes = std::fs::read(path).map_err(|source| ConfigError::Io {
             path: path.to_owned(),
@@ -75,17 +79,18 @@ impl ConfigFile {
             path: path.to_owned(),
             problem,
         })?;
-        let mut file = Self::parse_with(Some(&text), path, &Variables::of_process())?;
+        let mut file = Self::parse_with(Some(&text), path, &Variables::from_environment())?;
         file.node.resolve_paths(path.parent().unwrap_or(Path::new("")));
         Ok(file)
     }
 
-    /// Like [`ConfigFile::load`], but uses only the variables if there is no file. Also returns the name for error messages.
+    /// Like [`ConfigFile::load`], but uses only the variables if there is no file. Also returns the name for error
+    /// messages.
     pub fn load_optional(path: Option<&Path>) -> Result<(Self, &Path), ConfigError> {
         let name = path.unwrap_or(Path::new("the environment"));
         let file = match path {
             Some(path) => Self::load(path)?,
-            None => Self::parse_with(None, name, &Variables::of_process())?,
+            None => Self::parse_with(None, name, &Variables::from_environment())?,
         };
         Ok((file, name))
     }
@@ -98,17 +103,17 @@ impl ConfigFile {
     pub(crate) fn parse_with(text: Option<&str>, path: &Path, variables: &Variables) -> Result<Self, ConfigError> {
         let overlay = Overlay::new(variables)?;
         let (has_file, text) = (text.is_some(), text.unwrap_or_default());
-        let in_file = |mut error: toml::de::Error| {
+        let file_error = |mut error: toml::de::Error| {
             error.set_input(Some(text));
             ConfigError::Toml {
                 path: path.to_owned(),
                 problem: renamed::without_former_names(&text::toml_problem(text, &error)),
             }
         };
-        let mut table = DeTable::parse(text).map_err(in_file)?;
+        let mut table = DeTable::parse(text).map_err(file_error)?;
         overlay.apply(table.get_mut())?;
         let file = Self::from_table(table);
-        let mut file = file.map_err(|error| overlay.explain(&error, has_file).unwrap_or_else(|| in_file(error)))?;
+        let mut file = file.map_err(|error| overlay.explain(&error, has_file).unwrap_or_else(|| file_error(error)))?;
         let checked = web::normalize_domains(&mut file.node).and_then(|()| file.node.check());
         let checked = checked.and_then(|()| file.bandwidth.check());
         checked.map_err(|value| match overlay.variable_of(&value.key) {

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
+
 use trellis_cluster::folder::{FolderError, NodeFolder, NodeName, check_may_generate_secret, check_no_node};
 use trellis_env::Env;
 use trellis_env::advice::advice;
@@ -13,7 +14,7 @@ use trellis_s3api::bucket::{AccessKey, Secret};
 use trellis_s3api::object::hex;
 use trellis_store::NewKey;
 
-use crate::kept_layout::quoted;
+use crate::stored_layout::quoted;
 use crate::{credentials, partitions};
 
 const SECRET_FILE: &str = "cluster.secret";
@@ -100,12 +101,12 @@ pub enum GenerateError {
 struct PlannedNode {
     name: String,
     id: NodeName,
-    placement: Placement,
+    addresses: NodeAddresses,
 }
 
 /// The addresses and the zone of a node.
 #[derive(Debug)]
-struct Placement {
+struct NodeAddresses {
     s3: SocketAddr,
     links: SocketAddr,
     admin: Option<SocketAddr>,
@@ -134,12 +135,15 @@ pub fn generate_with(
         None => consecutive_addresses(parameters.s3, parameters.nodes.saturating_mul(2))?.split_off(s3.len()),
     };
     let endpoints = s3.iter().map(|address| format!("http://{address}")).collect();
-    let optional = |first: Option<SocketAddr>| {
+    let optional_addresses = |first: Option<SocketAddr>| {
         first.map_or(Ok(Vec::new()), |first| consecutive_addresses(first, parameters.nodes))
     };
-    let (mut admin, mut k2v) = (optional(parameters.admin)?.into_iter(), optional(k2v)?.into_iter());
-    let placements = (1..).zip(s3.into_iter().zip(links));
-    let placements = placements.map(|(number, (s3, links))| Placement {
+    let (mut admin, mut k2v) = (
+        optional_addresses(parameters.admin)?.into_iter(),
+        optional_addresses(k2v)?.into_iter(),
+    );
+    let all_addresses = (1..).zip(s3.into_iter().zip(links));
+    let all_addresses = all_addresses.map(|(number, (s3, links))| NodeAddresses {
         s3,
         links,
         admin: admin.next(),
@@ -147,7 +151,7 @@ pub fn generate_with(
         zone: format!("zone-{number}"),
         address: links.to_string(),
     });
-    write(env, &parameters.folder, endpoints, placements.collect(), partitions)
+    write(env, &parameters.folder, endpoints, all_addresses.collect(), partitions)
 }
 
 /// Like [`generate`], for nodes on separate machines. Each node's zone is named after its host.
@@ -163,63 +167,65 @@ pub fn generate_for_hosts_with(
 ) -> Result<Generated, GenerateError> {
     let HostsGeneration {
         hosts,
-        folder,
+        folder: dir,
         s3,
         links,
     } = parameters;
-    let at = |host: &String, port: u16| match host.parse::<IpAddr>() {
+    let address_of = |host: &String, port: u16| match host.parse::<IpAddr>() {
         Ok(ip) => SocketAddr::new(ip, port).to_string(),
         Err(_) => format!("{host}:{port}"),
     };
-    let endpoints = hosts.iter().map(|host| format!("http://{}", at(host, s3.port())));
-    let placements = hosts.iter().map(|host| Placement {
+    let endpoints = hosts
+        .iter()
+        .map(|host| format!("http://{}", address_of(host, s3.port())));
+    let all_addresses = hosts.iter().map(|host| NodeAddresses {
         s3: *s3,
         links: *links,
         admin: None,
         k2v: None,
         zone: host.clone(),
-        address: at(host, links.port()),
+        address: address_of(host, links.port()),
     });
-    write(env, folder, endpoints.collect(), placements.collect(), partitions)
+    write(env, dir, endpoints.collect(), all_addresses.collect(), partitions)
 }
 
 fn write(
     env: &Env,
-    folder: &Path,
+    dir: &Path,
     endpoints: Vec<String>,
-    placements: Vec<Placement>,
+    all_addresses: Vec<NodeAddresses>,
     partitions: Option<u32>,
 ) -> Result<Generated, GenerateError> {
-    check_no_node(folder)?;
-    create_dirs(folder).map_err(|source| GenerateError::Folder {
-        folder: folder.to_owned(),
+    check_no_node(dir)?;
+    create_dirs(dir).map_err(|source| GenerateError::Folder {
+        folder: dir.to_owned(),
         source,
     })?;
-    let secret = folder.join(SECRET_FILE);
+    let secret = dir.join(SECRET_FILE);
     if !secret.exists() {
-        (1..=placements.len())
-            .try_for_each(|number| check_may_generate_secret(&folder.join(format!("node-{number}"))))?;
+        (1..=all_addresses.len())
+            .try_for_each(|number| check_may_generate_secret(&dir.join(format!("node-{number}"))))?;
     }
     write_cluster_secret(env, &secret)?;
-    let credentials = folder.join(CREDENTIALS_FILE);
+    let credentials = dir.join(CREDENTIALS_FILE);
     let first = endpoints.first().map_or("", String::as_str);
     credentials::write(&credentials, &random_key(env), first, REGION)?;
-    secret_file::write_public(&folder.join(ENDPOINTS_FILE), &format!("{}\n", endpoints.join("\n")))?;
-    let k2v = placements.iter().filter_map(|placement| placement.k2v);
+    secret_file::write_public(&dir.join(ENDPOINTS_FILE), &format!("{}\n", endpoints.join("\n")))?;
+    let k2v = all_addresses.iter().filter_map(|addresses| addresses.k2v);
     let k2v: Vec<String> = k2v.map(|address| format!("http://{address}\n")).collect();
     if !k2v.is_empty() {
-        secret_file::write_public(&folder.join(K2V_ENDPOINTS_FILE), &k2v.concat())?;
+        secret_file::write_public(&dir.join(K2V_ENDPOINTS_FILE), &k2v.concat())?;
     }
     let mut nodes = Vec::new();
-    for (number, placement) in (1..).zip(placements) {
+    for (number, addresses) in (1..).zip(all_addresses) {
         let name = format!("node-{number}");
-        let id = NodeFolder::open_or_create(&folder.join(&name), env)?.name();
-        nodes.push(PlannedNode { name, id, placement });
+        let id = NodeFolder::open_or_create(&dir.join(&name), env)?.name();
+        nodes.push(PlannedNode { name, id, addresses });
     }
     let partitions = partitions.unwrap_or_else(|| partitions::recommended(nodes.len()));
     let mut configs = Vec::new();
     for node in &nodes {
-        let path = folder.join(format!("{}.toml", node.name));
+        let path = dir.join(format!("{}.toml", node.name));
         secret_file::write_public(&path, &config_text(node, &nodes, partitions))?;
         configs.push(path);
     }
@@ -252,7 +258,7 @@ pub(crate) fn random_key(env: &Env) -> NewKey {
 
 /// Returns `count` addresses with consecutive ports, starting at `first`.
 fn consecutive_addresses(first: SocketAddr, count: u16) -> Result<Vec<SocketAddr>, GenerateError> {
-    let port = |above| first.port().checked_add(above).filter(|_| first.port() > 0);
+    let port = |offset| first.port().checked_add(offset).filter(|_| first.port() > 0);
     let ports: Option<Vec<u16>> = (0..count).map(port).collect();
     let ports = ports.ok_or(GenerateError::Ports {
         count,
@@ -263,22 +269,22 @@ fn consecutive_addresses(first: SocketAddr, count: u16) -> Result<Vec<SocketAddr
 }
 
 /// The configuration file of `node`, without the keys that keep their defaults.
-fn config_text(node: &PlannedNode, all: &[PlannedNode], partitions: u32) -> String {
-    let count = u16::try_from(all.len()).unwrap_or(u16::MAX);
+fn config_text(node: &PlannedNode, nodes: &[PlannedNode], partitions: u32) -> String {
+    let count = u16::try_from(nodes.len()).unwrap_or(u16::MAX);
     let replication_factor = count.min(REPLICATION_FACTOR);
     let entry = |node: &PlannedNode| {
         format!(
             "\n[[initial_layout.nodes]]\nid = \"{}\"\nzone = {}\ncapacity_bytes = 1_000_000_000_000\naddress = {}\n",
             node.id,
-            quoted(&node.placement.zone),
-            quoted(&node.placement.address)
+            quoted(&node.addresses.zone),
+            quoted(&node.addresses.address)
         )
     };
     let partitions = match partitions {
         partitions::DEFAULT => String::new(),
         count => format!("partitions = {count}\n"),
     };
-    let entries: String = all.iter().map(entry).collect();
+    let entries: String = nodes.iter().map(entry).collect();
     let section = |name: &str, address: Option<SocketAddr>| {
         let text = address.map(|address| format!("\n[{name}]\nlisten = \"{address}\"\n"));
         text.unwrap_or_default()
@@ -301,10 +307,10 @@ listen = \"{links}\"
 replication_factor = {replication_factor}
 {partitions}{entries}",
         name = node.name,
-        s3 = node.placement.s3,
-        links = node.placement.links,
-        admin = section("admin", node.placement.admin),
-        k2v = section("k2v", node.placement.k2v),
+        s3 = node.addresses.s3,
+        links = node.addresses.links,
+        admin = section("admin", node.addresses.admin),
+        k2v = section("k2v", node.addresses.k2v),
     )
 }
 
@@ -312,6 +318,7 @@ replication_factor = {replication_factor}
 mod tests {
     use proptest::collection::vec;
     use proptest::prelude::{Strategy, any, prop_assert_eq, proptest};
+
     use trellis_link::PeerId;
 
     use super::*;
@@ -323,7 +330,7 @@ mod tests {
         any.prop_map(|((key, disk, ip), [s3, links, admin])| PlannedNode {
             name: format!("node-{links}"),
             id: NodeName { key: PeerId(key), disk },
-            placement: Placement {
+            addresses: NodeAddresses {
                 s3: SocketAddr::new(ip, s3),
                 links: SocketAddr::new(ip, links),
                 admin: (admin % 2 == 0).then(|| SocketAddr::new(ip, admin)),
@@ -336,18 +343,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn generated_configurations_match_their_nodes(all in vec(planned(), 1..12), power in 7..11_u32) {
-            for node in &all {
-                let file = ConfigFile::parse(&config_text(node, &all, 1 << power), Path::new("/cluster/node.toml")).unwrap();
-                prop_assert_eq!(file.k2v.listen, node.placement.k2v);
+        fn generated_configurations_match_their_nodes(nodes in vec(planned(), 1..12), power in 7..11_u32) {
+            for node in &nodes {
+                let file = ConfigFile::parse(&config_text(node, &nodes, 1 << power), Path::new("/cluster/node.toml")).unwrap();
+                prop_assert_eq!(file.k2v.listen, node.addresses.k2v);
                 let config = file.node;
                 prop_assert_eq!(config.initial_layout.partitions, 1 << power);
                 prop_assert_eq!(&config.data_folder, Path::new(&node.name));
-                prop_assert_eq!((config.s3.listen, config.links.listen), (node.placement.s3, node.placement.links));
-                prop_assert_eq!(config.admin.listen, node.placement.admin.map(AdminListen::At));
-                let named = config.initial_layout.nodes.iter().map(|node| (node.id, node.address.clone()));
-                let planned = all.iter().map(|node| (node.id, node.placement.address.clone()));
-                prop_assert_eq!(named.collect::<Vec<_>>(), planned.collect::<Vec<_>>());
+                prop_assert_eq!((config.s3.listen, config.links.listen), (node.addresses.s3, node.addresses.links));
+                prop_assert_eq!(config.admin.listen, node.addresses.admin.map(AdminListen::At));
+                let configured = config.initial_layout.nodes.iter().map(|node| (node.id, node.address.clone()));
+                let planned = nodes.iter().map(|node| (node.id, node.addresses.address.clone()));
+                prop_assert_eq!(configured.collect::<Vec<_>>(), planned.collect::<Vec<_>>());
             }
         }
     }

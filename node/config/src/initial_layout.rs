@@ -1,6 +1,9 @@
 //! The `[initial_layout]` section, from which every node computes the cluster's first layout.
+//!
+//! A *layout* is the versioned table that assigns partitions to nodes; see `docs/design/layouts.md`.
 
 use serde::{Deserialize, Deserializer};
+
 use trellis_cluster::folder::NodeName;
 use trellis_env::size::Capacity;
 use trellis_spec::layout::assign::AssignError;
@@ -8,7 +11,7 @@ use trellis_spec::layout::{Layout, LayoutRequirements, Member, first};
 
 use crate::address::{Hint, is_address};
 use crate::redundancy::Redundancy;
-use crate::{BadValue, bad};
+use crate::{BadValue, bad_value};
 
 const ZONE_MAX_BYTES: usize = 64;
 
@@ -22,7 +25,7 @@ pub struct InitialLayout {
     #[serde(default)]
     pub zone_redundancy: Redundancy,
     /// The number of partitions.
-    #[serde(default = "partitions")]
+    #[serde(default = "default_partitions")]
     pub partitions: u32,
     /// The nodes.
     pub nodes: Vec<LayoutNode>,
@@ -37,17 +40,17 @@ pub struct LayoutNode {
     /// The node's failure domain.
     pub zone: String,
     /// The node's capacity, written as a number of bytes or as a size with a unit.
-    #[serde(deserialize_with = "bytes")]
+    #[serde(deserialize_with = "deserialize_capacity")]
     pub capacity_bytes: u64,
     /// The `host:port` at which peers first dial the node. Nodes learn later changes from each other.
     pub address: String,
 }
 
-fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+fn deserialize_capacity<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     Capacity::deserialize(deserializer).map(u64::from)
 }
 
-fn partitions() -> u32 {
+fn default_partitions() -> u32 {
     crate::partitions::DEFAULT
 }
 
@@ -57,15 +60,15 @@ impl InitialLayout {
         for node in &self.nodes {
             node.check()?;
         }
-        let wanted = LayoutRequirements {
+        let requirements = LayoutRequirements {
             members: self.nodes.iter().map(LayoutNode::member).collect(),
             replication_factor: self.replication_factor,
             redundancy: self.zone_redundancy.0,
         };
-        first(wanted, self.partitions).map_err(|error| {
+        first(requirements, self.partitions).map_err(|error| {
             // If a capacity is tiny, the likely cause is a missing unit, so report that instead.
             let implausible = self.check_capacities().err();
-            implausible.unwrap_or_else(|| bad(key_of(&error), error))
+            implausible.unwrap_or_else(|| bad_value(key_of(&error), error))
         })
     }
 
@@ -73,7 +76,7 @@ impl InitialLayout {
     pub fn check_capacities(&self) -> Result<(), BadValue> {
         let mut capacities = self.nodes.iter().map(|node| Capacity(node.capacity_bytes));
         let checked = capacities.try_for_each(Capacity::check);
-        checked.map_err(|error| bad("initial_layout.nodes.capacity_bytes", error))
+        checked.map_err(|error| bad_value("initial_layout.nodes.capacity_bytes", error))
     }
 
     /// The configured address of each node.
@@ -112,14 +115,14 @@ impl LayoutNode {
                 "{:?} is not host:port, such as \"garden.example.org:3901\"",
                 self.address
             );
-            return Err(bad("initial_layout.nodes.address", problem));
+            return Err(bad_value("initial_layout.nodes.address", problem));
         }
         if self.zone.is_empty() || self.zone.len() > ZONE_MAX_BYTES || self.zone.chars().any(char::is_control) {
             let problem = format!("{:?} is not a name of 1 to {ZONE_MAX_BYTES} bytes", self.zone);
-            return Err(bad("initial_layout.nodes.zone", problem));
+            return Err(bad_value("initial_layout.nodes.zone", problem));
         }
         if self.capacity_bytes == 0 {
-            return Err(bad("initial_layout.nodes.capacity_bytes", "must be at least 1"));
+            return Err(bad_value("initial_layout.nodes.capacity_bytes", "must be at least 1"));
         }
         Ok(())
     }

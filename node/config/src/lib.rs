@@ -14,7 +14,6 @@ mod error;
 mod file;
 pub mod generate;
 mod initial_layout;
-pub mod kept_layout;
 mod limits;
 mod listen;
 pub mod membership;
@@ -24,6 +23,7 @@ mod renamed;
 #[cfg(feature = "schema")]
 mod schema;
 pub mod settings;
+pub mod stored_layout;
 pub mod variables;
 pub mod web;
 
@@ -32,6 +32,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+
 use trellis_cluster::Limits;
 use trellis_cluster::events::WebhookConfig;
 use trellis_cluster::trace::{TRACE_MAX_BYTES, TRACE_PERCENT, TraceSettings};
@@ -49,7 +50,7 @@ use address::is_address;
 pub use admin::{ADMIN_PORT, AdminConfig, AdminListen, parse_admin_listen};
 pub use encryption::{DefaultEncryption, EncryptionConfig};
 pub use error::ConfigError;
-pub(crate) use error::{BadValue, bad};
+pub(crate) use error::{BadValue, bad_value};
 pub use file::{BandwidthConfig, ConfigFile, K2vConfig};
 pub(crate) use generate::random_key;
 pub use generate::{
@@ -212,7 +213,7 @@ impl Config {
     pub fn disks(&self) -> Vec<&Path> {
         match self.block_folder.as_slice() {
             [] => vec![&self.data_folder],
-            folders => folders.iter().map(|folder| folder.path.as_path()).collect(),
+            dirs => dirs.iter().map(|dir| dir.path.as_path()).collect(),
         }
     }
 
@@ -225,60 +226,61 @@ impl Config {
         ConfigFile::parse(text, path).map(|file| file.node)
     }
 
-    fn resolve_paths(&mut self, folder: &Path) {
-        self.data_folder = folder.join(&self.data_folder);
+    fn resolve_paths(&mut self, dir: &Path) {
+        self.data_folder = dir.join(&self.data_folder);
         let optional = [
             &mut self.cluster_secret_file,
             &mut self.first_access_key_file,
             &mut self.trace,
         ];
         for path in optional.into_iter().flatten() {
-            *path = folder.join(&*path);
+            *path = dir.join(&*path);
         }
         for certificate in &mut self.certificate {
-            certificate.resolve_paths(folder);
+            certificate.resolve_paths(dir);
         }
-        self.webhook
-            .iter_mut()
-            .for_each(|webhook| webhook.resolve_paths(folder));
-        for block_folder in &mut self.block_folder {
-            block_folder.path = folder.join(&block_folder.path);
+        self.webhook.iter_mut().for_each(|webhook| webhook.resolve_paths(dir));
+        for block_dir in &mut self.block_folder {
+            block_dir.path = dir.join(&block_dir.path);
         }
     }
 
     fn check(&self) -> Result<(), BadValue> {
         limits::check(self)?;
-        logging::check(&self.log.filter).map_err(|error| bad("log.filter", error))?;
-        let has_capacity = |folder: &BlockFolderConfig| folder.capacity.0 > 0;
+        logging::check(&self.log.filter).map_err(|error| bad_value("log.filter", error))?;
+        let has_capacity = |dir: &BlockFolderConfig| dir.capacity.0 > 0;
         if !self.block_folder.is_empty() && !self.block_folder.iter().any(has_capacity) {
-            return Err(bad(
+            return Err(bad_value(
                 "block_dir.capacity",
                 "is 0 for every directory; at least one must accept blocks",
             ));
         }
         if self.s3.region.is_empty() {
-            return Err(bad(
+            return Err(bad_value(
                 "s3.region",
                 "must not be empty; us-east-1 is what most clients expect",
             ));
         }
-        if let Some(url) = self.s3.public_url.as_deref().filter(|url| !web::is_site(url)) {
+        if let Some(url) = self.s3.public_url.as_deref().filter(|url| !web::is_base_url(url)) {
             let problem = format!("{url:?} is not a URL such as \"https://s3.example.org\"");
-            return Err(bad("s3.public_url", problem));
+            return Err(bad_value("s3.public_url", problem));
         }
         if self.metrics.tls && self.certificate.is_empty() {
-            return Err(bad("metrics.tls", "requires a [[certificate]], but none is configured"));
+            return Err(bad_value(
+                "metrics.tls",
+                "requires a [[certificate]], but none is configured",
+            ));
         }
         for (index, webhook) in self.webhook.iter().enumerate() {
-            webhook.check().map_err(|problem| bad("webhook", problem))?;
+            webhook.check().map_err(|problem| bad_value("webhook", problem))?;
             if self.webhook[..index].iter().any(|other| other.name == webhook.name) {
-                return Err(bad("webhook.name", format!("{} is defined twice", webhook.name)));
+                return Err(bad_value("webhook.name", format!("{} is defined twice", webhook.name)));
             }
         }
         let advertised = self.links.advertise.as_deref();
         if let Some(address) = advertised.filter(|address| !is_address(address)) {
             let problem = format!("{address:?} is not host:port, such as \"garden.example.org:3901\"");
-            return Err(bad("links.advertise", problem));
+            return Err(bad_value("links.advertise", problem));
         }
         self.initial_layout.layout().map(|_| ())
     }
@@ -286,7 +288,7 @@ impl Config {
     /// Loads the cluster secret from its file or variable. `path` is the configuration file, for error messages.
     pub fn cluster_secret(&self, path: &Path) -> Result<ClusterSecret, ConfigError> {
         let path = path.to_owned();
-        let variables = Variables::of_process();
+        let variables = Variables::from_environment();
         let variable = variables.text(SECRET_VARIABLE)?;
         match (&self.cluster_secret_file, variable) {
             (Some(_), Some(_)) => Err(ConfigError::Secrets { path, found: 2 }),
@@ -347,8 +349,8 @@ impl Config {
                 ..S3ServerConfig::default()
             },
             public_url: s3.public_url.clone(),
-            trace: self.trace.clone().map(|folder| TraceSettings {
-                folder,
+            trace: self.trace.clone().map(|dir| TraceSettings {
+                folder: dir,
                 max_bytes: self.trace_max_bytes,
                 percent: self.trace_percent,
             }),
@@ -368,22 +370,22 @@ fn trace_max_bytes() -> u64 {
 
 impl Default for S3Config {
     fn default() -> Self {
-        let front = S3ServerConfig::default();
+        let server = S3ServerConfig::default();
         S3Config {
             listen: SocketAddr::from(([127, 0, 0, 1], 3900)),
-            region: front.region,
-            domain: front.domain,
+            region: server.region,
+            domain: server.domain,
             public_url: None,
-            trusted_proxies: front.proxies.trusted,
-            proxy_header: front.proxies.header,
-            header_max_bytes: front.header_max_bytes,
-            xml_max_bytes: front.xml_max_bytes,
-            header_read_timeout_ms: front.header_read_timeout_ms,
-            body_idle_timeout_ms: front.body_idle_timeout_ms,
-            idle_timeout_ms: front.idle_timeout_ms,
-            shutdown_delay_ms: front.shutdown_delay_ms,
-            shutdown_grace_ms: front.shutdown_grace_ms,
-            delete_parallelism: front.delete_parallelism,
+            trusted_proxies: server.proxies.trusted,
+            proxy_header: server.proxies.header,
+            header_max_bytes: server.header_max_bytes,
+            xml_max_bytes: server.xml_max_bytes,
+            header_read_timeout_ms: server.header_read_timeout_ms,
+            body_idle_timeout_ms: server.body_idle_timeout_ms,
+            idle_timeout_ms: server.idle_timeout_ms,
+            shutdown_delay_ms: server.shutdown_delay_ms,
+            shutdown_grace_ms: server.shutdown_grace_ms,
+            delete_parallelism: server.delete_parallelism,
             key_requests_per_s: 0,
             key_bytes_per_s: 0,
             access_log: AccessLog::default(),

@@ -1,10 +1,12 @@
 //! Validation of the numeric limits in a configuration.
+//!
+//! Some fields keep their former names; [`renamed`] maps them to their configuration keys.
 
 use std::ops::RangeInclusive;
 
 use trellis_storage::COMPRESSION_LEVEL_MAX;
 
-use crate::{BadValue, Config, bad, renamed};
+use crate::{BadValue, Config, bad_value, renamed};
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -18,19 +20,22 @@ pub(crate) fn check(config: &Config) -> Result<(), BadValue> {
         if !range.contains(&value) {
             let problem = format!("{value} is not between {} and {}", range.start(), range.end());
             let problem = problem + &renamed::former_name_note(key);
-            return Err(bad(key, problem));
+            return Err(bad_value(key, problem));
         }
     }
     let timing = &config.links.timing;
     if timing.beat_interval_ms > timing.peer_silence_ms / 2 {
         let problem = "must be at most half of peer_timeout_ms, so that one lost heartbeat does not close a connection";
-        return Err(bad("links.timing.heartbeat_interval_ms", problem));
+        return Err(bad_value("links.timing.heartbeat_interval_ms", problem));
     }
     if timing.reconnect_min_ms > timing.reconnect_max_ms {
-        return Err(bad("links.timing.reconnect_min_ms", "must not exceed reconnect_max_ms"));
+        return Err(bad_value(
+            "links.timing.reconnect_min_ms",
+            "must not exceed reconnect_max_ms",
+        ));
     }
     let checked = config.limits.check();
-    checked.map_err(|error| bad(format!("limits.{}", error.name), error))
+    checked.map_err(|error| bad_value(format!("limits.{}", error.name), error))
 }
 
 /// The key, value and allowed range of each limit, except those that [`Limits::check`](trellis_cluster::Limits::check)

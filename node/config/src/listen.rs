@@ -32,11 +32,11 @@ mod tests {
 
     #[test]
     fn host_name_or_bare_port_is_rejected_with_an_example() {
-        let read = |listen: &str| toml::from_str::<S3Config>(&format!("listen = {listen:?}"));
-        assert_eq!(read("[::1]:1").unwrap().listen, "[::1]:1".parse().unwrap());
-        for odd in ["localhost:3900", ":3900", "3900"] {
-            assert_eq!(parse_listen(odd), Err(NotAnAddress));
-            let error = read(odd).unwrap_err().to_string();
+        let parse = |listen: &str| toml::from_str::<S3Config>(&format!("listen = {listen:?}"));
+        assert_eq!(parse("[::1]:1").unwrap().listen, "[::1]:1".parse().unwrap());
+        for invalid in ["localhost:3900", ":3900", "3900"] {
+            assert_eq!(parse_listen(invalid), Err(NotAnAddress));
+            let error = parse(invalid).unwrap_err().to_string();
             assert!(error.contains("such as 127.0.0.1:3900"), "{error}");
         }
     }

@@ -1,11 +1,14 @@
 //! The number of partitions, which is fixed when a cluster is created.
+//!
+//! A *partition* is the unit in which data is assigned to nodes; see `docs/design/placement.md`.
 
 use trellis_spec::layout::Layout;
 use trellis_spec::layout::assign::PARTITIONS_MAX;
 
 /// The number of partitions if the configuration does not specify it.
 pub const DEFAULT: u32 = 256;
-/// The recommended minimum per storage node. A node stores whole partitions, so fewer leave more of its capacity unused.
+/// The recommended minimum per storage node. A node stores whole partitions, so fewer leave more of its capacity
+/// unused.
 const PER_NODE: u32 = 10;
 
 /// The number of partitions for a new cluster of this many storage nodes.
@@ -30,7 +33,8 @@ pub fn warning(layout: &Layout) -> Option<String> {
     warning_for(layout.assignment.len(), nodes, layout.replication_factor)
 }
 
-/// A warning if there are too few partitions for this many storage nodes. Any number suffices if every node stores everything.
+/// A warning if there are too few partitions for this many storage nodes. Any number suffices if every node stores
+/// everything.
 fn warning_for(partitions: usize, nodes: usize, replicas: u8) -> Option<String> {
     (nodes > usize::from(replicas) && partitions < minimum(nodes) as usize).then(|| {
         format!(

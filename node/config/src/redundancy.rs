@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+
 use trellis_spec::layout::assign::ZoneRedundancy;
 
 const MAXIMUM: &str = "maximum";
@@ -81,10 +82,10 @@ mod tests {
     fn redundancy_round_trips() {
         let numbers = (0..=u8::MAX).map(|zones| (zones.to_string(), zones.to_string()));
         for (text, json) in numbers.chain([("maximum".to_owned(), "\"maximum\"".to_owned())]) {
-            let read: Redundancy = text.parse().unwrap();
-            assert_eq!(read.to_string(), text);
-            assert_eq!(serde_json::to_string(&read).unwrap(), json);
-            assert_eq!(serde_json::from_str::<Redundancy>(&json).unwrap(), read);
+            let parsed: Redundancy = text.parse().unwrap();
+            assert_eq!(parsed.to_string(), text);
+            assert_eq!(serde_json::to_string(&parsed).unwrap(), json);
+            assert_eq!(serde_json::from_str::<Redundancy>(&json).unwrap(), parsed);
         }
         assert_eq!("most".parse::<Redundancy>(), Err(NotARedundancy));
         assert!(serde_json::from_str::<Redundancy>("\"2\"").is_err());

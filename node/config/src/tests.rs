@@ -50,13 +50,13 @@ fn the_example_names_every_key_with_its_default() {
     assert_eq!(example.s3, S3Config::default());
     let table: toml::Table = EXAMPLE.parse().unwrap();
     for (key, default) in defaults() {
-        let mut found = &toml::Value::Table(table.clone());
+        let mut value = &toml::Value::Table(table.clone());
         for part in key.split('.') {
-            found = found
+            value = value
                 .get(part)
                 .unwrap_or_else(|| panic!("the example does not name {key}"));
         }
-        assert_eq!(serde_json::to_value(found).unwrap().to_string(), default, "{key}");
+        assert_eq!(serde_json::to_value(value).unwrap().to_string(), default, "{key}");
     }
 }
 
@@ -124,13 +124,13 @@ fn misspelt_k2v_key_is_named_with_its_line() {
 fn former_key_names_are_accepted_but_not_suggested() {
     let text = format!("{EXAMPLE}\n[[block_dir]]\npath = \"/mnt/a\"\ncapacity = \"1GB\"\n");
     for (current, former) in renamed::RENAMED {
-        let with = |name: &str| {
+        let config_with = |name: &str| {
             let text = text.replace(&format!("\n{current} = "), &format!("\n{name} = "));
             text.replace(&format!("\n[[{current}]]"), &format!("\n[[{name}]]"))
         };
-        assert_ne!(with(former), text, "the example has no {current}");
-        assert_eq!(parse(&with(former)).unwrap(), parse(&text).unwrap(), "{former}");
-        let error = parse(&with("misspelt")).unwrap_err();
+        assert_ne!(config_with(former), text, "the example has no {current}");
+        assert_eq!(parse(&config_with(former)).unwrap(), parse(&text).unwrap(), "{former}");
+        let error = parse(&config_with("misspelt")).unwrap_err();
         assert!(error.contains(&format!("`{current}`")), "{error}");
         assert!(!error.contains(&format!("`{former}`")), "{error}");
     }
@@ -143,7 +143,7 @@ fn former_key_names_are_accepted_but_not_suggested() {
 
 #[test]
 fn invalid_values_are_reported_with_their_key() {
-    for (from, to, names) in [
+    for (from, to, expected) in [
         (
             "block_bytes = 1_048_576",
             "block_bytes = 5_000_000",
@@ -181,27 +181,27 @@ fn invalid_values_are_reported_with_their_key() {
         let changed = EXAMPLE.replace(from, to);
         assert_ne!(changed, EXAMPLE, "the example has no {from}");
         let error = parse(&changed).unwrap_err();
-        assert!(error.contains(names), "{to}: {error}");
+        assert!(error.contains(expected), "{to}: {error}");
     }
 }
 
 #[test]
 fn block_directories_need_a_path_and_a_capacity() {
-    let with = |folders: &str| parse(&format!("{EXAMPLE}\n{folders}"));
-    let folder = |capacity: &str| format!("[[block_dir]]\npath = \"/mnt/a\"\ncapacity = {capacity}\n");
+    let config_with = |block_dirs: &str| parse(&format!("{EXAMPLE}\n{block_dirs}"));
+    let block_dir = |capacity: &str| format!("[[block_dir]]\npath = \"/mnt/a\"\ncapacity = {capacity}\n");
     assert_eq!(parse(EXAMPLE).unwrap().block_folder, []);
-    let config = with(&(folder("\"2TB\"") + &folder("1_000"))).unwrap();
-    let capacities = config.block_folder.iter().map(|folder| folder.capacity.0);
+    let config = config_with(&(block_dir("\"2TB\"") + &block_dir("1_000"))).unwrap();
+    let capacities = config.block_folder.iter().map(|block_dir| block_dir.capacity.0);
     assert_eq!(capacities.collect::<Vec<_>>(), [2_000_000_000_000, 1_000]);
     for (capacity, expected) in [
         ("\"2T\"", "500GB, 2TB"),
         ("-1", "500GB, 2TB"),
         ("\"0\"", "at least one"),
     ] {
-        let error = with(&folder(capacity)).unwrap_err();
+        let error = config_with(&block_dir(capacity)).unwrap_err();
         assert!(error.contains("capacity") && error.contains(expected), "{error}");
     }
-    let error = with("[[block_dir]]\npath = \"/mnt/a\"\n").unwrap_err();
+    let error = config_with("[[block_dir]]\npath = \"/mnt/a\"\n").unwrap_err();
     assert!(error.contains("missing field `capacity`"), "{error}");
 }
 

@@ -4,9 +4,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+
 use trellis_s3api::tls::{CertificateFiles, Certificates, UnusableCertificate};
 
-use crate::{BadValue, Config, bad, listen};
+use crate::{BadValue, Config, bad_value, listen};
 
 /// The `[website]` section, for static website hosting.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,9 +32,9 @@ pub struct CertificateConfig {
 
 impl CertificateConfig {
     /// Resolves relative paths against the directory of the configuration file.
-    pub(crate) fn resolve_paths(&mut self, folder: &Path) {
-        self.file = folder.join(&self.file);
-        self.key = folder.join(&self.key);
+    pub(crate) fn resolve_paths(&mut self, dir: &Path) {
+        self.file = dir.join(&self.file);
+        self.key = dir.join(&self.key);
     }
 }
 
@@ -48,7 +49,7 @@ pub fn load(certificates: &[CertificateConfig]) -> Result<Option<Certificates>, 
 }
 
 /// Whether `url` is a scheme and a host, with an optional port and nothing else.
-pub(crate) fn is_site(url: &str) -> bool {
+pub(crate) fn is_base_url(url: &str) -> bool {
     let uri: Option<hyper::Uri> = url.parse().ok();
     uri.is_some_and(|uri| {
         let is_web = ["http", "https"].contains(&uri.scheme_str().unwrap_or_default());
@@ -62,22 +63,22 @@ pub(crate) fn normalize_domains(config: &mut Config) -> Result<(), BadValue> {
         ("s3.domain", &mut config.s3.domain),
         ("website.domain", &mut config.website.domain),
     ] {
-        let Some(written) = domain.take().filter(|written| !written.trim().is_empty()) else {
+        let Some(configured) = domain.take().filter(|configured| !configured.trim().is_empty()) else {
             continue;
         };
         let invalid = |problem| {
-            let message = format!("{written:?} {problem}; specify one domain name, such as \"s3.example.org\"");
-            bad(key, message)
+            let message = format!("{configured:?} {problem}; specify one domain name, such as \"s3.example.org\"");
+            bad_value(key, message)
         };
-        *domain = Some(host_name(&written).map_err(invalid)?);
+        *domain = Some(host_name(&configured).map_err(invalid)?);
     }
     Ok(())
 }
 
 /// The host name in a domain that may be written with a scheme, a port, a leading wildcard or surrounding dots.
-fn host_name(written: &str) -> Result<String, &'static str> {
+fn host_name(configured: &str) -> Result<String, &'static str> {
     const LABEL_MAX_BYTES: usize = 63;
-    let text = written.trim().to_ascii_lowercase();
+    let text = configured.trim().to_ascii_lowercase();
     if text.contains(|c: char| c.is_whitespace() || c == ',' || c == ';') {
         return Err("contains a space or a list separator");
     }
@@ -123,7 +124,7 @@ mod tests {
 
     #[test]
     fn common_spellings_of_a_domain_give_the_same_host_name() {
-        for written in [
+        for configured in [
             "s3.example.org",
             " S3.Example.org. ",
             ".s3.example.org",
@@ -132,13 +133,13 @@ mod tests {
             "https://s3.example.org",
             "http://*.s3.example.org:3900/",
         ] {
-            assert_eq!(host_name(written).as_deref(), Ok("s3.example.org"), "{written}");
+            assert_eq!(host_name(configured).as_deref(), Ok("s3.example.org"), "{configured}");
         }
     }
 
     #[test]
     fn domain_that_cannot_match_a_host_is_rejected_with_its_cause() {
-        for (written, cause) in [
+        for (configured, cause) in [
             ("a.example.org,b.example.org", "list"),
             ("s3://example.org", "scheme"),
             ("https://example.org/s3", "path"),
@@ -151,8 +152,8 @@ mod tests {
             ("%(bucket)s.example.org", "not a valid host name"),
             ("s3..example.org", "not a valid host name"),
         ] {
-            let problem = host_name(written).unwrap_err();
-            assert!(problem.contains(cause), "{written}: {problem}");
+            let problem = host_name(configured).unwrap_err();
+            assert!(problem.contains(cause), "{configured}: {problem}");
         }
     }
 }

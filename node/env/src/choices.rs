@@ -20,20 +20,20 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// The length of a long sequence, which does not fit into one byte.
-const LONG: usize = 300;
+const LONG_LENGTH: usize = 300;
 
 /// A source of generated values, determined by a sequence of bytes.
 pub struct Choices {
-    left: IntoIter<u8>,
+    remaining: IntoIter<u8>,
     /// For each enum encountered, identified by its variant names, the variants that were generated.
     generated: BTreeMap<&'static [&'static str], BTreeSet<usize>>,
 }
 
 impl Choices {
     /// A source that consumes `bytes` in order.
-    pub fn of(bytes: Vec<u8>) -> Self {
+    pub fn from_bytes(bytes: Vec<u8>) -> Self {
         Choices {
-            left: bytes.into_iter(),
+            remaining: bytes.into_iter(),
             generated: BTreeMap::new(),
         }
     }
@@ -42,7 +42,7 @@ impl Choices {
     /// remaining bytes.
     pub fn any<T: DeserializeOwned>(&mut self) -> T {
         loop {
-            let was_last = self.left.len() == 0;
+            let was_last = self.remaining.len() == 0;
             match T::deserialize(&mut *self) {
                 Ok(value) => return value,
                 Err(error) if was_last => panic!("cannot generate a {}: {error}", type_name::<T>()),
@@ -63,12 +63,12 @@ impl Choices {
     }
 
     /// Generates a list, which is usually short.
-    pub fn some<T>(&mut self, of: impl Fn(&mut Self) -> T) -> Vec<T> {
-        (0..self.length()).map(|_| of(self)).collect()
+    pub fn list_of<T>(&mut self, generate: impl Fn(&mut Self) -> T) -> Vec<T> {
+        (0..self.length()).map(|_| generate(self)).collect()
     }
 
     fn byte(&mut self) -> u8 {
-        self.left.next().unwrap_or_default()
+        self.remaining.next().unwrap_or_default()
     }
 
     fn below(&mut self, count: usize) -> usize {
@@ -85,54 +85,55 @@ impl Choices {
 
     fn length(&mut self) -> usize {
         match self.byte() {
-            u8::MAX => LONG,
-            few => usize::from(few) % 4,
+            u8::MAX => LONG_LENGTH,
+            byte => usize::from(byte) % 4,
         }
     }
 
     fn text(&mut self) -> String {
         let letter =
             |choices: &mut Self| char::from_u32(choices.number() as u32).unwrap_or(char::REPLACEMENT_CHARACTER);
-        self.some(letter).into_iter().collect()
+        self.list_of(letter).into_iter().collect()
     }
 }
 
-/// Asserts that a JSON object or array survives a round trip, and that its prefix of length `cut` (modulo its length)
-/// is rejected.
-pub fn is_kept_as_json<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T, cut: usize) {
+/// Asserts that a JSON object or array survives a round trip, and that its prefix of length `prefix_len` (modulo its
+/// length) is rejected.
+pub fn assert_json_round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T, prefix_len: usize) {
     let json = serde_json::to_string(value).expect("all map keys are strings");
-    let read = serde_json::from_str::<T>(&json).unwrap_or_else(|error| panic!("{error}: {json}"));
-    assert_eq!(read, *value);
-    let torn = serde_json::from_slice::<T>(&json.as_bytes()[..cut % json.len()]);
-    assert!(torn.is_err(), "a truncated document was accepted: {torn:?}");
+    let parsed = serde_json::from_str::<T>(&json).unwrap_or_else(|error| panic!("{error}: {json}"));
+    assert_eq!(parsed, *value);
+    let truncated = serde_json::from_slice::<T>(&json.as_bytes()[..prefix_len % json.len()]);
+    assert!(truncated.is_err(), "a truncated document was accepted: {truncated:?}");
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use trellis_spec::layout::LayoutVersion;
     use trellis_spec::peer::{CallReply, Envelope};
     use trellis_spec::trace::Record;
+
+    use super::*;
 
     #[test]
     fn every_variant_is_generated() {
         let mut random = fastrand::Rng::with_seed(1);
         let bytes: Vec<u8> = std::iter::repeat_with(|| random.u8(..)).take(4 << 20).collect();
-        let mut choices = Choices::of(bytes);
-        while choices.left.len() > 0 {
+        let mut choices = Choices::from_bytes(bytes);
+        while choices.remaining.len() > 0 {
             choices.any::<(Envelope, CallReply, Record)>();
         }
         assert!(choices.generated.len() > 50, "{}", choices.generated.len());
-        for (variants, made) in choices.generated {
-            assert_eq!(made.len(), variants.len(), "{variants:?}");
+        for (variants, chosen) in choices.generated {
+            assert_eq!(chosen.len(), variants.len(), "{variants:?}");
         }
     }
 
     #[test]
     fn empty_input_generates_minimal_values() {
-        let made = Choices::of(Vec::new()).any::<(Option<u8>, Vec<u8>, String, LayoutVersion, Record)>();
-        let none = (None, Vec::new(), String::new(), LayoutVersion(0));
-        assert_eq!((made.0, made.1, made.2, made.3), none);
-        assert!(matches!(made.4, Record::Opened(_)));
+        let generated = Choices::from_bytes(Vec::new()).any::<(Option<u8>, Vec<u8>, String, LayoutVersion, Record)>();
+        let minimal = (None, Vec::new(), String::new(), LayoutVersion(0));
+        assert_eq!((generated.0, generated.1, generated.2, generated.3), minimal);
+        assert!(matches!(generated.4, Record::Opened(_)));
     }
 }

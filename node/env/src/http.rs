@@ -72,7 +72,7 @@ impl HttpClient {
         tcp.set_nodelay(true);
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
         let connector = connector.enable_http1().wrap_connector(tcp);
-        Ok(HttpClient(Client::builder(Tasks(env.clone())).build(connector)))
+        Ok(HttpClient(Client::builder(NodeExecutor(env.clone())).build(connector)))
     }
 
     /// Sends a request to its absolute URL. The caller sets the time limit.
@@ -96,8 +96,8 @@ impl Authorities<'_> {
         let certificates = match self {
             Authorities::None => Vec::new(),
             Authorities::System => match rustls_native_certs::load_native_certs().certs {
-                found if found.is_empty() => return Err(HttpError::NoSystemAuthorities),
-                found => found,
+                certificates if certificates.is_empty() => return Err(HttpError::NoSystemAuthorities),
+                certificates => certificates,
             },
             Authorities::File(file) => CertificateDer::pem_file_iter(file)
                 .and_then(Iterator::collect)
@@ -115,9 +115,9 @@ impl Authorities<'_> {
 
 /// Runs the library's connections as tasks of the node.
 #[derive(Clone)]
-struct Tasks(Env);
+struct NodeExecutor(Env);
 
-impl Executor<Boxed<'static, ()>> for Tasks {
+impl Executor<Boxed<'static, ()>> for NodeExecutor {
     fn execute(&self, task: Boxed<'static, ()>) {
         self.0.spawner.spawn("http", task);
     }

@@ -54,10 +54,10 @@ pub enum SecretFileError {
 pub fn read(path: &Path) -> Result<Option<Vec<u8>>, SecretFileError> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        opened => opened.map_err(failed(path))?,
+        opened => opened.map_err(io_error(path))?,
     };
     // Check the open file, because the path could refer to another file by now.
-    let mode = file.metadata().map_err(failed(path))?.permissions().mode() & 0o777;
+    let mode = file.metadata().map_err(io_error(path))?.permissions().mode() & 0o777;
     if mode & FOREIGN_ACCESS_BITS != 0 && !is_named_by_variable(path) {
         let path = path.to_owned();
         return Err(SecretFileError::Exposed { path, mode });
@@ -65,7 +65,7 @@ pub fn read(path: &Path) -> Result<Option<Vec<u8>>, SecretFileError> {
     let mut bytes = Vec::new();
     file.take(FILE_MAX_BYTES)
         .read_to_end(&mut bytes)
-        .map_err(failed(path))?;
+        .map_err(io_error(path))?;
     Ok(Some(bytes))
 }
 
@@ -88,26 +88,28 @@ fn is_named_by_variable(path: &Path) -> bool {
 /// have any mode. The error does not contain the value.
 pub fn read_provided(path: &Path) -> Result<String, String> {
     const PROVIDED_MAX_BYTES: u64 = 64 << 10;
-    let (mut bytes, shown) = (Vec::new(), path.display());
+    let (mut bytes, shown_path) = (Vec::new(), path.display());
     let read = File::open(path).and_then(|file| file.take(PROVIDED_MAX_BYTES + 1).read_to_end(&mut bytes));
-    if read.map_err(|error| format!("cannot read {shown}: {error}"))? as u64 > PROVIDED_MAX_BYTES {
-        return Err(format!("{shown} is larger than 64 KiB; it must contain only the value"));
+    if read.map_err(|error| format!("cannot read {shown_path}: {error}"))? as u64 > PROVIDED_MAX_BYTES {
+        return Err(format!(
+            "{shown_path} is larger than 64 KiB; it must contain only the value"
+        ));
     }
-    let text = text::decode(&bytes).map_err(|problem| format!("{shown}: {problem}"))?;
+    let text = text::decode(&bytes).map_err(|problem| format!("{shown_path}: {problem}"))?;
     match text.trim() {
-        "" => Err(format!("{shown} is empty")),
+        "" => Err(format!("{shown_path} is empty")),
         value => Ok(value.to_owned()),
     }
 }
 
 /// Writes a file that only its owner can read.
 pub fn write(path: &Path, content: &[u8]) -> Result<(), SecretFileError> {
-    replace(path, content, SECRET_MODE).map_err(failed(path))
+    replace(path, content, SECRET_MODE).map_err(io_error(path))
 }
 
 /// Writes a world-readable file.
 pub fn write_public(path: &Path, text: &str) -> Result<(), SecretFileError> {
-    replace(path, text.as_bytes(), PUBLIC_MODE).map_err(failed(path))
+    replace(path, text.as_bytes(), PUBLIC_MODE).map_err(io_error(path))
 }
 
 /// The error for a file that does not hold `expected`.
@@ -117,7 +119,7 @@ pub fn malformed(path: &Path, expected: &'static str) -> SecretFileError {
 }
 
 /// Returns a function that wraps an I/O error on `path`.
-pub fn failed(path: &Path) -> impl FnOnce(io::Error) -> SecretFileError {
+pub fn io_error(path: &Path) -> impl FnOnce(io::Error) -> SecretFileError {
     let path = path.to_owned();
     move |source| SecretFileError::Io { path, source }
 }

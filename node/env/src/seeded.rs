@@ -1,8 +1,9 @@
-//! Deliberate defects, with which the tests show that their checkers detect bugs.
+//! Deliberate defects, with which the tests show that their checkers detect bugs. Each bug disables one *guard*, a
+//! condition in the code that correctness depends on.
 //!
 //! A build with debug assertions, or with the feature `seeded-bugs`, reads a switch that is off until [`select`] is
 //! called. Only `trellis-seeded` and the simulator call it; the `trellis` binary contains neither the names of the bugs
-//! nor the variables that select them (`node/tests/command_line/sound_rules.rs`). In any other build, the rules are
+//! nor the variables that select them (`node/tests/command_line/no_mutants.rs`). In any other build, the rules are
 //! [`Sound`](trellis_spec::flaw::Sound) and every check is the constant `false`.
 
 use std::sync::OnceLock;
@@ -94,7 +95,7 @@ pub struct NodeRules;
 #[cfg(any(debug_assertions, feature = "seeded-bugs"))]
 impl trellis_spec::flaw::Rules for NodeRules {
     fn lacks(flaw: Flaw) -> bool {
-        has(Bug::Protocol(flaw))
+        is_selected(Bug::Protocol(flaw))
     }
 }
 
@@ -112,16 +113,16 @@ const _: NodeRules = {
 /// Whether this guard is disabled.
 #[inline]
 pub fn lacks(flaw: NodeFlaw) -> bool {
-    has(Bug::Driver(flaw))
+    is_selected(Bug::Driver(flaw))
 }
 
 #[inline]
-fn has(bug: Bug) -> bool {
+fn is_selected(bug: Bug) -> bool {
     selected().is_some_and(|defects| defects.bug == Some(bug))
 }
 
 /// Logs that this node has a bug, if it has one.
-pub fn announce() {
+pub fn log_selected_bug() {
     if selected().is_some_and(|defects| defects.bug.is_some()) {
         tracing::error!("this node has a seeded bug and must only be used for tests");
     }

@@ -8,20 +8,20 @@ pub const CAPACITY_MIN_BYTES: u64 = 16 << 20;
 /// Parses a number with a decimal (`GB`) or binary (`GiB`) unit. A number without a unit means bytes, and must be at
 /// least [`CAPACITY_MIN_BYTES`].
 pub fn parse_bytes(text: &str) -> Result<u64, NotASize> {
-    match read(text)? {
+    match parse_with_unit(text)? {
         (bytes, Unit::Omitted) if bytes < CAPACITY_MIN_BYTES => Err(NotASize::NotMeant(SizeTooSmall(bytes))),
         (bytes, Unit::Omitted | Unit::Named) => Ok(bytes),
     }
 }
 
 /// Formats a size with a decimal unit, rounded down to three digits. [`parse_bytes`] accepts the result.
-pub fn written(bytes: u64) -> String {
+pub fn format_bytes(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
-    let (mut unit, mut whole, mut rest) = (0, bytes, 0);
-    while whole >= 1000 {
-        (unit, whole, rest) = (unit + 1, whole / 1000, whole % 1000);
+    let (mut unit, mut integer, mut rest) = (0, bytes, 0);
+    while integer >= 1000 {
+        (unit, integer, rest) = (unit + 1, integer / 1000, integer % 1000);
     }
-    let digits = match whole {
+    let digits = match integer {
         0..10 => 2,
         10..100 => 1,
         _ => 0,
@@ -29,7 +29,7 @@ pub fn written(bytes: u64) -> String {
     let fraction = format!("{rest:03}");
     let fraction = fraction[..digits].trim_end_matches('0');
     let point = if fraction.is_empty() { "" } else { "." };
-    format!("{whole}{point}{fraction}{}", UNITS[unit])
+    format!("{integer}{point}{fraction}{}", UNITS[unit])
 }
 
 /// Whether a size was written with a unit.
@@ -39,7 +39,7 @@ enum Unit {
     Omitted,
 }
 
-fn read(text: &str) -> Result<(u64, Unit), NotASize> {
+fn parse_with_unit(text: &str) -> Result<(u64, Unit), NotASize> {
     let end = text
         .find(|c: char| !c.is_ascii_digit() && !"._".contains(c))
         .unwrap_or(text.len());
@@ -60,10 +60,12 @@ fn read(text: &str) -> Result<(u64, Unit), NotASize> {
         _ => return Err(NotASize::Malformed),
     };
     let number = number.replace('_', "");
-    let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));
+    let (integer, fraction) = number.split_once('.').unwrap_or((&number, ""));
     let digits = u32::try_from(fraction.len()).ok().filter(|digits| *digits <= 9);
     let digits = digits.ok_or(NotASize::Malformed)?;
-    let scaled: u128 = format!("{whole}{fraction}").parse().map_err(|_| NotASize::Malformed)?;
+    let scaled: u128 = format!("{integer}{fraction}")
+        .parse()
+        .map_err(|_| NotASize::Malformed)?;
     let bytes = scaled.checked_mul(u128::from(unit)).ok_or(NotASize::Malformed)? / 10_u128.pow(digits);
     let bytes = u64::try_from(bytes).ok().filter(|bytes| *bytes > 0);
     let unit = if name.is_empty() { Unit::Omitted } else { Unit::Named };
@@ -124,11 +126,11 @@ enum RawCapacity {
 impl TryFrom<RawCapacity> for Capacity {
     type Error = NotASize;
 
-    fn try_from(written: RawCapacity) -> Result<Self, NotASize> {
-        match written {
+    fn try_from(raw: RawCapacity) -> Result<Self, NotASize> {
+        match raw {
             RawCapacity::Bytes(bytes) => Ok(Capacity(bytes)),
             RawCapacity::Text(text) if text == "0" => Ok(Capacity(0)),
-            RawCapacity::Text(text) => read(&text).map(|(bytes, _)| Capacity(bytes)),
+            RawCapacity::Text(text) => parse_with_unit(&text).map(|(bytes, _)| Capacity(bytes)),
         }
     }
 }
@@ -180,10 +182,10 @@ mod tests {
             (20_100_000_000, "20.1GB"),
             (2_000_000_000_000, "2TB"),
         ] {
-            assert_eq!(written(bytes), text);
+            assert_eq!(format_bytes(bytes), text);
             assert!(parse_bytes(text).unwrap() <= bytes);
         }
-        assert_eq!(written(u64::MAX), "18.4EB");
+        assert_eq!(format_bytes(u64::MAX), "18.4EB");
     }
 
     #[test]

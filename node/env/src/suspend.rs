@@ -23,8 +23,8 @@ struct Steps {
 }
 
 impl ClockSteps {
-    /// `read` returns the time since boot and the wall time in microseconds. It runs under the lock, so the result
-    /// never decreases.
+    /// The time since boot, plus all forward steps so far. `read` returns the time since boot and the wall time in
+    /// microseconds. It runs under the lock, so the result never decreases.
     pub(crate) fn elapsed(&self, read: impl FnOnce() -> (Duration, u64)) -> Duration {
         let mut steps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (since_boot, wall_us) = read();
@@ -45,17 +45,17 @@ mod tests {
     #[test]
     fn suspends_and_forward_steps_count_once_and_backward_steps_never() {
         let steps = ClockSteps::default();
-        let at = |boot_ms, wall_ms: u64| {
+        let elapsed_ms = |boot_ms, wall_ms: u64| {
             steps
                 .elapsed(|| (Duration::from_millis(boot_ms), wall_ms * 1000))
                 .as_millis()
         };
-        assert_eq!(at(1_000, 500_000), 1_000);
-        assert_eq!(at(2_000, 501_050), 2_000, "noise");
-        assert_eq!(at(62_000, 561_000), 62_000, "a suspend advances both clocks");
-        assert_eq!(at(63_000, 662_000), 163_000, "a paused virtual machine");
-        assert_eq!(at(64_000, 663_000), 164_000);
-        assert_eq!(at(65_000, 4_000), 165_000, "the wall clock was set back");
-        assert_eq!(at(66_000, 15_000), 176_000, "a pause after that");
+        assert_eq!(elapsed_ms(1_000, 500_000), 1_000);
+        assert_eq!(elapsed_ms(2_000, 501_050), 2_000, "noise");
+        assert_eq!(elapsed_ms(62_000, 561_000), 62_000, "a suspend advances both clocks");
+        assert_eq!(elapsed_ms(63_000, 662_000), 163_000, "a paused virtual machine");
+        assert_eq!(elapsed_ms(64_000, 663_000), 164_000);
+        assert_eq!(elapsed_ms(65_000, 4_000), 165_000, "the wall clock was set back");
+        assert_eq!(elapsed_ms(66_000, 15_000), 176_000, "a pause after that");
     }
 }

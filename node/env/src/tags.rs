@@ -2,6 +2,8 @@
 //!
 //! Tags are part of the wire protocol and of the stored format: never change or reuse one. The tags of each group are
 //! checked for uniqueness at compile time.
+//!
+//! `docs/concepts/glossary.md` defines *row*, *layout*, *stamp* and *purge watermark*.
 
 /// Declares a group of tags and asserts that their values are distinct.
 macro_rules! tags {
@@ -34,13 +36,13 @@ pub mod message {
         CONNECTIVITY = b'm';
         /// Layout gossip, a layout election, or a query for the state of a node's replicas.
         GOSSIP = b'l';
-        /// A query for the commit position that a peer remembers of the sender. The reply starts with the same tag.
+        /// A query for the commit position that a peer has stored for the sender. The reply starts with the same tag.
         RECALL = b'r';
         /// A request to store a block that the receiver fetches from another replica.
         STORE_FROM = b's';
         /// A query for bucket usage.
         USAGE = b'u';
-        /// A request for the watches of K2V polls that have fired.
+        /// A request for the K2V polls whose items have changed on the receiver.
         WATCHES = b'w';
     }
 }
@@ -52,19 +54,19 @@ pub mod table {
     tags! {
         /// The keys of corrupt rows. The store adds an entry, and the replica removes it after repairing the row.
         CORRUPT_KEYS = b'!';
-        /// The sums of the K2V items of each bucket.
+        /// The counts and the digest of the K2V items of each bucket.
         BUCKET_ITEM_SUMS = b'B';
         /// K2V items, without the content of their values.
         ITEMS = b'K';
-        /// The sums of the K2V items of each partition key.
+        /// The counts and the digest of the K2V items of each partition key.
         PARTITION_KEY_SUMS = b'P';
         /// The values of K2V items.
         ITEM_VALUES = b'V';
         /// The version vector of the K2V items of each partition.
         ITEM_VECTORS = b'W';
-        /// A single row: the last start of a version that maintains `TALLIES`.
+        /// A single row: the last start of a release that maintains `TALLIES`.
         COUNTED_AT = b'U';
-        /// The stamp ceiling of each partition.
+        /// The [ceiling](trellis_spec::register::corrupt) of each partition, an upper bound on its ballots.
         CEILINGS = b'c';
         /// Marks on versioned keys whose current row disagrees with their version rows.
         DISAGREEMENTS = b'd';
@@ -86,8 +88,8 @@ pub mod table {
         SCRUB = b's';
         /// A single row: the last date that a single node has accepted.
         CLOCK = b't';
-        /// Usage counters. The key of a partition epoch marks it as counted, and the key of a bucket holds its
-        /// counters.
+        /// Usage counters. A row whose key ends at the partition marks that partition as counted, and a row whose key
+        /// also has a bucket holds that bucket's counters.
         TALLIES = b'u';
     }
 }
@@ -119,7 +121,7 @@ pub mod event_record {
     tags! {
         /// An event that is waiting for delivery to a webhook.
         WAITING = b'w';
-        /// A change that is about to be made.
+        /// A pending change, which is recorded before the write and whose outcome is not known yet.
         EXPECTED = b'x';
     }
 }

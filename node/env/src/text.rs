@@ -33,7 +33,7 @@ fn utf16(bytes: &[u8]) -> Option<Vec<u16>> {
         [0, first, ..] if *first != 0 => (u16::from_be_bytes, bytes),
         _ => return None,
     };
-    Some(bytes.chunks_exact(2).map(|two| unit([two[0], two[1]])).collect())
+    Some(bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect())
 }
 
 /// A TOML error, with a hint if its line contains a look-alike character.
@@ -47,13 +47,13 @@ pub fn toml_problem(text: &str, error: &toml::de::Error) -> String {
 pub(crate) fn describe_lookalike(text: &str, at: usize) -> Option<String> {
     let line = text.get(..at)?.matches('\n').count();
     let character = find_lookalike(text.lines().nth(line)?)?;
-    let (is, instead) = kind(character)?;
-    let shown = match character.is_alphanumeric() || character.is_whitespace() || instead == "nothing" {
+    let (description, expected) = classify_lookalike(character)?;
+    let shown = match character.is_alphanumeric() || character.is_whitespace() || expected == "nothing" {
         true => format!("U+{:04X}", u32::from(character)),
         false => character.to_string(),
     };
     Some(format!(
-        "line {} contains {shown}, {is}, where TOML expects {instead}; some editors and web pages insert this \
+        "line {} contains {shown}, {description}, where TOML expects {expected}; some editors and web pages insert this \
          character",
         line + 1
     ))
@@ -65,18 +65,18 @@ fn find_lookalike(line: &str) -> Option<char> {
     for character in line.chars() {
         match quote {
             None if character == '#' => return None,
-            None if kind(character).is_some() => return Some(character),
+            None if classify_lookalike(character).is_some() => return Some(character),
             None if character == '"' || character == '\'' => quote = Some(character),
             None => {}
             Some(opening) if character == opening => (quote, quoted) = (None, None),
-            Some(_) => quoted = quoted.or(kind(character).map(|_| character)),
+            Some(_) => quoted = quoted.or(classify_lookalike(character).map(|_| character)),
         }
     }
     quoted
 }
 
 /// For a look-alike character, its description and what TOML expects instead.
-fn kind(character: char) -> Option<(&'static str, &'static str)> {
+fn classify_lookalike(character: char) -> Option<(&'static str, &'static str)> {
     Some(match character {
         '“' | '”' | '„' | '‟' | '«' | '»' | '″' | '＂' => ("a typographic quotation mark", "\""),
         '‘' | '’' | '‚' | '‛' | '‹' | '›' | '′' | '´' => ("a typographic quotation mark", "'"),
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn lookalike_characters_in_toml_are_described() {
-        for (line, names) in [
+        for (line, fragment) in [
             ("zone = “home”", "“, a typographic quotation mark"),
             ("zone = ‘home’", "where TOML expects '"),
             ("zone\u{a0}= \"home\"", "U+00A0, a non-standard space"),
@@ -134,7 +134,7 @@ mod tests {
             let text = format!("a = 1\n{line}\n");
             let at = toml::from_str::<toml::Table>(&text).unwrap_err().span().unwrap().start;
             let message = describe_lookalike(&text, at).unwrap();
-            assert!(message.contains("line 2") && message.contains(names), "{message}");
+            assert!(message.contains("line 2") && message.contains(fragment), "{message}");
         }
         for plain in ["b = = 2", "b = \"it’s\" 2", "b = = 2 # it’s"] {
             assert_eq!(describe_lookalike(plain, 4), None, "{plain}");

@@ -1,7 +1,7 @@
 //! A notebook that several devices share, encrypted end to end. `docs/use/k2v-applications.md` explains the design.
 //!
-//! Read `notes` (the data model) and `sync` (the protocol) first. They use `device` for local storage and `server` for K2V
-//! and S3, which in turn uses `crypto` and `client`. This file is the command line.
+//! Read `notes` (the data model) and `sync` (the protocol) first. They use `device` for local storage and `server` for
+//! K2V and S3, which in turn uses `crypto` and `client`. This file is the command line.
 
 #![expect(clippy::print_stderr, reason = "a command-line application")]
 
@@ -155,7 +155,7 @@ fn list(notes: &Notes) -> Result<()> {
 }
 
 fn show(notes: &Notes, title: &str) -> Result<()> {
-    let (parts, texts) = (existing(notes, title)?, notes.texts(title));
+    let (parts, texts) = (existing_parts(notes, title)?, notes.texts(title));
     for (number, (_, text)) in (1..).zip(&texts) {
         if texts.len() > 1 {
             print(&format!("--- version {number} of {} ---\n", texts.len()))?;
@@ -212,7 +212,7 @@ async fn extract(device: &Device, title: &str, name: &str, number: usize) -> Res
 }
 
 fn delete(device: &Device, title: &str) -> Result<()> {
-    let parts = existing(&device.state()?.notes, title)?;
+    let parts = existing_parts(&device.state()?.notes, title)?;
     device.record(Notes::operation(parts, None), None)
 }
 
@@ -262,7 +262,7 @@ async fn watch(directory: &Path) -> Result<()> {
 }
 
 /// The IDs of a note's parts, or an error if there is no such note.
-fn existing(notes: &Notes, title: &str) -> Result<Vec<Id>> {
+fn existing_parts(notes: &Notes, title: &str) -> Result<Vec<Id>> {
     let ids = Vec::from_iter(notes.note(title).map(|(id, _)| id));
     if ids.is_empty() {
         return Err(format!("there is no note {title:?}; `notebook list` shows the titles").into());

@@ -43,7 +43,8 @@ impl Notes {
         }
     }
 
-    /// Forms the union. It is commutative, associative and idempotent, so the log needs neither order nor deduplication.
+    /// Forms the union. It is commutative, associative and idempotent, so the log needs neither order nor
+    /// deduplication.
     pub(crate) fn merge(&mut self, other: Notes) {
         self.parts.extend(other.parts);
         self.removed.extend(other.removed);
@@ -85,9 +86,9 @@ impl Notes {
 
     /// The titles of the notes that differ between two notebooks.
     pub(crate) fn differences(&self, other: &Notes) -> BTreeSet<String> {
-        let only_here = self.parts.iter().filter(|(id, _)| !other.parts.contains_key(id));
-        let only_there = other.parts.iter().filter(|(id, _)| !self.parts.contains_key(id));
-        let parts = only_here.chain(only_there);
+        let only_in_self = self.parts.iter().filter(|(id, _)| !other.parts.contains_key(id));
+        let only_in_other = other.parts.iter().filter(|(id, _)| !self.parts.contains_key(id));
+        let parts = only_in_self.chain(only_in_other);
         parts.map(|(_, part)| part.title.clone()).collect()
     }
 }

@@ -5,6 +5,8 @@
 //! | K2V   | partition `NOTEBOOK`, sort key `ID`         | one operation of the log                       |
 //! | K2V   | partition `NOTEBOOK`, sort key `checkpoint` | the ID of the checkpoint; several after a race |
 //! | S3    | `NOTEBOOK/ID`                               | a checkpoint or an attachment                  |
+//!
+//! K2V is the key-value API of Trellis; see `docs/use/k2v.md`.
 
 use reqwest::Method;
 use serde::de::DeserializeOwned;
@@ -81,8 +83,8 @@ impl Server {
         Ok(items.into_iter().filter(Item::is_log_entry).collect())
     }
 
-    /// Waits until the partition has changes that the marker does not cover, and returns the new log entries and the next
-    /// marker (PollRange). Without a marker, it returns the whole log immediately.
+    /// Waits until the partition has changes that the marker does not cover, and returns the new log entries and the
+    /// next marker (PollRange). Without a marker, it returns the whole log immediately.
     pub(crate) async fn poll(&self, marker: Option<String>) -> Result<(Vec<Item>, String)> {
         let target = format!("/{}?poll_range=", self.notebook);
         let query = json!({ "seenMarker": marker, "timeout": POLL_TIMEOUT_S });
@@ -100,7 +102,7 @@ impl Server {
         for batch in items.chunks(DELETE_BATCH_ITEMS) {
             let writes = batch
                 .iter()
-                .map(|item| self.write(&item.sort_key, Some(&item.token), None));
+                .map(|item| self.batch_element(&item.sort_key, Some(&item.token), None));
             self.post("", &writes.collect()).await?;
         }
         Ok(())
@@ -159,12 +161,12 @@ impl Server {
     async fn insert(&self, sort_key: &str, token: Option<&str>, value: &impl Serialize) -> Result<()> {
         let location = self.item_location(sort_key);
         let sealed = self.key.seal(&location, postcard::to_allocvec(value)?)?;
-        let write = self.write(sort_key, token, Some(base64_simd::STANDARD.encode_to_string(sealed)));
+        let write = self.batch_element(sort_key, token, Some(base64_simd::STANDARD.encode_to_string(sealed)));
         self.post("", &json!([write])).await.map(drop)
     }
 
     /// An element of an InsertBatch request. Without a value, it is a deletion.
-    fn write(&self, sort_key: &str, token: Option<&str>, value: Option<String>) -> Value {
+    fn batch_element(&self, sort_key: &str, token: Option<&str>, value: Option<String>) -> Value {
         json!({ "pk": self.notebook.to_string(), "sk": sort_key, "ct": token, "v": value })
     }
 

@@ -1,8 +1,11 @@
 //! Synchronisation and log compaction.
 //!
-//! One invariant makes both safe: **every operation that was sent is in the log, or in a checkpoint that the checkpoint item
-//! names.** Compaction publishes a checkpoint before it deletes entries, and a reader reads the log before the checkpoint
-//! item. A reader that misses a deleted entry therefore finds its operation in a checkpoint, however long it was offline.
+//! One invariant makes both safe: **every operation that was sent is in the log, or in a checkpoint that the checkpoint
+//! item names.** Compaction publishes a checkpoint before it deletes entries, and a reader reads the log before the
+//! checkpoint item. A reader that misses a deleted entry therefore finds its operation in a checkpoint, however long it
+//! was offline.
+//!
+//! The log and the checkpoint item are K2V items (`docs/use/k2v.md`); [`crate::server`] describes their layout.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +14,8 @@ use crate::crypto::Id;
 use crate::device::{Device, State, Task};
 use crate::server::{Item, Server};
 
-/// Sends the outbox in order, and returns the number of operations. A task stays queued until the server acknowledges it.
+/// Sends the outbox in order, and returns the number of operations. A task stays queued until the server acknowledges
+/// it.
 pub(crate) async fn push(device: &Device, server: &Server) -> Result<usize> {
     let mut operations = 0;
     while let Some((position, task)) = device.next_task()? {
@@ -34,7 +38,7 @@ pub(crate) async fn push(device: &Device, server: &Server) -> Result<usize> {
 }
 
 /// The data that a device has merged from the server.
-pub(crate) struct Pulled {
+pub(crate) struct PullResult {
     /// The titles of the notes that changed.
     pub(crate) titles: BTreeSet<String>,
     pub(crate) log: Vec<Item>,
@@ -42,7 +46,7 @@ pub(crate) struct Pulled {
 }
 
 /// Merges log entries that were just read, and then the current checkpoints.
-pub(crate) async fn pull(device: &Device, server: &Server, log: Vec<Item>) -> Result<Pulled> {
+pub(crate) async fn pull(device: &Device, server: &Server, log: Vec<Item>) -> Result<PullResult> {
     let mut state = device.state()?;
     let before = state.notes.clone();
     for entry in &log {
@@ -53,7 +57,7 @@ pub(crate) async fn pull(device: &Device, server: &Server, log: Vec<Item>) -> Re
     }
     let checkpoints = merge_checkpoints(&mut state, server).await?;
     device.save(&state, &[])?;
-    Ok(Pulled {
+    Ok(PullResult {
         titles: state.notes.differences(&before),
         log,
         checkpoints,
@@ -82,12 +86,12 @@ async fn merge_checkpoints(state: &mut State, server: &Server) -> Result<Item> {
     }
 }
 
-/// Replaces the entries and checkpoints that were just pulled with one checkpoint. It needs no lock, and can be interrupted
-/// at any point.
+/// Replaces the entries and checkpoints that were just pulled with one checkpoint. It needs no lock, and can be
+/// interrupted at any point.
 ///
 /// The causality tokens limit it to what this device has merged. A concurrent operation stays in the log. A concurrent
 /// checkpoint stays in the checkpoint item as a second value, until the next compaction replaces both.
-pub(crate) async fn compact(device: &Device, server: &Server, pulled: &Pulled) -> Result<()> {
+pub(crate) async fn compact(device: &Device, server: &Server, pulled: &PullResult) -> Result<()> {
     let mut state = device.state()?;
     let token = Some(pulled.checkpoints.token.as_str());
     state.checkpoints = vec![server.publish_checkpoint(&state.notes, token).await?];

@@ -1,4 +1,6 @@
 //! The dialing side of a connection, which sends requests and matches replies to the pending calls.
+//!
+//! *Credit* is a request's share of the connection's flow-control window.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

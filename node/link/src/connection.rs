@@ -3,6 +3,8 @@
 //! One task reads, writes and monitors the connection. Outgoing frames wait in a queue. The writer drains the queue in
 //! batches and flushes once per batch, so that under load many small frames share a TLS record and a system call. Both
 //! sides send pings to detect a broken path or a stuck peer ([`heartbeat`]).
+//!
+//! A connection carries one [`Lane`]. A message is [long](Lane::is_long) if shorter ones may overtake it.
 
 mod delivery;
 mod heartbeat;
@@ -25,7 +27,7 @@ use crate::limits::{ServingPermit, Timing, Window};
 use crate::queue::{Queue, Sent, Share};
 use crate::traffic::{MEASURED_MIN_BYTES, Meters};
 use crate::{Lane, SINCE_FRAGMENTS};
-use delivery::{Deliveries, Written};
+use delivery::{Deliveries, WrittenBatch};
 pub(crate) use heartbeat::{IDLE_INTERVAL, Idling, Side};
 use reassembly::Reassembly;
 
@@ -35,8 +37,8 @@ const ROUND_TRIP_WEIGHT: u64 = 8;
 /// At the measured rate, the long messages in one batch take this fraction of a second.
 const BATCHES_PER_SECOND: u64 = 50;
 /// The bytes of long messages in one batch: the minimum, and the value until the rate has been measured.
-const SHARE_MIN_BYTES: usize = 16 << 10;
-const SHARE_INITIAL_BYTES: usize = 128 << 10;
+const LONG_BUDGET_MIN_BYTES: usize = 16 << 10;
+const LONG_BUDGET_INITIAL_BYTES: usize = 128 << 10;
 
 /// The reason why a connection closed.
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +67,7 @@ pub(crate) struct Remote {
     /// The negotiated link version.
     pub(crate) version: u16,
     /// Whether this node sends the requests.
-    pub(crate) is_called: bool,
+    pub(crate) sends_requests: bool,
     pub(crate) meters: Arc<Meters>,
 }
 
@@ -121,7 +123,7 @@ impl Connection {
             () = stop.cancelled() => CloseReason::Stopped,
             close_reason = self.read_until(reader, receiver, finish) => close_reason,
             close_reason = self.write(writer) => close_reason,
-            close_reason = self.watch() => close_reason,
+            close_reason = self.run_heartbeat() => close_reason,
         };
         self.window.close();
         self.queue.close();
@@ -139,16 +141,16 @@ impl Connection {
         self.signal_request(Side::Dialer);
     }
 
-    /// Stops the transfers of a call whose caller has gone. Returns whether the request was withdrawn, in which case no
-    /// reply will arrive.
+    /// Stops the transfers of a call that its caller has dropped. Returns whether the request was withdrawn, in which
+    /// case no reply will arrive.
     pub(crate) fn abandon(&self, number: u64) -> bool {
         let sent = self.queue.withdraw(number);
-        let tells_peer = match sent {
+        let sends_cancel = match sent {
             Sent::Nothing => false,
             Sent::Fragments => true,
             Sent::Everything => self.lane == Lane::Bulk && self.remote.version >= SINCE_FRAGMENTS,
         };
-        if tells_peer {
+        if sends_cancel {
             self.send(Frame::Cancel { number }, None);
         }
         sent != Sent::Everything
@@ -184,7 +186,7 @@ impl Connection {
         tokio::select! {
             biased;
             () = finish => {
-                self.window.empty().await;
+                self.window.wait_until_empty().await;
                 self.queue.finish();
                 // The writer closes the connection once it has drained the queue.
                 std::future::pending().await
@@ -223,7 +225,7 @@ impl Connection {
                 false => (header.is_fragment() || self.lane.is_long(bytes))
                     .then(|| self.last_received_us.load(Ordering::Relaxed)),
             };
-            self.fill(reader, &mut payload, self.own_call(true)).await?;
+            self.fill(reader, &mut payload, self.own_call_lane(true)).await?;
             if let Some(started_us) = started_us.filter(|_| self.lane == Lane::Bulk) {
                 let (start, end) = (Duration::from_micros(started_us), self.env.clock.monotonic());
                 self.remote.meters.received.rate().record(bytes, start, end);
@@ -237,12 +239,12 @@ impl Connection {
         &self,
         reader: &mut ReadHalf<Stream>,
         buffer: &mut impl BufMut,
-        own_call: Option<Lane>,
+        own_call_lane: Option<Lane>,
     ) -> Result<(), CloseReason> {
         while buffer.has_remaining_mut() {
             match reader.read_buf(buffer).await {
                 Ok(0) => return Err(CloseReason::Closed),
-                Ok(bytes) => self.remote.meters.received.count(bytes, own_call),
+                Ok(bytes) => self.remote.meters.received.count(bytes, own_call_lane),
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(CloseReason::Closed),
                 Err(error) => return Err(CloseReason::Io(error)),
             }
@@ -272,17 +274,17 @@ impl Connection {
         let bytes = batch.len();
         let is_measured = self.lane == Lane::Bulk && bytes >= MEASURED_MIN_BYTES;
         let started_at = is_measured.then(|| self.env.clock.monotonic());
-        let own_call = self.own_call(batch.has_messages);
+        let own_call_lane = self.own_call_lane(batch.has_messages);
         while batch.has_remaining() {
             match writer.write_buf(&mut batch).await? {
                 0 => return Err(io::ErrorKind::WriteZero.into()),
-                bytes => self.remote.meters.sent.count(bytes, own_call),
+                bytes => self.remote.meters.sent.count(bytes, own_call_lane),
             }
         }
         writer.flush().await?;
         if let Some(started_at) = started_at {
             let ping = self.now_us();
-            self.deliveries().push(Written {
+            self.deliveries().push(WrittenBatch {
                 bytes,
                 started_at,
                 ping,
@@ -292,20 +294,21 @@ impl Connection {
         Ok(())
     }
 
+    /// The limit on the long messages in the next batch, which follows from the measured send rate.
     fn share(&self) -> Share {
         let rate = self.remote.meters.sent.rate().bytes_per_second();
         let bytes = rate.and_then(|rate| usize::try_from(rate / BATCHES_PER_SECOND).ok());
         Share {
             bytes: bytes
-                .unwrap_or(SHARE_INITIAL_BYTES)
-                .clamp(SHARE_MIN_BYTES, self.lane.message_max_bytes()),
+                .unwrap_or(LONG_BUDGET_INITIAL_BYTES)
+                .clamp(LONG_BUDGET_MIN_BYTES, self.lane.message_max_bytes()),
             can_fragment: self.remote.version >= SINCE_FRAGMENTS,
         }
     }
 
     /// The lane on which bytes count as progress. Only the messages of this node's own calls do.
-    fn own_call(&self, is_message: bool) -> Option<Lane> {
-        (is_message && self.remote.is_called).then_some(self.lane)
+    fn own_call_lane(&self, is_message: bool) -> Option<Lane> {
+        (is_message && self.remote.sends_requests).then_some(self.lane)
     }
 
     fn deliveries(&self) -> MutexGuard<'_, Deliveries> {

@@ -1,4 +1,5 @@
-//! Maintains the outgoing connections to one peer, and reconnects with backoff.
+//! Maintains the outgoing connections to one peer, one for each [`Lane`], and reconnects with backoff. If the peer
+//! cannot be dialed, it may open a [reversed](reversal) connection instead.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,16 +30,16 @@ pub(crate) struct Dialed {
 
 /// Maintains the connection of one lane until the peer is removed or the node shuts down.
 pub(crate) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: Lane) {
-    if let Some(source) = shared.incoming.seen_at(peer.id) {
+    if let Some(source) = shared.incoming.source_address(peer.id) {
         peer.set_source(source);
     }
-    let (mut attempt, mut pause) = (0, None);
+    let (mut attempt, mut backoff) = (0, None);
     loop {
         let is_handshaking = AtomicBool::new(false);
         let (stream, address) = tokio::select! {
             biased;
             () = cancelled(&shared, &peer) => return,
-            dialed = redial(&shared, &peer, lane, pause, &mut attempt, &is_handshaking) => {
+            dialed = redial(&shared, &peer, lane, backoff, &mut attempt, &is_handshaking) => {
                 (dialed.stream, Some(dialed.address))
             }
             mut stream = reversal::request(&shared, &peer, lane, &is_handshaking) => {
@@ -50,46 +51,46 @@ pub(crate) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
         use_connection(&shared, &peer, address, lane, stream).await;
         shared.roster.changed();
         // A short-lived connection does not reset the backoff.
-        let lasted = shared.env.clock.monotonic() - started_at;
-        if lasted.as_millis() >= shared.timing.reconnect_max_ms.into() {
+        let lifetime = shared.env.clock.monotonic() - started_at;
+        if lifetime.as_millis() >= shared.timing.reconnect_max_ms.into() {
             attempt = 0;
         }
-        pause = Some(shared.timing.pause(attempt, shared.env.random_u64()));
+        backoff = Some(shared.timing.backoff(attempt, shared.env.random_u64()));
         attempt += 1;
     }
 }
 
-/// Dials with backoff until it succeeds, starting after `pause`. `attempt` counts the dials.
+/// Dials with backoff until it succeeds, starting after `backoff`. `attempt` counts the dials.
 async fn redial(
     shared: &Shared,
     peer: &Peer,
     lane: Lane,
-    mut pause: Option<Duration>,
+    mut backoff: Option<Duration>,
     attempt: &mut u32,
     is_handshaking: &AtomicBool,
 ) -> Dialed {
-    let mut arrivals = peer.arrivals.subscribe();
+    let mut reachability_hints = peer.reachability_hints.subscribe();
     let (mut wrong_node_rounds, mut failures) = (0, 0);
     loop {
-        if let Some(pause) = pause {
+        if let Some(backoff) = backoff {
             tokio::select! {
                 biased;
                 // A peer that can reach this node is probably reachable too. The sender lives as long as the peer.
-                _ = arrivals.changed() => failures = 0,
-                () = back_off(shared, peer, lane, pause, failures) => {}
+                _ = reachability_hints.changed() => failures = 0,
+                () = back_off(shared, peer, lane, backoff, failures) => {}
             }
         }
-        arrivals.mark_unchanged();
+        reachability_hints.mark_unchanged();
         while peer.candidates().is_empty() {
             peer.set_no_address(lane);
             shared.roster.changed();
-            let _ = arrivals.changed().await;
+            let _ = reachability_hints.changed().await;
         }
         let (mut errors, mut wrong_nodes) = (0_usize, 0_usize);
         let on_failure = |address: &str, failure: HandshakeError| {
             errors += 1;
             wrong_nodes += usize::from(matches!(failure, HandshakeError::WrongKey(_)));
-            // Only the peer itself can disagree, so that failure explains more than any other.
+            // Only the peer itself can report a mismatched setting, so that failure explains more than any other.
             if errors == 1 || failure.is_disagreement() {
                 report_failure(shared, peer, address, lane, failure);
             }
@@ -101,8 +102,8 @@ async fn redial(
         // this node or announce its new address, and either interrupts the backoff.
         let has_moved = wrong_nodes > 0 && wrong_nodes == errors;
         wrong_node_rounds = if has_moved { wrong_node_rounds + 1 } else { 0 };
-        pause = Some(match wrong_node_rounds {
-            0 => shared.timing.pause(*attempt, shared.env.random_u64()),
+        backoff = Some(match wrong_node_rounds {
+            0 => shared.timing.backoff(*attempt, shared.env.random_u64()),
             rounds => shared.timing.wrong_node_backoff(rounds),
         });
         *attempt += 1;
@@ -110,10 +111,10 @@ async fn redial(
     }
 }
 
-/// Waits before the next dial. When a zone of a large cluster is down, dialing all its nodes at the normal rate would be most
-/// of an idle node's work, so they are dialed only when a call needs them, or after the idle interval.
-async fn back_off(shared: &Shared, peer: &Peer, lane: Lane, pause: Duration, failures: u32) {
-    shared.env.clock.sleep(pause).await;
+/// Waits before the next dial. When a zone of a large cluster is down, dialing all its nodes at the normal rate would
+/// be most of an idle node's work, so they are dialed only when a call needs them, or after the idle interval.
+async fn back_off(shared: &Shared, peer: &Peer, lane: Lane, backoff: Duration, failures: u32) {
+    shared.env.clock.sleep(backoff).await;
     if failures >= PROMPT_DIALS && shared.is_large_cluster() {
         let _ = shared.env.timeout(IDLE_INTERVAL, peer.demand(lane).notified()).await;
     }
@@ -141,14 +142,14 @@ pub(crate) async fn dial(
     mut on_failure: impl FnMut(&str, HandshakeError),
 ) -> Option<Dialed> {
     let (env, limit) = (&shared.env, Duration::from_millis(shared.timing.handshake_timeout_ms));
-    let (mut arrivals, mut tried) = (peer.arrivals.subscribe(), Vec::new());
+    let (mut reachability_hints, mut tried) = (peer.reachability_hints.subscribe(), Vec::new());
     loop {
         let addresses = peer.candidates();
         let connected = tokio::select! {
             biased;
             connected = env.timeout(limit, tcp::connect_any(env, &addresses, &tried)) => connected,
             // The peer may have a new address, and TCP retransmits a lost connection request only after seconds.
-            _ = arrivals.changed() => continue,
+            _ = reachability_hints.changed() => continue,
         };
         let Connected { index, to, socket } = match connected {
             Ok(Ok(connected)) => connected,
@@ -186,8 +187,8 @@ pub(crate) async fn dial(
     }
 }
 
-/// Proves the cluster secret to the node that responded instead of a peer. If that node has the same secret, it learns that it
-/// has the address of a member of this cluster.
+/// Proves the cluster secret to the node that responded instead of a peer. If that node has the same secret, it learns
+/// that it has the address of a member of this cluster.
 async fn prove_cluster(shared: &Shared, address: SocketAddr) {
     let proving = async {
         let socket = TcpStream::connect(address).await?;
@@ -219,7 +220,7 @@ async fn use_connection(shared: &Shared, peer: &Peer, address: Option<String>, l
     let version = handshake::version(&stream);
     let connection = shared.connection(peer.id, lane, version, Side::Dialer);
     let calling = Arc::new(Calling::new(connection, version));
-    let stop = peer.connected(lane, Arc::clone(&calling), address.clone());
+    let stop = peer.set_connected(lane, Arc::clone(&calling), address.clone());
     shared.roster.changed();
     match address.as_deref() {
         Some(address) => tracing::info!(peer = %peer.id, address, ?lane, version, "connected"),
@@ -234,7 +235,7 @@ async fn use_connection(shared: &Shared, peer: &Peer, address: Option<String>, l
         .connection
         .run(stream, &receiver, &stop, std::future::pending())
         .await;
-    peer.lost(lane);
+    peer.set_lost(lane);
     if lane == Lane::Control {
         // A new address or a restarted router breaks both connections, but an idle one would fail only when it is used.
         peer.close_if_silent(Lane::Bulk, Duration::from_millis(shared.timing.peer_silence_ms / 2));
@@ -245,7 +246,7 @@ async fn use_connection(shared: &Shared, peer: &Peer, address: Option<String>, l
 
 fn report_failure(shared: &Shared, peer: &Peer, address: &str, lane: Lane, failure: HandshakeError) {
     let text = failure.to_string();
-    match peer.failed(lane, address, failure) {
+    match peer.record_failure(lane, address, failure) {
         FailureLog::Warn => tracing::warn!(peer = %peer.id, address, ?lane, reason = text, "cannot connect"),
         FailureLog::Debug => tracing::debug!(peer = %peer.id, ?lane, reason = text, "still cannot connect"),
     }

@@ -1,6 +1,7 @@
 //! The connections of a node that has the cluster secret, but no cluster yet.
 //!
-//! Both sides prove the secret, then the listening side sends one message and closes the connection.
+//! Both sides prove the secret, then the listening side sends one message, its *announcement*, and closes the
+//! connection.
 
 use std::io;
 
@@ -17,6 +18,7 @@ use crate::{ClusterSecret, Identity, PeerId, joining, tcp};
 pub struct Endpoint(Handshaker);
 
 impl Endpoint {
+    /// Creates the endpoint of the node with this identity.
     pub fn new(identity: &Identity, secret: ClusterSecret) -> Self {
         Endpoint(Handshaker {
             credentials: Credentials::new(identity),

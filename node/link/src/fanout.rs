@@ -1,7 +1,8 @@
 //! How many peers a node contacts in each round of its periodic work.
 //!
-//! In a small cluster a node contacts every peer in every round. In a large cluster it contacts a bounded number, so that its
-//! idle cost hardly depends on the size of the cluster. While nothing changes, most rounds are skipped ([`Rounds`]).
+//! In a small cluster a node contacts every peer in every round. In a large cluster it contacts a bounded number, so
+//! that its idle cost hardly depends on the size of the cluster. While nothing changes, most rounds are skipped
+//! ([`Rounds`]).
 
 use std::time::Duration;
 
@@ -56,7 +57,8 @@ pub fn is_large(peers: usize) -> bool {
     peers > SMALL_PEERS_MAX
 }
 
-/// The number of rounds in which a node reaches all its peers without doing more work per round than in a small cluster.
+/// The number of rounds in which a node reaches all its peers without doing more work per round than in a small
+/// cluster.
 pub fn rotation_rounds(peers: usize) -> u32 {
     u32::try_from(peers.div_ceil(SMALL_PEERS_MAX).max(1)).unwrap_or(u32::MAX)
 }
@@ -108,8 +110,8 @@ mod tests {
     #[test]
     fn most_rounds_are_skipped_until_something_changes() {
         let mut rounds = Rounds::default();
-        let held: Vec<u64> = (1..=100).filter(|_| rounds.advance() != Round::Skipped).collect();
-        assert_eq!(held, [1, 2, 3, 4, 5, 40, 80]);
+        let performed: Vec<u64> = (1..=100).filter(|_| rounds.advance() != Round::Skipped).collect();
+        assert_eq!(performed, [1, 2, 3, 4, 5, 40, 80]);
         rounds.changed();
         assert_eq!(rounds.advance(), Round::Active);
     }

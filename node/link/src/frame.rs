@@ -13,55 +13,35 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::{Lane, Message};
 
+/// The size of a frame header.
 pub const HEADER_BYTES: usize = 1 + 8 + 4 + 4;
 
 /// A head or body up to this size is copied into the batch's buffer. A larger one is sent without copying.
-const GATHERED_PART_MAX_BYTES: usize = 4 * 1024;
+const COPIED_PART_MAX_BYTES: usize = 4 * 1024;
 /// The capacity reserved for each frame. Most frames fit, so the buffer need not grow for each of their parts.
 const FRAME_RESERVE_BYTES: usize = 1024;
 
 /// One frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Frame {
-    Request {
-        number: u64,
-        message: Message,
-    },
+    /// A request, which the serving side replies to under the same number.
+    Request { number: u64, message: Message },
     /// The reply to a request.
-    Reply {
-        number: u64,
-        message: Message,
-    },
+    Reply { number: u64, message: Message },
     /// The reply to a request exceeds the lane's size limit.
-    TooLarge {
-        number: u64,
-        bytes: u64,
-    },
+    TooLarge { number: u64, bytes: u64 },
     /// The request failed, and will get no reply.
-    Failed {
-        number: u64,
-    },
+    Failed { number: u64 },
     /// A heartbeat. The receiver returns the number in a pong.
-    Ping {
-        number: u64,
-    },
+    Ping { number: u64 },
     /// The reply to a ping.
-    Pong {
-        number: u64,
-    },
+    Pong { number: u64 },
     /// The serving side cannot dial the calling side, and requests a reversed connection.
-    Reverse {
-        lane: Lane,
-    },
+    Reverse { lane: Lane },
     /// The next bytes of the body of a request or reply. The frame of that message follows, with the rest of the body.
-    Fragment {
-        number: u64,
-        data: Bytes,
-    },
+    Fragment { number: u64, data: Bytes },
     /// The caller has abandoned a request. If the whole request has arrived, it still gets a reply or a failure.
-    Cancel {
-        number: u64,
-    },
+    Cancel { number: u64 },
 }
 
 impl Frame {
@@ -198,7 +178,7 @@ const CANCEL: u8 = 9;
 #[derive(Default)]
 pub struct Batch {
     chunks: VecDeque<Bytes>,
-    gathered: BytesMut,
+    buffer: BytesMut,
     bytes: usize,
     /// Whether the batch has any part of a request or reply.
     pub has_messages: bool,
@@ -212,7 +192,7 @@ impl Batch {
             Frame::Reply { number, message } => self.push_message(REPLY, number, message),
             Frame::TooLarge { number, bytes } => {
                 self.push_header(TOO_LARGE, number, 8, 0);
-                self.gathered.put_u64_le(bytes);
+                self.buffer.put_u64_le(bytes);
                 self.bytes += 8;
             }
             Frame::Failed { number } => self.push_header(FAILED, number, 0, 0),
@@ -229,7 +209,7 @@ impl Batch {
 
     /// Moves the buffered bytes into the chunks. No frame may be added afterwards.
     pub fn seal(mut self) -> Self {
-        self.end_gathered();
+        self.flush_buffer();
         self
     }
 
@@ -252,27 +232,27 @@ impl Batch {
 
     fn push_header(&mut self, kind: u8, number: u64, head_bytes: usize, body_bytes: usize) {
         let length = |bytes| u32::try_from(bytes).expect("the message size has been checked");
-        self.gathered.reserve(FRAME_RESERVE_BYTES);
-        self.gathered.put_u8(kind);
-        self.gathered.put_u64_le(number);
-        self.gathered.put_u32_le(length(head_bytes));
-        self.gathered.put_u32_le(length(body_bytes));
+        self.buffer.reserve(FRAME_RESERVE_BYTES);
+        self.buffer.put_u8(kind);
+        self.buffer.put_u64_le(number);
+        self.buffer.put_u32_le(length(head_bytes));
+        self.buffer.put_u32_le(length(body_bytes));
         self.bytes += HEADER_BYTES;
     }
 
     fn push_part(&mut self, part: Bytes) {
         self.bytes += part.len();
-        if part.len() <= GATHERED_PART_MAX_BYTES {
-            self.gathered.extend_from_slice(&part);
+        if part.len() <= COPIED_PART_MAX_BYTES {
+            self.buffer.extend_from_slice(&part);
         } else {
-            self.end_gathered();
+            self.flush_buffer();
             self.chunks.push_back(part);
         }
     }
 
-    fn end_gathered(&mut self) {
-        if !self.gathered.is_empty() {
-            self.chunks.push_back(self.gathered.split().freeze());
+    fn flush_buffer(&mut self) {
+        if !self.buffer.is_empty() {
+            self.chunks.push_back(self.buffer.split().freeze());
         }
     }
 }
@@ -309,11 +289,12 @@ impl Buf for Batch {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::{prop_assert_eq, proptest};
 
     use trellis_env::choices::Choices;
     use trellis_strategies::from_choices;
+
+    use super::*;
 
     /// Generates parts both below and above the size at which they are sent without copying.
     fn message(choices: &mut Choices) -> Message {
@@ -373,15 +354,15 @@ mod tests {
     proptest! {
         #[test]
         fn frames_round_trip_for_any_write_size(
-            frames in from_choices(|choices| choices.some(frame)),
+            frames in from_choices(|choices| choices.list_of(frame)),
             step in 1..10_000_usize,
         ) {
             let mut batch = encode(frames.clone());
             let mut bytes = BytesMut::new();
             while batch.has_remaining() {
-                let piece = step.min(batch.chunk().len());
-                bytes.put_slice(&batch.chunk()[..piece]);
-                batch.advance(piece);
+                let chunk_len = step.min(batch.chunk().len());
+                bytes.put_slice(&batch.chunk()[..chunk_len]);
+                batch.advance(chunk_len);
             }
             prop_assert_eq!(&decode(bytes.freeze()), &frames);
             let mut batch = encode(frames.clone());

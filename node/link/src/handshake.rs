@@ -1,10 +1,10 @@
 //! Authentication of a connection: a TLS handshake with the nodes' keys, followed by a hello from each side.
 //!
-//! A hello contains the protocol version, the lane, the cluster hash, and a proof of the cluster secret. The proof is
-//! an HMAC under that secret. It covers keying material exported from the TLS session, so it cannot be replayed on
-//! another connection, and the sender's role, so it cannot be reflected. The listener sends its hello first. If the
-//! listener rejects the TLS handshake, it therefore has no unread data, and the dialer receives the alert before the
-//! connection closes.
+//! A hello contains the protocol version, the [lane](Lane), the cluster hash, and a proof of the cluster secret. The
+//! proof is an HMAC under that secret. It covers keying material exported from the TLS session, so it cannot be
+//! replayed on another connection, and the sender's role, so it cannot be reflected. The listener sends its hello
+//! first. If the listener rejects the TLS handshake, it therefore has no unread data, and the dialer receives the alert
+//! before the connection closes.
 //!
 //! Each side verifies the other's hello, so both can log the reason for a failure.
 
@@ -287,6 +287,7 @@ pub struct Claims {
     pub cluster: [u8; 32],
 }
 
+/// Encodes the part of a hello before its proof.
 pub fn encode_claims(lane: Lane, cluster: &[u8; 32]) -> Vec<u8> {
     claims_with(encode_lane(lane), cluster)
 }
@@ -295,6 +296,7 @@ fn claims_with(lane: u8, cluster: &[u8; 32]) -> Vec<u8> {
     [MAGIC.as_slice(), &PROTOCOL_VERSION.to_le_bytes(), &[lane], cluster].concat()
 }
 
+/// Decodes the part of a hello before its proof. Returns `None` if it is too short.
 pub fn decode_claims(claims: &[u8]) -> Option<Claims> {
     let (magic, rest) = claims.split_first_chunk::<8>()?;
     let (version, rest) = rest.split_first_chunk::<2>()?;
@@ -365,8 +367,8 @@ impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
         let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
         match tls {
-            Some(rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(shown)))) => {
-                Self::WrongKey(shown.downcast_ref().map(|UnexpectedKey(key)| *key))
+            Some(rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(presented)))) => {
+                Self::WrongKey(presented.downcast_ref().map(|UnexpectedKey(key)| *key))
             }
             Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented) => Self::WrongKey(None),
             Some(rustls::Error::AlertReceived(alert)) if is_key_rejection(*alert) => {

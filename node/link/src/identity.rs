@@ -100,6 +100,7 @@ impl ClusterSecret {
         })
     }
 
+    /// The bytes of the secret.
     pub fn bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -166,19 +167,20 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
-    use super::*;
     use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
     use proptest::sample::Index;
+
+    use super::*;
 
     #[test]
     fn identity_is_created_once_with_owner_only_permissions() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("node-key");
         assert!(Identity::load(&path).unwrap().is_none());
-        let made = Identity::load_or_create(&path).unwrap();
+        let identity = Identity::load_or_create(&path).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-        assert_eq!(Identity::load_or_create(&path).unwrap().peer_id(), made.peer_id());
-        assert_ne!(Identity::generate().peer_id(), made.peer_id());
+        assert_eq!(Identity::load_or_create(&path).unwrap().peer_id(), identity.peer_id());
+        assert_ne!(Identity::generate().peer_id(), identity.peer_id());
     }
 
     #[test]
@@ -218,10 +220,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn secret_and_peer_id_round_trip_as_hex(bytes in any::<[u8; 32]>(), cut in 0..64_usize) {
+        fn secret_and_peer_id_round_trip_as_hex(bytes in any::<[u8; 32]>(), prefix_len in 0..64_usize) {
             let peer = PeerId(bytes).to_string();
             prop_assert_eq!(peer.parse::<PeerId>().ok(), Some(PeerId(bytes)));
-            prop_assert!(peer[..cut].parse::<PeerId>().is_err() && ClusterSecret::parse(&peer[..cut]).is_none());
+            prop_assert!(peer[..prefix_len].parse::<PeerId>().is_err() && ClusterSecret::parse(&peer[..prefix_len]).is_none());
             let secret = ClusterSecret::parse(&format!("{peer}\n"));
             prop_assert_eq!(secret.as_ref().map(ClusterSecret::bytes), Some(&bytes));
         }
@@ -229,12 +231,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn key_pair_round_trips_and_any_modified_byte_is_rejected(at in any::<Index>(), by in 1_u8..) {
-            let made = Identity::generate();
-            let read = Identity::from_pkcs8(made.pkcs8()).map(|read| read.peer_id());
-            prop_assert_eq!(read, Some(made.peer_id()));
-            let mut changed = made.pkcs8().to_vec();
-            changed[at.index(made.pkcs8().len())] ^= by;
+        fn key_pair_round_trips_and_any_modified_byte_is_rejected(at in any::<Index>(), mask in 1_u8..) {
+            let identity = Identity::generate();
+            let parsed = Identity::from_pkcs8(identity.pkcs8()).map(|parsed| parsed.peer_id());
+            prop_assert_eq!(parsed, Some(identity.peer_id()));
+            let mut changed = identity.pkcs8().to_vec();
+            changed[at.index(identity.pkcs8().len())] ^= mask;
             prop_assert!(Identity::from_pkcs8(&changed).is_none());
         }
     }

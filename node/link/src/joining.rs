@@ -22,8 +22,8 @@ const MESSAGE_MAX_BYTES: usize = 64 << 10;
 /// Handles join requests.
 pub trait Host: Send + Sync + 'static {
     /// Returns the reply to a join request and, if the request is rejected, the reason. The caller has proved only that
-    /// it owns the key `guest`.
-    fn receive(&self, guest: PeerId, request: Bytes) -> Boxed<'_, (Bytes, Option<String>)>;
+    /// it owns the key `joiner`.
+    fn receive(&self, joiner: PeerId, request: Bytes) -> Boxed<'_, (Bytes, Option<String>)>;
 
     /// The reply to a node that has proved the cluster secret and is looking for its cluster, if there is one.
     fn announcement(&self) -> Option<Bytes> {
@@ -32,12 +32,12 @@ pub trait Host: Send + Sync + 'static {
 }
 
 /// Serves one join request. A rejection is sent to the caller, and also returned as an error.
-pub(crate) async fn respond(host: &dyn Host, guest: PeerId, mut stream: Stream) -> io::Result<()> {
+pub(crate) async fn respond(host: &dyn Host, joiner: PeerId, mut stream: Stream) -> io::Result<()> {
     let request = read(&mut stream).await?;
-    let (reply, rejection) = host.receive(guest, request).await;
+    let (reply, rejection) = host.receive(joiner, request).await;
     write(&mut stream, &reply).await?;
     stream.shutdown().await?;
-    rejection.map_or(Ok(()), |why| Err(io::Error::other(why)))
+    rejection.map_or(Ok(()), |reason| Err(io::Error::other(reason)))
 }
 
 /// Sends a join request to the node with the key `host` at `address`, and returns the reply.

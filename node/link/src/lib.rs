@@ -37,13 +37,13 @@ mod traffic;
 #[cfg(test)]
 mod tests;
 
-// The loom tests include some files of this crate, and supply their own `crate::sync`.
-use trellis_env::sync;
-
 use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
+use trellis_env::Boxed;
+// The loom tests include some files of this crate, and supply their own `crate::sync`.
+use trellis_env::sync;
 
 pub use handshake::HandshakeError;
 pub use identity::{ClusterSecret, Identity, NotAPeerId};
@@ -52,8 +52,6 @@ pub use limits::Timing;
 pub use mesh::{Mesh, MeshConfig};
 pub use roster::{AddressConflict, LaneState, LaneStatus, PeerStatus};
 pub use traffic::{Flow, Progress, RateEstimate, Traffic};
-
-use trellis_env::Boxed;
 
 /// The newest link version, which determines the messages that nodes can exchange.
 pub const VERSION: u16 = 16;
@@ -91,7 +89,7 @@ pub const SINCE_RECALL: u16 = 16;
 pub const SINCE_REVERSED_CONNECTIONS: u16 = 16;
 /// The first link version in which long messages are sent in fragments, and calls can be cancelled.
 pub const SINCE_FRAGMENTS: u16 = 16;
-/// The first link version in which a replica can be asked to fetch a new block from another replica.
+/// The first link version in which a replica can be requested to fetch a new block from another replica.
 pub const SINCE_RELAYS: u16 = 16;
 
 /// A node's identity on the network: its ed25519 public key.

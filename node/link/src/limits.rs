@@ -1,8 +1,8 @@
 //! Message size limits, flow control and timeouts of peer connections.
 //!
-//! A lane's limits are part of the protocol. The calling side respects them by making callers wait, and the serving
-//! side closes a connection that exceeds them. A slow peer therefore costs the caller a bounded amount of memory, and
-//! so does a hostile member on the serving side.
+//! The limits of each [`Lane`] are part of the protocol. The calling side respects them by making callers wait, and the
+//! serving side closes a connection that exceeds them. A slow peer therefore costs the caller a bounded amount of
+//! memory, and so does a hostile member on the serving side.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +11,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
 
 use crate::{Lane, Message};
 
-/// Includes head and body. Fits a row with an inline body of 64 KiB, or a page of a listing.
+/// The maximum size of a control message, including head and body. It fits a row with an inline body of 64 KiB, or a
+/// page of a listing.
 const CONTROL_MESSAGE_MAX_BYTES: usize = 1 << 20;
-/// Fits a K2V item that merges the values of several replicas. Older versions accept only a block of 4 MiB and its
-/// head.
+/// The maximum size of a bulk message. It fits a K2V item that merges the values of several replicas. Older versions
+/// accept only a block of 4 MiB and its head.
 const BULK_MESSAGE_MAX_BYTES: usize = 8 << 20;
 
 /// Messages up to this size overtake longer ones.
@@ -121,13 +122,13 @@ impl Timing {
         (self.peer_silence_ms / self.beat_interval_ms.max(1)).max(2)
     }
 
-    /// The exponential backoff before attempt number `attempt`, counted from 0. `draw` is a uniformly random value for
-    /// jitter.
-    pub fn pause(&self, attempt: u32, draw: u64) -> Duration {
+    /// The exponential backoff before attempt number `attempt`, counted from 0. `random` is a uniformly random value
+    /// for jitter.
+    pub fn backoff(&self, attempt: u32, random: u64) -> Duration {
         let doubled = self.reconnect_min_ms.saturating_mul(1 << attempt.min(16));
         let longest = doubled.clamp(self.reconnect_min_ms, self.reconnect_max_ms.max(self.reconnect_min_ms));
-        let stretch = draw % (longest - self.reconnect_min_ms + 1);
-        Duration::from_millis(self.reconnect_min_ms + stretch)
+        let jitter_ms = random % (longest - self.reconnect_min_ms + 1);
+        Duration::from_millis(self.reconnect_min_ms + jitter_ms)
     }
 
     /// The backoff after other nodes have responded at all addresses of a peer in `rounds` consecutive rounds.
@@ -199,7 +200,7 @@ impl Window {
     }
 
     /// Waits until nothing is in flight.
-    pub(crate) async fn empty(&self) {
+    pub(crate) async fn wait_until_empty(&self) {
         // A closed window fails at once, and there is no need to wait in that case.
         let _ = self.calls.acquire_many(self.calls_max).await;
     }
@@ -230,27 +231,27 @@ mod tests {
     fn backoff_grows_within_its_bounds() {
         let timing = Timing::default();
         let (min, max) = (Duration::from_millis(20), Duration::from_millis(2_000));
-        assert_eq!(timing.pause(0, u64::MAX), min);
+        assert_eq!(timing.backoff(0, u64::MAX), min);
         for attempt in 0..100 {
-            let pauses = (0..3_000).map(|draw| timing.pause(attempt, draw));
+            let backoffs = (0..3_000).map(|random| timing.backoff(attempt, random));
             assert!(
-                pauses.clone().all(|pause| (min..=max).contains(&pause)),
+                backoffs.clone().all(|backoff| (min..=max).contains(&backoff)),
                 "attempt {attempt}"
             );
-            assert!(attempt < 10 || pauses.max() == Some(max), "attempt {attempt}");
+            assert!(attempt < 10 || backoffs.max() == Some(max), "attempt {attempt}");
         }
-        let odd = Timing {
+        let inverted = Timing {
             reconnect_min_ms: 5,
             reconnect_max_ms: 1,
             ..timing
         };
-        assert_eq!(odd.pause(9, 1234), Duration::from_millis(5));
+        assert_eq!(inverted.backoff(9, 1234), Duration::from_millis(5));
     }
 
     #[test]
     fn wrong_node_backoff_doubles_up_to_its_limit() {
-        let pause = |rounds| Timing::default().wrong_node_backoff(rounds).as_secs();
-        assert_eq!([1, 2, 3, 7, 8, 1_000].map(pause), [4, 8, 16, 256, 300, 300]);
+        let backoff = |rounds| Timing::default().wrong_node_backoff(rounds).as_secs();
+        assert_eq!([1, 2, 3, 7, 8, 1_000].map(backoff), [4, 8, 16, 256, 300, 300]);
     }
 
     #[test]

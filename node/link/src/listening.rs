@@ -143,7 +143,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, peer: PeerId, lane: Lane, from: S
         stop: shared.stop.child_token(),
         from: from.ip().to_canonical(),
     });
-    if !shared.incoming.enter(&shared, peer, lane, &entry) {
+    if !shared.incoming.register(&shared, peer, lane, &entry) {
         return shared
             .incoming
             .log_rejection(&shared, from, "too many open connections");
@@ -153,7 +153,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, peer: PeerId, lane: Lane, from: S
         .run(stream, &serving, &entry.stop, shared.finish.cancelled())
         .await;
     serving.close();
-    shared.incoming.leave(peer, lane, &entry);
+    shared.incoming.unregister(peer, lane, &entry);
     shared.roster.changed();
     match close_reason {
         CloseReason::Violated(violation) => tracing::warn!(%peer, ?lane, %violation, "incoming peer connection closed"),
@@ -169,20 +169,20 @@ impl IncomingConnections {
         self.connections.lock().expect("the lock is not poisoned").is_empty()
     }
 
-    /// Registers a connection, or returns `false` at the limit. It replaces the peer's previous connection on this lane:
-    /// a peer that dials again has abandoned that connection, even if this node has not noticed yet.
-    fn enter(&self, shared: &Shared, id: PeerId, lane: Lane, entry: &Arc<IncomingConnection>) -> bool {
+    /// Registers a connection, or returns `false` at the limit. It replaces the peer's previous connection on this
+    /// lane: a peer that dials again has abandoned that connection, even if this node has not noticed yet.
+    fn register(&self, shared: &Shared, id: PeerId, lane: Lane, entry: &Arc<IncomingConnection>) -> bool {
         let mut connections = self.connections.lock().expect("the lock is not poisoned");
         if connections.len() >= INCOMING_MAX && !connections.contains_key(&(id, lane)) {
             return false;
         }
-        if let Some(before) = connections.insert((id, lane), Arc::clone(entry)) {
-            before.stop.cancel();
+        if let Some(replaced) = connections.insert((id, lane), Arc::clone(entry)) {
+            replaced.stop.cancel();
         }
         drop(connections);
         if let Some(peer) = shared.roster.get(id) {
             peer.set_source(entry.from);
-            peer.arrivals.send_modify(|arrivals| *arrivals += 1);
+            peer.reachability_hints.send_modify(|count| *count += 1);
         }
         true
     }
@@ -194,11 +194,11 @@ impl IncomingConnections {
     }
 
     /// The source address of the peer's incoming control connection, if there is one.
-    pub(crate) fn seen_at(&self, peer: PeerId) -> Option<IpAddr> {
+    pub(crate) fn source_address(&self, peer: PeerId) -> Option<IpAddr> {
         self.control(peer).map(|entry| entry.from)
     }
 
-    fn leave(&self, peer: PeerId, lane: Lane, entry: &Arc<IncomingConnection>) {
+    fn unregister(&self, peer: PeerId, lane: Lane, entry: &Arc<IncomingConnection>) {
         let mut connections = self.connections.lock().expect("the lock is not poisoned");
         if connections
             .get(&(peer, lane))
@@ -229,7 +229,9 @@ impl RejectionLog {
         self.logged
             .retain(|(_, _, at)| now.saturating_sub(*at) < REJECTION_REPEAT_INTERVAL);
         let mut logged = self.logged.iter();
-        if now < self.quiet_until || logged.any(|(who, why, _)| *who == from && why == reason) {
+        if now < self.quiet_until
+            || logged.any(|(address, logged_reason, _)| *address == from && logged_reason == reason)
+        {
             self.suppressed += 1;
             return None;
         }

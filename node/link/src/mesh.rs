@@ -114,7 +114,7 @@ impl Shared {
         let mut meters = self.meters.write().unwrap_or_else(PoisonError::into_inner);
         let remote = Remote {
             version,
-            is_called: side == Side::Dialer,
+            sends_requests: side == Side::Dialer,
             meters: Arc::clone(meters.entry(peer).or_default()),
         };
         Connection::new(self.env.clone(), lane, self.timing, idling, remote)
@@ -182,17 +182,22 @@ impl Mesh {
         self.shared.is_large_cluster.store(is_large, Ordering::Relaxed);
         for peer in self.shared.roster.replace(others, &self.shared.stop) {
             for lane in [Lane::Control, Lane::Bulk] {
-                let keeping = dialing::keep_connected(Arc::clone(&self.shared), Arc::clone(&peer), lane);
-                self.shared.env.spawner.spawn("dial", Box::pin(keeping));
-                let reversing = reversal::open_on_request(Arc::clone(&self.shared), Arc::clone(&peer), lane);
-                self.shared.env.spawner.spawn("reverse", Box::pin(reversing));
+                let dial_task = dialing::keep_connected(Arc::clone(&self.shared), Arc::clone(&peer), lane);
+                self.shared.env.spawner.spawn("dial", Box::pin(dial_task));
+                let reversal_task = reversal::open_on_request(Arc::clone(&self.shared), Arc::clone(&peer), lane);
+                self.shared.env.spawner.spawn("reverse", Box::pin(reversal_task));
             }
         }
     }
 
     /// The source address of the peer's incoming control connection, if there is one.
+    pub fn source_address(&self, peer: PeerId) -> Option<IpAddr> {
+        self.shared.incoming.source_address(peer)
+    }
+
+    #[doc(hidden)]
     pub fn seen_at(&self, peer: PeerId) -> Option<IpAddr> {
-        self.shared.incoming.seen_at(peer)
+        self.source_address(peer)
     }
 
     /// The directions in which each peer is connected.
@@ -230,9 +235,10 @@ impl Mesh {
         self.shared.roster.status()
     }
 
-    /// Waits until the status satisfies `reached`, which is re-evaluated whenever a connection opens, closes or fails.
-    pub async fn until(&self, mut reached: impl FnMut(&[PeerStatus]) -> bool) {
-        self.shared.roster.until(|| reached(&self.status())).await;
+    /// Waits until the status satisfies `is_reached`, which is re-evaluated whenever a connection opens, closes or
+    /// fails.
+    pub async fn until(&self, mut is_reached: impl FnMut(&[PeerStatus]) -> bool) {
+        self.shared.roster.until(|| is_reached(&self.status())).await;
     }
 
     /// Stops accepting requests, waits up to [`Timing::close_grace_ms`] for pending replies to be sent, and closes all

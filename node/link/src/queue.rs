@@ -1,6 +1,7 @@
-//! The send queue of a connection.
+//! The send queue of a connection. Messages above a size limit are *long*, and *short* frames overtake them.
 //!
-//! The queue needs no limit of its own, because every request and reply in it holds credit in the connection's window.
+//! The queue needs no limit of its own, because every request and reply in it holds credit in the connection's
+//! flow-control window.
 //!
 //! Each batch has the short frames that are waiting, and then a limited share of the long ones, so neither kind starves
 //! the other.

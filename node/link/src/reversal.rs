@@ -1,12 +1,12 @@
-//! Connections to a peer that can only dial out, such as one behind NAT without port forwarding.
+//! *Reversed* connections, to a peer that can only dial out, such as one behind NAT without port forwarding.
 //!
 //! 1. A node cannot dial a peer that has dialed it. It sends [`Frame::Reverse`] on the peer's control connection.
-//! 2. The peer dials once more, and marks its hello as reversed.
+//! 2. The peer dials once more, and marks its [handshake](crate::handshake) as reversed.
 //! 3. If the node still has no connection on that lane, it sends one byte to accept. The two ends then swap roles: the
 //!    node sends requests, and the peer serves them.
 //!
-//! The peer keeps its incoming connection until the byte arrives, so a late reversed connection never displaces one that
-//! the node is using.
+//! The peer keeps its incoming connection until the byte arrives, so a late reversed connection never displaces one
+//! that the node is using.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,7 +30,7 @@ const ACCEPTED: u8 = 1;
 /// Requests a reversed connection whenever the peer is connected to this node, until one arrives. No request is sent
 /// while `is_handshaking` is set, because the peer is then slow rather than unreachable.
 pub(crate) async fn request(shared: &Shared, peer: &Peer, lane: Lane, is_handshaking: &AtomicBool) -> Stream {
-    let (mut arrivals, mut reversed) = (peer.arrivals.subscribe(), peer.expect_reversed(lane));
+    let (mut reachability_hints, mut reversed) = (peer.reachability_hints.subscribe(), peer.expect_reversed(lane));
     let control = || {
         let control = shared.incoming.control(peer.id);
         control.filter(|control| control.version >= SINCE_REVERSED_CONNECTIONS)
@@ -43,7 +43,7 @@ pub(crate) async fn request(shared: &Shared, peer: &Peer, lane: Lane, is_handsha
                 Ok(stream) => return stream,
                 Err(_) => reversed = peer.expect_reversed(lane),
             },
-            _ = arrivals.changed(), if !is_possible => {}
+            _ = reachability_hints.changed(), if !is_possible => {}
             () = shared.env.clock.sleep(REQUEST_INTERVAL), if is_possible => {
                 if let Some(control) = control().filter(|_| !is_handshaking.load(Ordering::Relaxed)) {
                     control.connection.send(Frame::Reverse { lane }, None);

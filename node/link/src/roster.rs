@@ -1,4 +1,7 @@
-//! A node's peers, their addresses, and the state of the outgoing connections to them.
+//! The *roster*: a node's peers, their addresses, and the state of the outgoing connections to them, one for each
+//! [`Lane`].
+//!
+//! A [reversed](crate::reversal) connection is one that the peer has opened for this node's requests.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -26,11 +29,11 @@ pub(crate) struct Peer {
     pub id: PeerId,
     addresses: Mutex<Addresses>,
     /// Set if a different node responded at one of this peer's addresses.
-    taken: Mutex<Option<AddressConflict>>,
+    conflict: Mutex<Option<AddressConflict>>,
     /// Stops all tasks and outgoing connections of this peer.
     pub stop: CancellationToken,
     /// Incremented when the peer dials this node or its addresses change. Both suggest that it is reachable again.
-    pub(crate) arrivals: watch::Sender<u64>,
+    pub(crate) reachability_hints: watch::Sender<u64>,
     control: Mutex<LaneSlot>,
     bulk: Mutex<LaneSlot>,
     control_demand: Notify,
@@ -54,7 +57,7 @@ struct LaneSlot {
     connections: u64,
     /// Closes the current connection.
     stop: CancellationToken,
-    /// Takes a reversed connection while the lane is waiting for one.
+    /// Receives a reversed connection while the lane is waiting for one.
     reversed: Option<oneshot::Sender<Stream>>,
     /// The distinct failures that have been logged since the last connection.
     reasons: Vec<HandshakeError>,
@@ -150,12 +153,12 @@ impl Roster {
     }
 
     /// Replaces the set of peers, and returns the new ones. Peers that remain keep their connections.
-    pub(crate) fn replace(&self, wanted: BTreeMap<PeerId, Vec<String>>, stop: &CancellationToken) -> Vec<Arc<Peer>> {
+    pub(crate) fn replace(&self, new_peers: BTreeMap<PeerId, Vec<String>>, stop: &CancellationToken) -> Vec<Arc<Peer>> {
         let mut peers = self.peers.write().expect("the lock is not poisoned");
-        let mut before = std::mem::take(&mut *peers);
+        let mut old_peers = std::mem::take(&mut *peers);
         let mut added = Vec::new();
-        for (id, addresses) in wanted {
-            match before.remove(&id) {
+        for (id, addresses) in new_peers {
+            match old_peers.remove(&id) {
                 Some(peer) => {
                     peer.set_addresses(addresses);
                     peers.insert(id, peer);
@@ -164,7 +167,7 @@ impl Roster {
             }
         }
         peers.extend(added.iter().map(|peer| (peer.id, Arc::clone(peer))));
-        before.into_values().for_each(|peer| peer.stop.cancel());
+        old_peers.into_values().for_each(|peer| peer.stop.cancel());
         drop(peers);
         self.changed();
         added
@@ -188,10 +191,10 @@ impl Roster {
         self.changes.send_modify(|changes| *changes += 1);
     }
 
-    /// Waits until `reached` returns true. It is re-evaluated after every change.
-    pub(crate) async fn until(&self, mut reached: impl FnMut() -> bool) {
+    /// Waits until `is_reached` returns true. It is re-evaluated after every change.
+    pub(crate) async fn until(&self, mut is_reached: impl FnMut() -> bool) {
         let mut changes = self.changes.subscribe();
-        while !reached() {
+        while !is_reached() {
             changes.changed().await.expect("the roster holds the sender");
         }
     }
@@ -215,9 +218,9 @@ impl Peer {
                 last: None,
                 likeliest_first: addresses,
             }),
-            taken: Mutex::default(),
+            conflict: Mutex::default(),
             stop,
-            arrivals: watch::Sender::new(0),
+            reachability_hints: watch::Sender::new(0),
             control: slot(),
             bulk: slot(),
             control_demand: Notify::new(),
@@ -233,7 +236,7 @@ impl Peer {
         if current.likeliest_first != addresses {
             current.likeliest_first = addresses;
             drop(current);
-            self.arrivals.send_modify(|arrivals| *arrivals += 1);
+            self.reachability_hints.send_modify(|count| *count += 1);
         }
     }
 
@@ -297,7 +300,12 @@ impl Peer {
     }
 
     /// Records a new connection, and returns the token that closes it.
-    pub(crate) fn connected(&self, lane: Lane, calling: Arc<Calling>, address: Option<String>) -> CancellationToken {
+    pub(crate) fn set_connected(
+        &self,
+        lane: Lane,
+        calling: Arc<Calling>,
+        address: Option<String>,
+    ) -> CancellationToken {
         let stop = self.stop.child_token();
         self.addresses().last = address;
         let mut slot = self.slot(lane);
@@ -306,7 +314,7 @@ impl Peer {
         slot.reasons.clear();
         slot.state = SlotState::Connected(calling);
         drop(slot);
-        *self.taken() = None;
+        *self.conflict() = None;
         stop
     }
 
@@ -318,7 +326,7 @@ impl Peer {
         }
     }
 
-    pub(crate) fn lost(&self, lane: Lane) {
+    pub(crate) fn set_lost(&self, lane: Lane) {
         self.slot(lane).state = SlotState::Lost;
     }
 
@@ -330,7 +338,7 @@ impl Peer {
     ///
     /// Each reason is reported once between two connections. A wrong key is reported only for the control lane, because
     /// both lanes reach the same node.
-    pub(crate) fn failed(&self, lane: Lane, address: &str, failure: HandshakeError) -> FailureLog {
+    pub(crate) fn record_failure(&self, lane: Lane, address: &str, failure: HandshakeError) -> FailureLog {
         let is_wrong_node = matches!(failure, HandshakeError::WrongKey(_));
         self.record_conflict(address, &failure);
         self.addresses().last = Some(address.to_owned());
@@ -350,11 +358,11 @@ impl Peer {
             let (address, by) = (address.to_owned(), *by);
             conflict = Some(AddressConflict { address, by });
         }
-        *self.taken() = conflict;
+        *self.conflict() = conflict;
     }
 
-    fn taken(&self) -> MutexGuard<'_, Option<AddressConflict>> {
-        self.taken.lock().expect("the lock is not poisoned")
+    fn conflict(&self) -> MutexGuard<'_, Option<AddressConflict>> {
+        self.conflict.lock().expect("the lock is not poisoned")
     }
 
     fn address(&self) -> Option<String> {
@@ -370,7 +378,7 @@ impl Peer {
         PeerStatus {
             peer: self.id,
             address: self.address(),
-            taken: self.taken().clone(),
+            taken: self.conflict().clone(),
             round_trip,
             control,
             bulk,

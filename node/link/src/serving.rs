@@ -1,4 +1,6 @@
 //! The listening side of a connection, which passes requests to the node's service and sends the replies.
+//!
+//! *Credit* is a request's share of the connection's flow-control window.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,16 +19,18 @@ pub(crate) struct Serving {
     /// The link version of the connection.
     version: u16,
     service: Arc<dyn Service>,
+    /// Limits the number of requests that are served concurrently.
     slots: Arc<Semaphore>,
-    /// `None` on the control lane, whose replies are too short to be worth cancelling.
-    awaited: Option<Arc<Awaited>>,
+    /// The requests that can still be cancelled. It is `None` on the control [lane](Lane), whose replies are too short
+    /// to be worth cancelling.
+    awaited: Option<Arc<AwaitedRequests>>,
 }
 
 /// The numbers of the requests in progress that their callers have not cancelled.
 #[derive(Default)]
-struct Awaited(Mutex<BTreeSet<u64>>);
+struct AwaitedRequests(Mutex<BTreeSet<u64>>);
 
-impl Awaited {
+impl AwaitedRequests {
     fn lock(&self) -> MutexGuard<'_, BTreeSet<u64>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -118,7 +122,7 @@ impl Receive for Serving {
 /// not leave the caller waiting.
 struct ReplyGuard {
     connection: Arc<Connection>,
-    awaited: Option<Arc<Awaited>>,
+    awaited: Option<Arc<AwaitedRequests>>,
     number: u64,
     permit: Option<ServingPermit>,
 }

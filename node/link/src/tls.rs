@@ -1,8 +1,8 @@
 //! TLS 1.3 between nodes, with raw public keys (RFC 7250) instead of certificates.
 //!
 //! A node's public key is its ID, so there is no need for issuers, validity periods or X.509 parsing. The dialer
-//! accepts only the key of the expected peer. The listener accepts any key, because the hello that follows proves
-//! membership. In both cases, the key must sign the handshake.
+//! accepts only the key of the expected peer. The listener accepts any key, because the [hello](crate::handshake) that
+//! follows proves membership. In both cases, the key must sign the handshake.
 
 use std::sync::Arc;
 
@@ -49,7 +49,7 @@ const JOIN_PROTOCOL: &[u8] = b"trellis-join";
 const DISCOVERY_PROTOCOL: &[u8] = b"trellis-discover";
 
 /// The maximum number of bytes that a session buffers for the socket, and therefore the size of one write.
-const ENCRYPTED_AHEAD_MAX_BYTES: usize = 256 * 1024;
+const SEND_BUFFER_MAX_BYTES: usize = 256 * 1024;
 
 /// This node's side of every TLS handshake.
 pub(crate) struct Credentials {
@@ -99,7 +99,7 @@ impl Credentials {
         // membership.
         config.resumption = Resumption::disabled();
         config.enable_sni = false;
-        config.alpn_protocols = offered();
+        config.alpn_protocols = alpn_protocols();
         config
     }
 
@@ -121,7 +121,7 @@ impl Credentials {
             .with_client_cert_verifier(Arc::new(verifier))
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(Arc::clone(&self.key))));
         config.send_tls13_tickets = 0;
-        config.alpn_protocols = offered();
+        config.alpn_protocols = alpn_protocols();
         config
             .alpn_protocols
             .extend([JOIN_PROTOCOL.to_vec(), DISCOVERY_PROTOCOL.to_vec()]);
@@ -129,7 +129,7 @@ impl Credentials {
     }
 }
 
-fn offered() -> Vec<Vec<u8>> {
+fn alpn_protocols() -> Vec<Vec<u8>> {
     VERSIONS.iter().map(|(_, name)| name.to_vec()).collect()
 }
 
@@ -145,8 +145,8 @@ pub(crate) fn is_discovery(alpn: Option<&[u8]>) -> bool {
 
 /// The link version that ALPN selected.
 pub(crate) fn negotiated_version(alpn: Option<&[u8]>) -> u16 {
-    let known = VERSIONS.iter().find(|(_, name)| Some(*name) == alpn);
-    known.map_or(7, |(version, _)| *version)
+    let entry = VERSIONS.iter().find(|(_, name)| Some(*name) == alpn);
+    entry.map_or(7, |(version, _)| *version)
 }
 
 /// A placeholder server name. The rustls API requires one, but raw public keys do not use it.
@@ -156,7 +156,7 @@ pub(crate) fn server_name() -> ServerName<'static> {
 
 /// Enlarges a session's send buffer, so that a block needs few system calls.
 pub(crate) fn enlarge_buffer<S: rustls::SideData>(session: &mut rustls::ConnectionCommon<S>) {
-    session.set_buffer_limit(Some(ENCRYPTED_AHEAD_MAX_BYTES));
+    session.set_buffer_limit(Some(SEND_BUFFER_MAX_BYTES));
 }
 
 /// The other side's key in an established session.

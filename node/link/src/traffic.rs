@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::Lane;
 
-/// The time that a shorter transfer takes depends on latency, and is not measured.
+/// The smallest transfer that is measured. The duration of a shorter one depends mostly on latency.
 pub(crate) const MEASURED_MIN_BYTES: usize = 16 << 10;
 /// A rate is reported once it is based on this many bytes.
 const SAMPLE_MIN_BYTES: u64 = 256 << 10;
@@ -70,7 +70,7 @@ impl RateEstimate {
         self.is_known |= self.bytes >= SAMPLE_MIN_BYTES;
     }
 
-    /// `None` until enough bytes have been transferred.
+    /// The estimated rate, or `None` until enough bytes have been transferred.
     pub fn bytes_per_second(&self) -> Option<u64> {
         let rate = u128::from(self.bytes) * 1_000_000 / self.busy.as_micros().max(1);
         self.is_known.then(|| u64::try_from(rate).unwrap_or(u64::MAX))
@@ -110,10 +110,10 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    /// Counts bytes. `own_call` is their lane if they belong to a call that this node has made.
-    pub(crate) fn count(&self, bytes: usize, own_call: Option<Lane>) {
+    /// Counts bytes. `own_call_lane` is their lane if they belong to a call that this node has made.
+    pub(crate) fn count(&self, bytes: usize, own_call_lane: Option<Lane>) {
         self.total_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-        if let Some(lane) = own_call {
+        if let Some(lane) = own_call_lane {
             self.own_calls(lane).fetch_add(bytes as u64, Ordering::Relaxed);
         }
     }

@@ -7,7 +7,7 @@ use trellis_env::size::parse_bytes;
 
 use super::CliResult;
 use super::terminal::admin::AdminArgs;
-use super::terminal::output::{bit_rate, bytes, short, table};
+use super::terminal::output::{bit_rate, bytes, short_id, table};
 
 const ROUTE: &str = "/v1/bandwidth";
 const UNLIMITED: &str = "unlimited";
@@ -43,13 +43,13 @@ Examples:
   trellis bandwidth set unlimited --zone home --during 07:00-23:00=2Mbit/s --utc-offset +01:00")]
 pub(super) struct Set {
     /// The limit, such as 2Mbit/s or 250kB/s, or `unlimited`. With --during, it applies at all other times.
-    #[arg(value_parser = rate)]
+    #[arg(value_parser = parse_rate)]
     rate: Rate,
     /// The zone. Without it, the limit applies to each zone that has no individual limit.
     #[arg(long)]
     zone: Option<String>,
     /// A daily period with another limit, such as 07:00-23:00=2Mbit/s. It can span midnight, and can be repeated.
-    #[arg(long, value_name = "FROM-TO=RATE", value_parser = period, requires = "utc_offset")]
+    #[arg(long, value_name = "FROM-TO=RATE", value_parser = parse_period, requires = "utc_offset")]
     during: Vec<BandwidthPeriod>,
     /// The offset from UTC of the times in --during, as `date +%:z` prints it. It does not follow daylight saving time.
     #[arg(long, value_name = "+HH:MM", allow_hyphen_values = true, requires = "during")]
@@ -109,7 +109,7 @@ fn change(admin: &AdminArgs, zone: Option<String>, limit: Option<BandwidthLimit>
 }
 
 /// Parses a rate in bits or bytes per second. `Mb` is rejected, because it is used for both.
-fn rate(text: &str) -> Result<Rate, String> {
+fn parse_rate(text: &str) -> Result<Rate, String> {
     if text == UNLIMITED {
         return Ok(Rate(None));
     }
@@ -122,14 +122,14 @@ fn rate(text: &str) -> Result<Rate, String> {
     bytes_per_s.map(|rate| Rate(Some(rate))).ok_or_else(error)
 }
 
-fn period(text: &str) -> Result<BandwidthPeriod, String> {
+fn parse_period(text: &str) -> Result<BandwidthPeriod, String> {
     let error = || "expected a period and its limit, such as 07:00-23:00=2Mbit/s".to_owned();
     let (times, limit) = text.split_once('=').ok_or_else(error)?;
     let (from, to) = times.split_once('-').ok_or_else(error)?;
     Ok(BandwidthPeriod {
         from: from.to_owned(),
         to: to.to_owned(),
-        bytes_per_s: rate(limit)?.0,
+        bytes_per_s: parse_rate(limit)?.0,
     })
 }
 
@@ -164,7 +164,7 @@ fn limits_text(limits: &BandwidthLimits) -> String {
 fn report_text(report: &BandwidthReport) -> String {
     let name = |id: &str| {
         let node = report.nodes.iter().find(|node| node.id == id && !node.name.is_empty());
-        node.map_or(short(id), |node| &node.name).to_owned()
+        node.map_or(short_id(id), |node| &node.name).to_owned()
     };
     let rows = |node: &NodeBandwidth| {
         let (from, limit) = (name(&node.id), rate_text(node.background_limit_bytes_per_s));
@@ -203,11 +203,11 @@ mod tests {
             "0.25MB",
             "250000B/s",
         ] {
-            assert_eq!(rate(text), Ok(Rate(Some(250_000))), "{text}");
+            assert_eq!(parse_rate(text), Ok(Rate(Some(250_000))), "{text}");
         }
-        assert_eq!(rate("unlimited"), Ok(Rate(None)));
+        assert_eq!(parse_rate("unlimited"), Ok(Rate(None)));
         for text in ["", "2", "25000000", "2Mb/s", "0Mbit/s", "-1kB/s", "fast"] {
-            assert!(rate(text).unwrap_err().contains("2Mbit/s"), "{text}");
+            assert!(parse_rate(text).unwrap_err().contains("2Mbit/s"), "{text}");
         }
     }
 }

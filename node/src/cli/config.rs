@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-
 use trellis_admin::Client;
 use trellis_admin::layout::LayoutReport;
 use trellis_cluster::first_layout::FirstLayoutState;
@@ -114,10 +113,10 @@ pub(super) struct Secret {
 impl Config {
     pub(super) fn run(self) -> CliResult {
         let runtime = runtime()?;
-        let _inside = runtime.enter();
+        let _runtime_guard = runtime.enter();
         match self {
-            Config::Check(wanted) => runtime.block_on(wanted.run()),
-            Config::Generate(wanted) => wanted.run(),
+            Config::Check(command) => runtime.block_on(command.run()),
+            Config::Generate(command) => command.run(),
             Config::Secret(Secret { file, json }) => {
                 write_cluster_secret(&Env::real(), &file)?;
                 print(json, &json!({ "written": file.to_string_lossy() }), || {
@@ -143,21 +142,21 @@ impl Check {
             Listeners::open_with_k2v(&config, &k2v).await?;
         }
         let (layout, name) = (&config.initial_layout, report.name);
-        let capacity = config.block_folder.iter().map(|folder| folder.capacity.0);
+        let capacity = config.block_folder.iter().map(|directory| directory.capacity.0);
         let capacity = capacity.fold(0, u64::saturating_add);
         let (nodes, replicas, partitions) = (layout.nodes.len(), layout.replication_factor, layout.partitions);
         let current = match is_running {
             true => current_layout(&config.data_folder).await,
             false => None,
         };
-        let checked = json!({
+        let output = json!({
             "current_layout": current.as_ref().map(|layout| json!({
                 "version": layout.version, "nodes": layout.roles.len(), "replication_factor": layout.replication_factor,
             })),
             "id": name, "nodes": nodes, "replication_factor": replicas, "partitions": partitions,
             "block_folders_bytes": (capacity > 0).then_some(capacity), "running": is_running, "warnings": report.warnings,
         });
-        print(self.json, &checked, || {
+        print(self.json, &output, || {
             let disks = match capacity {
                 0 => String::new(),
                 capacity => format!(
@@ -167,24 +166,24 @@ impl Check {
             };
             let cluster = match &current {
                 Some(current) => {
-                    let size = size(
+                    let size = describe_size(
                         current.roles.len(),
                         current.replication_factor,
                         current.partitions as u64,
                     );
                     format!("the cluster has {size} (layout {})", current.version)
                 }
-                None => initial(layout, name, report.beginning),
+                None => describe_initial_layout(layout, name, report.beginning),
             };
             let option = argument
                 .map(|file| format!(" --config {}", quoted(file)))
                 .unwrap_or_default();
             let file = argument.map_or_else(|| file.display().to_string(), quoted);
-            let next = match is_running {
+            let next_step = match is_running {
                 true => "Next: restart the node to load this configuration".to_owned(),
                 false => format!("Next: start the node, with `trellis server{option}` or as a service"),
             };
-            format!("{file} is valid: {cluster}{disks}\n{next}")
+            format!("{file} is valid: {cluster}{disks}\n{next_step}")
         })?;
         if !self.json {
             report
@@ -197,11 +196,11 @@ impl Check {
 }
 
 /// The layout of the running node, if it responds.
-async fn current_layout(data: &Path) -> Option<LayoutReport> {
-    Client::connect(data).await.ok()?.get("/v1/layout").await.ok()
+async fn current_layout(data_dir: &Path) -> Option<LayoutReport> {
+    Client::connect(data_dir).await.ok()?.get("/v1/layout").await.ok()
 }
 
-fn size(nodes: usize, replicas: u8, partitions: u64) -> String {
+fn describe_size(nodes: usize, replicas: u8, partitions: u64) -> String {
     let nodes = counted(nodes as u64, "node", "nodes");
     format!(
         "{nodes}, {}, {partitions} partitions",
@@ -210,8 +209,8 @@ fn size(nodes: usize, replicas: u8, partitions: u64) -> String {
 }
 
 /// Describes the initial layout. Its size is shown only where it cannot have been superseded by a later layout.
-fn initial(layout: &InitialLayout, name: NodeName, beginning: FirstLayoutState) -> String {
-    let corrected = match beginning {
+fn describe_initial_layout(layout: &InitialLayout, name: NodeName, first_layout_state: FirstLayoutState) -> String {
+    let corrected = match first_layout_state {
         FirstLayoutState::Same => {
             return "the node will start with its stored layout, which `trellis layout show` prints once it is running"
                 .to_owned();
@@ -222,7 +221,7 @@ fn initial(layout: &InitialLayout, name: NodeName, beginning: FirstLayoutState) 
     match layout.nodes.iter().find(|node| node.id == name) {
         Some(node) => format!(
             "{}; this node is in zone {}, at {}{corrected}",
-            size(layout.nodes.len(), layout.replication_factor, layout.partitions.into()),
+            describe_size(layout.nodes.len(), layout.replication_factor, layout.partitions.into()),
             node.zone,
             node.address
         ),
@@ -236,7 +235,7 @@ fn initial(layout: &InitialLayout, name: NodeName, beginning: FirstLayoutState) 
 impl Generate {
     fn run(self) -> CliResult {
         let (env, folder) = (Env::real(), std::path::absolute(self.folder)?);
-        let start = match self.hosts.is_empty() {
+        let instruction = match self.hosts.is_empty() {
             true => "Start each node in a separate terminal or as a background job:",
             false => {
                 "Copy each node's files to its machine (`trellis config generate --help`), and start its node there:"
@@ -266,22 +265,22 @@ impl Generate {
                 self.partitions,
             ),
         }?;
-        print(self.json, &generated, || next_steps(start, &generated))
+        print(self.json, &generated, || next_steps(instruction, &generated))
     }
 }
 
-fn next_steps(start: &str, generated: &Generated) -> String {
-    let starts = generated.configs.iter();
-    let starts = starts.map(|config| format!("  trellis server --config {}\n", quoted(config)));
+fn next_steps(instruction: &str, generated: &Generated) -> String {
+    let commands = generated.configs.iter();
+    let commands = commands.map(|config| format!("  trellis server --config {}\n", quoted(config)));
     format!(
-        "{start}
+        "{instruction}
 
-{starts}
+{commands}
 then use the cluster at {endpoints}:
 
   set -a; . {credentials}; set +a
   aws s3 mb s3://first",
-        starts = starts.collect::<String>(),
+        commands = commands.collect::<String>(),
         endpoints = generated.endpoints.join(", "),
         credentials = quoted(&generated.credentials),
     )

@@ -8,7 +8,7 @@ use trellis_admin::{SearchMatch, SearchRequest, SearchResults};
 use trellis_s3api::query::{Filter, InvalidQuery};
 
 use super::CliResult;
-use super::bucket::path_part;
+use super::bucket::path_segment;
 use super::terminal::admin::AdminArgs;
 use super::terminal::output::{bytes, utc_time};
 
@@ -56,7 +56,7 @@ impl Find {
     pub(super) fn run(self) -> CliResult {
         let target = self.target.strip_prefix("s3://").unwrap_or(&self.target);
         let (bucket, prefix) = target.split_once('/').unwrap_or((target, ""));
-        let path = format!("/v1/buckets/{}/search", path_part(bucket)?);
+        let path = format!("/v1/buckets/{}/search", path_segment(bucket)?);
         let mut request = SearchRequest {
             query: self.query.as_str().to_owned(),
             prefix: prefix.to_owned(),

@@ -102,7 +102,7 @@ pub fn run_with_commit(commit: Option<&str>) -> ExitCode {
     let long_version: &'static str = version::long_version(commit).leak();
     let arguments = Cli::command().long_version(long_version).get_matches();
     let cli = Cli::from_arg_matches(&arguments).unwrap_or_else(|error| error.format(&mut Cli::command()).exit());
-    let done = match cli.command {
+    let result = match cli.command {
         Command::Dev(dev) => dev.run(),
         Command::Up(up) => up.run(),
         Command::Join(join) => join.run(),
@@ -128,7 +128,7 @@ pub fn run_with_commit(commit: Option<&str>) -> ExitCode {
         Command::Completions(completions) => completions.run(),
         Command::Man(man) => man.run(),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => match error.downcast_ref() {
             Some(Exit(code)) => ExitCode::from(*code),
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn command_line_definition_is_consistent() {
         Cli::command().debug_assert();
     }
 

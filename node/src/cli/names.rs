@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use trellis_admin::{AdminError, Client, ClientError, NodeStatus, names};
 
-use super::terminal::output::short;
+use super::terminal::output::short_id;
 
 /// The names of nodes, by ID. A node without a unique name has no entry.
 pub(super) struct Names<'a>(BTreeMap<&'a str, String>);
@@ -27,45 +27,45 @@ impl<'a> Names<'a> {
 
     /// The name of a node, or its short ID if it has none.
     pub(super) fn name<'b>(&'b self, id: &'b str) -> &'b str {
-        self.0.get(id).map_or_else(|| short(id), String::as_str)
+        self.0.get(id).map_or_else(|| short_id(id), String::as_str)
     }
 
     /// The name of a node with its short ID, which commands accept.
     pub(super) fn with_id(&self, id: &str) -> String {
         match self.0.get(id) {
-            Some(name) => format!("{name} ({})", short(id)),
-            None => short(id).to_owned(),
+            Some(name) => format!("{name} ({})", short_id(id)),
+            None => short_id(id).to_owned(),
         }
     }
 }
 
 /// Resolves a node name to its ID. An ID prefix or an unknown name is returned unchanged, for the admin API to resolve.
-pub(super) async fn id_of(node: &mut Client, called: String) -> Result<String, ClientError> {
+pub(super) async fn id_of(node: &mut Client, name: String) -> Result<String, ClientError> {
     let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
-    Ok(resolve(&nodes, &called)?.unwrap_or(called))
+    Ok(resolve(&nodes, &name)?.unwrap_or(name))
 }
 
 /// The ID of the only node with this name, zone, host name or tag. `None` for an ID prefix, or if no node matches.
-fn resolve(nodes: &[NodeStatus], called: &str) -> Result<Option<String>, AdminError> {
-    if nodes.iter().any(|node| node.id.starts_with(called)) {
+fn resolve(nodes: &[NodeStatus], name: &str) -> Result<Option<String>, AdminError> {
+    if nodes.iter().any(|node| node.id.starts_with(name)) {
         return Ok(None);
     }
     let names = Names::of(nodes);
-    if let Some(id) = names.find(called) {
+    if let Some(id) = names.find(name) {
         return Ok(Some(id.to_owned()));
     }
-    let is_called = |node: &&NodeStatus| {
-        node.zone == called || node.host.as_deref() == Some(called) || node.tags.iter().any(|tag| tag == called)
+    let is_match = |node: &&NodeStatus| {
+        node.zone == name || node.host.as_deref() == Some(name) || node.tags.iter().any(|tag| tag == name)
     };
-    let resolve: Vec<&str> = nodes.iter().filter(is_called).map(|node| node.id.as_str()).collect();
-    match resolve[..] {
+    let matches: Vec<&str> = nodes.iter().filter(is_match).map(|node| node.id.as_str()).collect();
+    match matches[..] {
         [] => Ok(None),
         [id] => Ok(Some(id.to_owned())),
         _ => {
-            let all: Vec<String> = resolve.into_iter().map(|id| names.with_id(id)).collect();
+            let labels: Vec<String> = matches.into_iter().map(|id| names.with_id(id)).collect();
             let message = format!(
-                "{called} is ambiguous and could mean {}; specify the node by its ID",
-                all.join(" or ")
+                "{name} is ambiguous and could mean {}; specify the node by its ID",
+                labels.join(" or ")
             );
             Err(AdminError { status: 400, message })
         }
@@ -111,14 +111,14 @@ mod tests {
             node("8", NodeRole::None, "", Some("garden")),
         ];
         let names = Names::of(&nodes);
-        let called = ["1", "2", "3", "4", "6", "7"].map(|id| names.name(id));
-        assert_eq!(called, ["garden/pi", "home/nas", "home/desk", "4", "new", "7"]);
+        let labels = ["1", "2", "3", "4", "6", "7"].map(|id| names.name(id));
+        assert_eq!(labels, ["garden/pi", "home/nas", "home/desk", "4", "new", "7"]);
         assert_eq!(names.with_id("6"), "new (6)");
         assert_eq!(names.with_id("8"), "8", "the host name is also a zone");
         assert_eq!((names.find("home/nas"), names.find("home")), (Some("2"), None));
         let names = Names::of(&nodes[..4]);
         assert_eq!((names.name("1"), names.find("garden")), ("garden", Some("1")));
-        let id = |called| resolve(&nodes, called).map_err(|refused| refused.message);
+        let id = |name| resolve(&nodes, name).map_err(|error| error.message);
         assert_eq!(id("desk"), Ok(Some("3".to_owned())), "the host name is sufficient");
         assert_eq!((id("4"), id("moon")), (Ok(None), Ok(None)));
         assert_eq!(

@@ -17,7 +17,7 @@ use super::names::id_of;
 use super::running::runtime;
 use super::status::state;
 use super::terminal::admin::{AdminArgs, DATA_VARIABLE};
-use super::terminal::output::{bytes, note, print, quoted, short, table};
+use super::terminal::output::{bytes, note, print, quoted, short_id, table};
 
 /// Create, list, connect, replace and forget nodes, and confirm the date of a single node.
 #[derive(Debug, Subcommand)]
@@ -38,7 +38,7 @@ pub(super) enum Node {
 #[command(after_help = "Example:\n  trellis node init --data /var/lib/trellis")]
 pub(super) struct Init {
     #[command(flatten)]
-    place: FolderArgs,
+    args: DataDirArgs,
 }
 
 /// Print the ID of a node as initial_layout requires it: its public key and its disk ID.
@@ -46,7 +46,7 @@ pub(super) struct Init {
 #[command(after_help = "Example:\n  trellis node id --data /var/lib/trellis")]
 pub(super) struct Id {
     #[command(flatten)]
-    place: FolderArgs,
+    args: DataDirArgs,
 }
 
 /// List the nodes that a running node knows, including those without a role.
@@ -66,7 +66,7 @@ Example:
 pub(super) struct Connect {
     /// The output of `trellis node id` on the other node, and its peer address.
     #[arg(value_name = "ID@HOST:PORT")]
-    place: NodeAddress,
+    peer: NodeAddress,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -135,7 +135,7 @@ struct NodeAddress {
 struct InvalidNodeAddress;
 
 #[derive(Debug, Args)]
-struct FolderArgs {
+struct DataDirArgs {
     /// The node's data directory.
     #[arg(long, value_name = "DIR", env = DATA_VARIABLE)]
     data: PathBuf,
@@ -147,19 +147,19 @@ struct FolderArgs {
 impl Node {
     pub(super) fn run(self) -> CliResult {
         match self {
-            Node::Init(Init { place }) => {
-                if let Ok(there) = read_name(&place.data) {
+            Node::Init(Init { args }) => {
+                if let Ok(existing) = read_name(&args.data) {
                     note(format!(
                         "{} already contains a node, which was left unchanged; its ID is:",
-                        quoted(&place.data)
+                        quoted(&args.data)
                     ));
-                    return place.print(there);
+                    return args.print(existing);
                 }
                 let runtime = runtime()?;
-                let _inside = runtime.enter();
-                place.print(NodeFolder::open_or_create(&place.data, &Env::real())?.name())
+                let _runtime_guard = runtime.enter();
+                args.print(NodeFolder::open_or_create(&args.data, &Env::real())?.name())
             }
-            Node::Id(Id { place }) => place.print(read_name(&place.data)?),
+            Node::Id(Id { args }) => args.print(read_name(&args.data)?),
             Node::List(List { admin }) => admin.with_node(async |mut node| {
                 let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
                 admin.print(&nodes, |nodes| node_table(nodes))
@@ -179,8 +179,8 @@ impl Node {
                     )
                 })
             }),
-            Node::Connect(Connect { place, admin }) => admin.with_node(async |mut node| {
-                let NodeAddress { id, address } = place;
+            Node::Connect(Connect { peer, admin }) => admin.with_node(async |mut node| {
+                let NodeAddress { id, address } = peer;
                 let added: NewNode = node.post("/v1/nodes", &NewNode { id, address }).await?;
                 admin.print(&added, |added| {
                     let list = format!("trellis node list{}", admin.options());
@@ -208,27 +208,27 @@ impl FromStr for NodeAddress {
 }
 
 fn format_forgotten(forgotten: &ForgottenNode) -> String {
-    let id = short(&forgotten.id);
-    let done = match forgotten.was_known {
+    let id = short_id(&forgotten.id);
+    let result = match forgotten.was_known {
         true => format!("node {id} is forgotten: the other nodes no longer connect to it"),
         false => format!("node {id} was already forgotten"),
     };
-    let keep = match forgotten.keep_folders {
+    let advice = match forgotten.keep_folders {
         true => {
             "\nKeep its directories: they may hold data that was lost when a layout was forced (docs/operate/recovery.md)"
         }
         false => "",
     };
-    format!("{done}{keep}")
+    format!("{result}{advice}")
 }
 
 fn node_table(nodes: &[NodeStatus]) -> String {
-    let none = || "-".to_owned();
+    let dash = || "-".to_owned();
     let row = |node: &NodeStatus| {
         [
-            short(&node.id).to_owned(),
-            node.host.clone().unwrap_or_else(none),
-            node.address.clone().unwrap_or_else(none),
+            short_id(&node.id).to_owned(),
+            node.host.clone().unwrap_or_else(dash),
+            node.address.clone().unwrap_or_else(dash),
             state(node).to_owned(),
             match node.role {
                 NodeRole::Storage => format!("stores {} in zone {}", bytes(node.capacity_bytes), node.zone),
@@ -247,7 +247,7 @@ fn node_table(nodes: &[NodeStatus]) -> String {
     table(["NODE", "HOST", "ADDRESS", "STATE", "ROLE"], nodes.iter().map(row))
 }
 
-impl FolderArgs {
+impl DataDirArgs {
     fn print(&self, name: NodeName) -> CliResult {
         print(self.json, &json!({ "id": name }), || name.to_string())
     }

@@ -1,7 +1,6 @@
 //! `trellis repair`.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -14,8 +13,8 @@ use trellis_storage::{AllowedLoss, declare_block_directory_lost};
 
 use super::CliResult;
 use super::terminal::admin::AdminArgs;
-use super::terminal::output::{bytes, quoted, span};
-use super::terminal::progress::{POLL, Progress, Step};
+use super::terminal::output::{bytes, format_duration, quoted};
+use super::terminal::progress::{POLL_INTERVAL, Progress, Step};
 
 const INCOMPLETE: &str =
     "This report is incomplete, because the recovery from a forced layout is in progress; see `trellis status`.";
@@ -190,14 +189,14 @@ fn lost_object(object: &LostObject) -> String {
     let parts: Vec<String> = object.parts.iter().map(u16::to_string).collect();
     let parts = match parts.as_slice() {
         [] => String::new(),
-        [one] => format!(", part {one}"),
-        more => format!(", parts {}", more.join(", ")),
+        [part] => format!(", part {part}"),
+        several => format!(", parts {}", several.join(", ")),
     };
     let id = object
         .upload_id
         .as_ref()
         .map_or_else(String::new, |id| format!(", upload id {id}"));
-    format!("{}{parts}{id}", object.words(usize::MAX))
+    format!("{}{parts}{id}", object.describe(usize::MAX))
 }
 
 /// Permanently remove a version whose metadata is lost on its only replica, whatever its lock was.
@@ -230,10 +229,10 @@ impl Discard {
         };
         admin.with_node(async |mut node| {
             let (): () = node.post("/v1/repair/discard", &request).await?;
-            admin.print(&request, |done| {
+            admin.print(&request, |request| {
                 format!(
                     "discarded version {} of s3://{}/{}",
-                    done.version_id, done.bucket, done.key
+                    request.version_id, request.bucket, request.key
                 )
             })
         })
@@ -269,15 +268,15 @@ pub(super) struct ReplaceFolder {
 
 impl ReplaceFolder {
     fn run(&self) -> CliResult {
-        let data = self.admin.folder()?;
+        let data_dir = self.admin.data_dir()?;
         // Holding the lock ensures that the node is not running.
-        let _locked = NodeFolder::open(&data)?;
-        let losing = if self.lost {
+        let _lock = NodeFolder::open(&data_dir)?;
+        let allowed_loss = if self.lost {
             AllowedLoss::Blocks
         } else {
             AllowedLoss::Nothing
         };
-        let id = declare_block_directory_lost(&data, &self.path, losing)?;
+        let id = declare_block_directory_lost(&data_dir, &self.path, allowed_loss)?;
         self.admin.print(&id, |id| {
             format!(
                 "{} (directory {id}) was declared lost. Start the node with an empty directory at that path, or \
@@ -291,6 +290,7 @@ impl ReplaceFolder {
 /// The JSON output without `--wait`.
 #[derive(Serialize)]
 struct StartedOutput {
+    /// The name of the repair that was started.
     begun: &'static str,
 }
 
@@ -304,7 +304,7 @@ struct IncompleteRepair(String);
 
 impl Repair {
     pub(super) fn run(self) -> CliResult {
-        let (options, what, worker) = match self {
+        let (options, action, worker) = match self {
             Repair::ReplaceFolder(replace) => return replace.run(),
             Repair::Discard(discard) => return discard.run(),
             Repair::Lost(lost) => return lost.run(),
@@ -314,36 +314,36 @@ impl Repair {
         };
         let RunOptions { wait, admin } = options;
         admin.with_node(async |mut node| {
-            let before = report(&mut node, worker).await?;
-            let (): () = node.post(&format!("/v1/repair/{what}"), &()).await?;
+            let before = worker_report(&mut node, worker).await?;
+            let (): () = node.post(&format!("/v1/repair/{action}"), &()).await?;
             if !wait {
-                return admin.print(&StartedOutput { begun: what }, |_| {
+                return admin.print(&StartedOutput { begun: action }, |_| {
                     format!("started; `trellis status{}` shows the result", admin.options())
                 });
             }
-            let done = wait_for(&mut node, &before).await?;
-            admin.print(&done, |done| {
+            let finished = wait_for(&mut node, &before).await?;
+            admin.print(&finished, |finished| {
                 format!(
                     "{} {}: {} {}, {}",
-                    match done.paused {
+                    match finished.paused {
                         Some(_) => "stopped after",
                         None => "done in",
                     },
-                    span(done.seconds),
-                    done.steps_done,
+                    format_duration(finished.seconds),
+                    finished.steps_done,
                     worker.unit(),
-                    bytes(done.done.bytes)
+                    bytes(finished.done.bytes)
                 )
             })?;
-            match done.paused {
-                Some(why) => Err(IncompleteRepair(why).into()),
+            match finished.paused {
+                Some(reason) => Err(IncompleteRepair(reason).into()),
                 None => Ok(()),
             }
         })
     }
 }
 
-async fn report(node: &mut Client, worker: Worker) -> Result<WorkerReport, ClientError> {
+async fn worker_report(node: &mut Client, worker: Worker) -> Result<WorkerReport, ClientError> {
     let workers: Vec<WorkerReport> = node.get("/v1/workers").await?;
     let found = workers.into_iter().find(|report| report.worker == worker);
     Ok(found.unwrap_or_else(|| WorkerReport::idle(worker)))
@@ -351,27 +351,22 @@ async fn report(node: &mut Client, worker: Worker) -> Result<WorkerReport, Clien
 
 /// Waits for the end of the first run that covers everything that was requested after the report `before`.
 async fn wait_for(node: &mut Client, before: &WorkerReport) -> Result<WorkerReport, ClientError> {
-    // A comparison in progress picks up the new request, and a scrub restarts, so one more run is enough.
+    // An anti-entropy repair in progress picks up the new request, and a scrub restarts, so one more run is enough.
     let runs = before.runs + 1;
     let mut progress = Progress::new();
     loop {
-        let now = report(node, before.worker).await?;
-        if now.runs >= runs && now.state != WorkerState::Working {
-            return Ok(now);
+        let current = worker_report(node, before.worker).await?;
+        if current.runs >= runs && current.state != WorkerState::Working {
+            return Ok(current);
         }
         progress.show(&Step {
-            done: now.steps_done,
-            of: now.steps,
-            what: now.worker.unit(),
-            copied: now.done,
-            bytes_per_s: now.bytes_per_s,
-            seconds_left: now.seconds_left,
+            done: current.steps_done,
+            total: current.steps,
+            unit: current.worker.unit(),
+            copied: current.done,
+            bytes_per_s: current.bytes_per_s,
+            seconds_left: current.seconds_left,
         });
-        pause(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-}
-
-/// Sleeps between two polls of a node.
-pub(super) async fn pause(pause: Duration) {
-    tokio::time::sleep(pause).await;
 }

@@ -44,7 +44,7 @@ impl Salvage {
         };
         let runtime = tokio::runtime::Builder::new_current_thread().build()?;
         let env = runtime.block_on(async { Env::real() });
-        let report = salvage::run(&env, &node_in(&self.node.folder()?), options)?;
+        let report = salvage::run(&env, &node_directory(&self.node.data_dir()?), options)?;
         self.node.print(&report, |report| self.describe(report))
     }
 
@@ -74,19 +74,19 @@ impl Salvage {
                     .to_owned()
             }
             (true, None) => "The node can start again.".to_owned(),
-            (true, Some(kept)) => format!(
+            (true, Some(path)) => format!(
                 "The node can start again. The damaged row store is kept in {}; delete it when you no longer need it.",
-                quoted(kept)
+                quoted(path)
             ),
         }
     }
 }
 
 /// The data directory itself, or that of the only node if `trellis dev` created the directory.
-fn node_in(folder: &Path) -> PathBuf {
-    let first = folder.join("node-1");
-    match read_name(folder).is_err() && first.exists() && !folder.join("node-2").exists() {
-        true => first,
-        false => folder.to_owned(),
+fn node_directory(directory: &Path) -> PathBuf {
+    let first_node = directory.join("node-1");
+    match read_name(directory).is_err() && first_node.exists() && !directory.join("node-2").exists() {
+        true => first_node,
+        false => directory.to_owned(),
     }
 }

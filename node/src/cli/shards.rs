@@ -1,16 +1,17 @@
-//! Formats shards and moves. Keys are chosen by clients, so they are quoted and their control characters are escaped.
+//! Formats the shards of a bucket, and the *moves* that transfer a key range between shards (`docs/operate/shards.md`).
+//! Keys are chosen by clients, so they are quoted and their control characters are escaped.
 
 use trellis_store::{BucketMove, MoveStage, ShardMove, ShardReport, ShardSummary};
 
 use super::names::Names;
-use super::terminal::output::{bytes, short, table, utc_time};
+use super::terminal::output::{bytes, short_id, table, utc_time};
 
 /// The table of a bucket's shards, followed by its move.
 pub(super) fn report(report: &ShardReport, names: &Names<'_>) -> String {
     let unknown = || "?".to_owned();
     let row = |shard: &ShardSummary| {
         [
-            short(&shard.id).to_owned(),
+            short_id(&shard.id).to_owned(),
             shard.partition.to_string(),
             nodes(&shard.nodes, names),
             shard.objects.map_or_else(unknown, |objects| objects.to_string()),
@@ -22,28 +23,40 @@ pub(super) fn report(report: &ShardReport, names: &Names<'_>) -> String {
     let shards = table(header, report.shards.iter().map(row));
     match &report.moving {
         None => shards,
-        Some(moving) => format!(
+        Some(shard_move) => format!(
             "{shards}\n\nmove      {}\nprogress  {}\nstarted   {}",
-            route(moving, names),
-            progress(moving),
-            utc_time(moving.started_ms)
+            describe_move(shard_move, names),
+            progress(shard_move),
+            utc_time(shard_move.started_ms)
         ),
     }
 }
 
 /// The lines of `trellis status`, each preceded by a line break.
 pub(super) fn moves(moves: &[BucketMove], names: &Names<'_>) -> String {
-    let lines = moves.iter().enumerate().map(|(index, BucketMove { bucket, moving })| {
-        let heading = if index == 0 { "moves" } else { "" };
-        let (route, progress, started) = (route(moving, names), progress(moving), utc_time(moving.started_ms));
-        format!("\n{heading:<8} {bucket}: {route}\n         started {started}; {progress}")
-    });
+    let lines = moves.iter().enumerate().map(
+        |(
+            index,
+            BucketMove {
+                bucket,
+                moving: shard_move,
+            },
+        )| {
+            let heading = if index == 0 { "moves" } else { "" };
+            let (description, progress, started) = (
+                describe_move(shard_move, names),
+                progress(shard_move),
+                utc_time(shard_move.started_ms),
+            );
+            format!("\n{heading:<8} {bucket}: {description}\n         started {started}; {progress}")
+        },
+    );
     lines.collect()
 }
 
-/// The range and its destination.
-pub(super) fn route(moving: &ShardMove, names: &Names<'_>) -> String {
-    let keys = match (moving.first_key.as_str(), &moving.end_key) {
+/// Formats the key range of a move and its destination.
+pub(super) fn describe_move(shard_move: &ShardMove, names: &Names<'_>) -> String {
+    let keys = match (shard_move.first_key.as_str(), &shard_move.end_key) {
         ("", None) => "all keys".to_owned(),
         ("", Some(end)) => format!("keys below {end:?}"),
         (first, None) => format!("keys from {first:?}"),
@@ -51,27 +64,27 @@ pub(super) fn route(moving: &ShardMove, names: &Names<'_>) -> String {
     };
     format!(
         "{keys} to {} {} on {}",
-        if moving.is_merge { "shard" } else { "the new shard" },
-        short(&moving.destination),
-        nodes(&moving.destination_nodes, names)
+        if shard_move.is_merge { "shard" } else { "the new shard" },
+        short_id(&shard_move.destination),
+        nodes(&shard_move.destination_nodes, names)
     )
 }
 
-/// The stage, with the amount that has been copied.
-pub(super) fn progress(moving: &ShardMove) -> String {
-    let estimate = bytes(moving.estimated_bytes);
-    let detail = match (moving.stage, moving.copied_bytes) {
+/// Formats the stage of a move, with the amount that has been copied.
+pub(super) fn progress(shard_move: &ShardMove) -> String {
+    let estimate = bytes(shard_move.estimated_bytes);
+    let detail = match (shard_move.stage, shard_move.copied_bytes) {
         (MoveStage::Copying, Some(copied)) => format!("{} of an estimated {estimate}", bytes(copied)),
         (MoveStage::Copying, None) => format!("an estimated {estimate}"),
         (MoveStage::Joint, _) => "copying the latest changes".to_owned(),
         (MoveStage::Moved, _) => "removing the rows from the source".to_owned(),
         (MoveStage::Abandoned, _) => "removing the copies from the destination".to_owned(),
     };
-    let blocked = match moving.lacks_quorum {
+    let blocked = match shard_move.lacks_quorum {
         true => "; BLOCKED: too few replicas are reachable",
         false => "",
     };
-    format!("{}: {detail}{blocked}", moving.stage.name())
+    format!("{}: {detail}{blocked}", shard_move.stage.name())
 }
 
 fn nodes(ids: &[String], names: &Names<'_>) -> String {
@@ -109,12 +122,18 @@ started   1970-01-01 00:00:00Z"#;
 
     #[test]
     fn status_shows_a_move_without_a_quorum_as_blocked() {
-        let moving = ShardMove {
+        let shard_move = ShardMove {
             lacks_quorum: true,
             ..splitting().moving.unwrap()
         };
         let bucket = "photos".to_owned();
-        let text = moves(&[BucketMove { bucket, moving }], &Names::of(&[]));
+        let text = moves(
+            &[BucketMove {
+                bucket,
+                moving: shard_move,
+            }],
+            &Names::of(&[]),
+        );
         assert!(
             text.starts_with("\nmoves    photos: keys from") && text.contains("BLOCKED"),
             "{text}"

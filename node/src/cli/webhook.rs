@@ -143,7 +143,7 @@ fn bucket_row(webhook: &str, queue: &BucketQueue) -> [String; 5] {
     ]
 }
 
-/// Clients choose object keys, so a key is quoted and its control characters are escaped.
+/// Formats an event. Clients choose object keys, so a key is quoted and its control characters are escaped.
 fn event_row(event: &QueuedEvent) -> [String; 4] {
     let key = format!("{:?}", event.key);
     [event.id.clone(), utc_time(event.time_ms), event.event.clone(), key]

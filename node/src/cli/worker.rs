@@ -6,7 +6,7 @@ use trellis_cluster::{PartitionWork, WorkerReport, WorkerState};
 
 use super::CliResult;
 use super::terminal::admin::AdminArgs;
-use super::terminal::output::{bytes, span, table, utc_time};
+use super::terminal::output::{bytes, format_duration, table, utc_time};
 
 /// Inspect the background workers of a node.
 #[derive(Debug, Subcommand)]
@@ -58,7 +58,7 @@ fn to_text(workers: &[WorkerReport]) -> String {
 }
 
 fn row(report: &WorkerReport) -> [String; 7] {
-    let none = || "-".to_owned();
+    let dash = || "-".to_owned();
     [
         report.worker.name().to_owned(),
         match report.state {
@@ -68,25 +68,25 @@ fn row(report: &WorkerReport) -> [String; 7] {
         }
         .to_owned(),
         match (report.steps, report.steps_done) {
-            (0, 0) => none(),
+            (0, 0) => dash(),
             (0, done) => format!("{done} {}", report.worker.unit()),
             (steps, done) => format!("{done} of {steps} {}", report.worker.unit()),
         },
-        done(report).unwrap_or_else(none),
+        format_done(report).unwrap_or_else(dash),
         match (report.bytes_per_s, report.rows_per_s) {
-            (0, 0) => none(),
+            (0, 0) => dash(),
             (0, rows) => format!("{rows} rows/s"),
             (per_s, _) => format!("{}/s", bytes(per_s)),
         },
-        report.seconds_left.map_or_else(none, span),
-        report.ended_ms.map_or_else(none, utc_time),
+        report.seconds_left.map_or_else(dash, format_duration),
+        report.ended_ms.map_or_else(dash, utc_time),
     ]
 }
 
-fn done(report: &WorkerReport) -> Option<String> {
+fn format_done(report: &WorkerReport) -> Option<String> {
     let counted = [(report.done.rows, "rows"), (report.done.blocks, "blocks")];
     let counted = counted.iter().filter(|(count, _)| *count > 0);
-    let mut counted: Vec<String> = counted.map(|(count, what)| format!("{count} {what}")).collect();
+    let mut counted: Vec<String> = counted.map(|(count, noun)| format!("{count} {noun}")).collect();
     counted.extend(Some(report.done.bytes).filter(|count| *count > 0).map(bytes));
     (!counted.is_empty()).then(|| counted.join(", "))
 }
@@ -99,7 +99,7 @@ fn partitions(report: &WorkerReport) -> Option<String> {
             done.rows,
             done.blocks,
             bytes(done.bytes),
-            span(work.seconds)
+            format_duration(work.seconds)
         )
     };
     let rows: String = report.partitions.iter().map(row).collect();
@@ -108,8 +108,8 @@ fn partitions(report: &WorkerReport) -> Option<String> {
 
 fn problems(report: &WorkerReport) -> Vec<String> {
     let (name, mut problems) = (report.worker.name(), Vec::new());
-    if let Some(why) = &report.paused {
-        problems.push(format!("\n\n{name} is paused: {why}"));
+    if let Some(reason) = &report.paused {
+        problems.push(format!("\n\n{name} is paused: {reason}"));
     }
     if let Some(error) = &report.last_error {
         problems.push(format!(

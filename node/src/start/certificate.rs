@@ -12,10 +12,10 @@ use super::dev::DevError;
 const NAMES: [&str; 5] = ["localhost", "*.localhost", "*.s3.localhost", "127.0.0.1", "::1"];
 
 /// Returns the certificate files in the data directory, and generates them at the first start.
-pub(super) fn certificate(data: &Path) -> Result<CertificateFiles, DevError> {
+pub(super) fn certificate(data_dir: &Path) -> Result<CertificateFiles, DevError> {
     let files = CertificateFiles {
-        certificate: data.join("tls-certificate.pem"),
-        key: data.join("tls-key.pem"),
+        certificate: data_dir.join("tls-certificate.pem"),
+        key: data_dir.join("tls-key.pem"),
     };
     if !files.certificate.exists() {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;

@@ -27,7 +27,7 @@ use trellis_store::{KeyError, NewKey};
 
 use super::certificate::certificate;
 use super::first_start::{Deferred, FirstStart};
-use crate::front::{AdminPort, Ports, bound, url};
+use crate::front::{AdminPort, Ports, local_address, url};
 use crate::node::{Node, Settings, Setup, StartError, listen};
 
 /// The maximum number of nodes in one process.
@@ -158,7 +158,8 @@ impl DevCluster {
         Self::start_with(env, options, None, None, settings).await
     }
 
-    /// Like [`DevCluster::start`], with the K2V address of the first node and the number of partitions instead of the defaults.
+    /// Like [`DevCluster::start`], with the K2V address of the first node and the number of partitions instead of the
+    /// defaults.
     pub async fn start_with(
         env: &Env,
         options: &DevOptions,
@@ -166,11 +167,11 @@ impl DevCluster {
         partitions: Option<u32>,
         settings: &Settings,
     ) -> Result<Self, DevError> {
-        let first = FirstStart::from_variables(&Variables::of_process())?;
-        let folders = open_folders(env, options)?;
-        let cluster_secret = cluster_secret(env, &options.data, &folders)?;
-        let partitions = partition_count(&options.data, partitions, folders.len())?;
-        let layout = layout(&folders, partitions)?;
+        let first_start = FirstStart::from_variables(&Variables::from_environment())?;
+        let data_dirs = open_data_dirs(env, options)?;
+        let cluster_secret = cluster_secret(env, &options.data, &data_dirs)?;
+        let partitions = partition_count(&options.data, partitions, data_dirs.len())?;
+        let layout = layout(&data_dirs, partitions)?;
         let files = options.tls.then(|| certificate(&options.data)).transpose()?;
         let authority = files.as_ref().map(|files| files.certificate.clone());
         let certificates = files.map(|files| Certificates::load(vec![files])).transpose()?;
@@ -181,33 +182,35 @@ impl DevCluster {
         };
         // Many clients reject a wildcard certificate directly below a top-level domain.
         let domain = if options.tls { "s3.localhost" } else { "localhost" };
-        let pages = websites
+        let website_url = websites
             .as_ref()
-            .map(|listener| format!("{scheme}://BUCKET.{domain}:{}", bound(listener).port()));
-        let (links, listeners) = listen_all(options.s3, folders.len()).await?;
+            .map(|listener| format!("{scheme}://BUCKET.{domain}:{}", local_address(listener).port()));
+        let (peer_listeners, s3_listeners) = listen_all(options.s3, data_dirs.len()).await?;
         let admin = listen_for_admin(options).await?;
-        let k2v = listen_for_k2v(options.s3, k2v, folders.len()).await?;
+        let k2v = listen_for_k2v(options.s3, k2v, data_dirs.len()).await?;
         let k2v_endpoints = k2v.iter().map(|listener| url(scheme, listener)).collect();
         let mut admin = admin.map(|listener| AdminPort::new(listener, certificates.clone()));
         let console = admin.as_ref().map(|admin| admin.url.clone());
         // Written only now, so that a rejected or interrupted first start can be retried with other numbers.
         secret_file::write_public(&options.data.join(PARTITIONS_FILE), &format!("{partitions}\n"))?;
-        secret_file::write_public(&options.data.join(NODES_FILE), &nodes_text(folders.len()))?;
-        let hint = |(folder, link): (&NodeFolder, &TcpListener)| Hint {
-            name: folder.name(),
-            address: bound(link).to_string(),
+        secret_file::write_public(&options.data.join(NODES_FILE), &nodes_text(data_dirs.len()))?;
+        let hint = |(data_dir, peer_listener): (&NodeFolder, &TcpListener)| Hint {
+            name: data_dir.name(),
+            address: local_address(peer_listener).to_string(),
         };
-        let addresses: Vec<Hint> = folders.iter().zip(&links).map(hint).collect();
-        let endpoints = listeners.iter().map(|listener| url(scheme, listener)).collect();
+        let addresses: Vec<Hint> = data_dirs.iter().zip(&peer_listeners).map(hint).collect();
+        let endpoints = s3_listeners.iter().map(|listener| url(scheme, listener)).collect();
         let mut nodes = Vec::new();
-        for (((folder, link), s3), k2v) in folders.into_iter().zip(links).zip(listeners).zip(k2v) {
+        for (((data_dir, peer_listener), s3), k2v) in
+            data_dirs.into_iter().zip(peer_listeners).zip(s3_listeners).zip(k2v)
+        {
             let setup = Setup {
-                folder,
+                folder: data_dir,
                 layout: layout.clone(),
                 addresses: addresses.clone(),
                 advertise: None,
                 cluster_secret: cluster_secret.clone(),
-                link,
+                link: peer_listener,
                 s3: Ports {
                     s3: Port::new(s3, certificates.clone()),
                     websites: websites
@@ -227,12 +230,12 @@ impl DevCluster {
             nodes,
             endpoints,
             k2v_endpoints,
-            websites: pages,
+            websites: website_url,
             console,
             credentials: options.data.join(CREDENTIALS_FILE),
         };
         cluster
-            .become_ready(env, options, &first, &settings.front.region, authority.as_deref())
+            .become_ready(env, options, &first_start, &settings.front.region, authority.as_deref())
             .await?;
         Ok(cluster)
     }
@@ -256,8 +259,8 @@ impl DevCluster {
 
     /// Waits until the row store of any node has failed.
     pub fn failure(&self) -> impl Future<Output = RowsError> + use<> {
-        let first = select_all(self.nodes.iter().map(|node| Box::pin(node.failure())));
-        async move { first.await.0 }
+        let first_failure = select_all(self.nodes.iter().map(|node| Box::pin(node.failure())));
+        async move { first_failure.await.0 }
     }
 
     /// Marks the nodes as ready once they are connected and `credentials.env` contains a valid key.
@@ -265,24 +268,26 @@ impl DevCluster {
         &self,
         env: &Env,
         options: &DevOptions,
-        first: &FirstStart,
+        first_start: &FirstStart,
         region: &str,
         authority: Option<&Path>,
     ) -> Result<(), DevError> {
         for node in &self.nodes {
-            let connected = env.timeout(CONNECT_TIMEOUT, node.observer().until_connected()).await;
+            let connected = env
+                .timeout(CONNECT_TIMEOUT, node.admin_context().until_connected())
+                .await;
             connected.map_err(|_| DevError::NotConnected)?;
         }
         let (store, mut deferred) = (self.nodes[0].store().clone(), Deferred::default());
-        let requested = first.import_key(&store, &mut deferred).await?;
+        let requested = first_start.import_key(&store, &mut deferred).await?;
         let key = self.access_key(requested.cloned(), &mut deferred).await?;
         let owner = &requested.unwrap_or(&key).id;
-        let created = first.create_buckets(&store, owner, &mut deferred).await;
+        let created = first_start.create_buckets(&store, owner, &mut deferred).await;
         created.map_err(DevError::Buckets)?;
         let task_env = env.clone();
         let finish = async move { deferred.finish(&task_env, &store).await };
         env.spawner.spawn("operator", Box::pin(finish));
-        credentials::write_trusting(&self.credentials, &key, &self.endpoints[0], region, authority)?;
+        credentials::write_with_ca_bundle(&self.credentials, &key, &self.endpoints[0], region, authority)?;
         // Scripts wait for the S3 endpoints, so they are written last.
         for (file, urls) in [
             (K2V_ENDPOINTS_FILE, &self.k2v_endpoints),
@@ -290,7 +295,7 @@ impl DevCluster {
         ] {
             secret_file::write_public(&options.data.join(file), &format!("{}\n", urls.join("\n")))?;
         }
-        self.nodes.iter().for_each(Node::serving);
+        self.nodes.iter().for_each(Node::mark_ready);
         Ok(())
     }
 
@@ -298,8 +303,8 @@ impl DevCluster {
     async fn access_key(&self, requested: Option<NewKey>, deferred: &mut Deferred) -> Result<NewKey, DevError> {
         let store = self.nodes[0].store();
         for key in requested.into_iter().chain(credentials::read(&self.credentials)?) {
-            let found = store.credential(&key.id).await?;
-            if found.is_some_and(|found| found.secret == key.secret) {
+            let credential = store.credential(&key.id).await?;
+            if credential.is_some_and(|credential| credential.secret == key.secret) {
                 return Ok(key);
             }
         }
@@ -309,17 +314,20 @@ impl DevCluster {
     }
 }
 
-fn open_folders(env: &Env, options: &DevOptions) -> Result<Vec<NodeFolder>, DevError> {
+fn open_data_dirs(env: &Env, options: &DevOptions) -> Result<Vec<NodeFolder>, DevError> {
     check_no_node(&options.data).map_err(StartError::from)?;
-    let found = read_nodes(&options.data.join(NODES_FILE))?;
-    let nodes = options.nodes.or(found).unwrap_or(1);
-    if let Some(found) = found.filter(|found| *found != nodes) {
-        let folder = options.data.clone();
-        return Err(DevError::Nodes { folder, found });
+    let existing = read_nodes(&options.data.join(NODES_FILE))?;
+    let nodes = options.nodes.or(existing).unwrap_or(1);
+    if let Some(existing) = existing.filter(|existing| *existing != nodes) {
+        let directory = options.data.clone();
+        return Err(DevError::Nodes {
+            folder: directory,
+            found: existing,
+        });
     }
-    let folder = |number: u16| NodeFolder::open_or_create(&options.data.join(format!("node-{number}")), env);
-    let folders: Result<Vec<NodeFolder>, FolderError> = (1..=nodes).map(folder).collect();
-    Ok(folders.map_err(StartError::from)?)
+    let open = |number: u16| NodeFolder::open_or_create(&options.data.join(format!("node-{number}")), env);
+    let data_dirs: Result<Vec<NodeFolder>, FolderError> = (1..=nodes).map(open).collect();
+    Ok(data_dirs.map_err(StartError::from)?)
 }
 
 /// The content of [`NODES_FILE`].
@@ -331,7 +339,7 @@ fn nodes_text(nodes: usize) -> String {
 fn read_nodes(path: &Path) -> Result<Option<u16>, SecretFileError> {
     let text = match std::fs::read_to_string(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        read => read.map_err(secret_file::failed(path))?,
+        read => read.map_err(secret_file::io_error(path))?,
     };
     let nodes = text.trim().parse().map(Some);
     nodes.map_err(|_| {
@@ -342,28 +350,31 @@ fn read_nodes(path: &Path) -> Result<Option<u16>, SecretFileError> {
     })
 }
 
-/// The number of partitions that the cluster in `data` has, or will have if it was never started.
-fn partition_count(data: &Path, wanted: Option<u32>, nodes: usize) -> Result<u32, DevError> {
-    if !data.join(NODES_FILE).exists() {
-        return Ok(wanted.unwrap_or_else(|| partitions::recommended(nodes)));
+/// The number of partitions that the cluster in `root` has, or will have if it was never started.
+fn partition_count(root: &Path, requested: Option<u32>, nodes: usize) -> Result<u32, DevError> {
+    if !root.join(NODES_FILE).exists() {
+        return Ok(requested.unwrap_or_else(|| partitions::recommended(nodes)));
     }
-    let path = data.join(PARTITIONS_FILE);
-    let found = match std::fs::read_to_string(&path) {
+    let path = root.join(PARTITIONS_FILE);
+    let existing = match std::fs::read_to_string(&path) {
         // Earlier versions did not write the file.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => partitions::DEFAULT,
-        read => partitions::parse(read.map_err(secret_file::failed(&path))?.trim()).map_err(|_| {
+        read => partitions::parse(read.map_err(secret_file::io_error(&path))?.trim()).map_err(|_| {
             secret_file::malformed(&path, "the number of partitions with which the cluster was created")
         })?,
     };
-    if wanted.is_some_and(|wanted| wanted != found) {
-        let folder = data.to_owned();
-        return Err(DevError::Partitions { folder, found });
+    if requested.is_some_and(|requested| requested != existing) {
+        let directory = root.to_owned();
+        return Err(DevError::Partitions {
+            folder: directory,
+            found: existing,
+        });
     }
-    Ok(found)
+    Ok(existing)
 }
 
-fn cluster_secret(env: &Env, data: &Path, nodes: &[NodeFolder]) -> Result<ClusterSecret, DevError> {
-    let path = data.join(SECRET_FILE);
+fn cluster_secret(env: &Env, root: &Path, nodes: &[NodeFolder]) -> Result<ClusterSecret, DevError> {
+    let path = root.join(SECRET_FILE);
     if let Some(secret) = ClusterSecret::load(&path)? {
         return Ok(secret);
     }
@@ -377,14 +388,14 @@ fn cluster_secret(env: &Env, data: &Path, nodes: &[NodeFolder]) -> Result<Cluste
 }
 
 /// The initial layout, in which every node is in a separate zone.
-fn layout(folders: &[NodeFolder], partitions: u32) -> Result<Layout, DevError> {
-    let nodes = u16::try_from(folders.len()).unwrap_or(u16::MAX);
+fn layout(data_dirs: &[NodeFolder], partitions: u32) -> Result<Layout, DevError> {
+    let nodes = u16::try_from(data_dirs.len()).unwrap_or(u16::MAX);
     let replication_factor = u8::try_from(nodes).map_or(REPLICATION_FACTOR, |nodes| nodes.min(REPLICATION_FACTOR));
-    let member = |(number, folder): (usize, &NodeFolder)| {
-        let name = folder.name();
+    let member = |(number, data_dir): (usize, &NodeFolder)| {
+        let name = data_dir.name();
         Member::storage(name.key.0, name.disk, format!("zone-{number}"), CAPACITY_BYTES)
     };
-    let members = (1..).zip(folders).map(member).collect();
+    let members = (1..).zip(data_dirs).map(member).collect();
     initial(members, replication_factor, partitions).map_err(|error| DevError::Layout { nodes, error })
 }
 
@@ -398,15 +409,15 @@ async fn listen_for_admin(options: &DevOptions) -> Result<Option<TcpListener>, S
         None => {}
     }
     if options.s3.port() == S3_PORT
-        && let Ok(usual) = listen(ADMIN_PORT, PURPOSE).await
+        && let Ok(default) = listen(ADMIN_PORT, PURPOSE).await
     {
-        return Ok(Some(usual));
+        return Ok(Some(default));
     }
     listen(SocketAddr::new(ADMIN_PORT.ip(), 0), PURPOSE).await.map(Some)
 }
 
-/// Opens a K2V port for each node. Without an explicit address, the default ports are used only with the default S3 port, and
-/// only if they are free.
+/// Opens a K2V port for each node. Without an explicit address, the default ports are used only with the default S3
+/// port, and only if they are free.
 async fn listen_for_k2v(
     s3: SocketAddr,
     first: Option<SocketAddr>,
@@ -433,17 +444,17 @@ async fn listen_for_k2v(
 async fn listen_all(s3: SocketAddr, nodes: usize) -> Result<(Vec<TcpListener>, Vec<TcpListener>), DevError> {
     let nodes = u16::try_from(nodes).unwrap_or(u16::MAX);
     let first = s3.port();
-    let ports = || DevError::Ports { nodes, first };
-    let (mut links, mut listeners) = (Vec::new(), Vec::new());
-    for place in 0..nodes {
+    let ports_error = || DevError::Ports { nodes, first };
+    let (mut peer_listeners, mut s3_listeners) = (Vec::new(), Vec::new());
+    for index in 0..nodes {
         // Port 0 gives each node an ephemeral port.
         let port = if first == 0 {
             0
         } else {
-            first.checked_add(place).ok_or_else(ports)?
+            first.checked_add(index).ok_or_else(ports_error)?
         };
-        listeners.push(listen(SocketAddr::new(s3.ip(), port), "S3").await?);
-        links.push(listen(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0), "peer connections").await?);
+        s3_listeners.push(listen(SocketAddr::new(s3.ip(), port), "S3").await?);
+        peer_listeners.push(listen(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0), "peer connections").await?);
     }
-    Ok((links, listeners))
+    Ok((peer_listeners, s3_listeners))
 }

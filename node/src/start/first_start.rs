@@ -1,6 +1,7 @@
 //! The access key and the buckets that a cluster creates at its first start.
 //!
-//! Every step is idempotent, so any number of nodes may run them concurrently, and a restart completes an interrupted start.
+//! Every step is idempotent, so any number of nodes may run them concurrently, and a restart completes an interrupted
+//! start.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,10 +18,11 @@ use trellis_store::{ClusterStore, ImportOutcome, KeyError, NewKey};
 
 use super::operator::make_operator;
 
-const RETRY: Duration = Duration::from_millis(200);
-const RECORD_RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
 const KEY_NAME: &str = "first";
-/// The kind of the entries that record created buckets, so that a restart does not recreate a deleted bucket.
+/// The kind of the entries (small replicated records) that list the created buckets, so that a restart does not
+/// recreate a deleted bucket.
 const CREATED_BUCKETS: &str = "first-bucket";
 
 /// The requested key and buckets.
@@ -64,12 +66,12 @@ impl FirstStart {
 
     /// The variables of this process, and `first_access_key_file` if they define no key.
     pub(super) fn of(config: &Config, path: &Path) -> Result<FirstStart, ConfigError> {
-        let mut first = FirstStart::from_variables(&Variables::of_process())?;
-        if first.key.is_none() {
-            first.key = config.first_access_key(path)?;
+        let mut first_start = FirstStart::from_variables(&Variables::from_environment())?;
+        if first_start.key.is_none() {
+            first_start.key = config.first_access_key(path)?;
         }
-        first.require_owner()?;
-        Ok(first)
+        first_start.require_owner()?;
+        Ok(first_start)
     }
 
     /// Fails if there are buckets but no key to own them.
@@ -87,7 +89,7 @@ impl FirstStart {
         let mut deferred = Deferred::default();
         while let Err(error) = self.try_create(store, &mut deferred).await {
             tracing::debug!(%error, "cannot create the first access key and its buckets yet");
-            env.clock.sleep(RETRY).await;
+            env.clock.sleep(RETRY_DELAY).await;
         }
         deferred
     }
@@ -181,7 +183,7 @@ impl Deferred {
             let record = || store.change_entry(CREATED_BUCKETS, bucket.as_str(), None, Some(Blob::from(&[][..])));
             while let Err(error) = record().await {
                 tracing::debug!(%error, %bucket, "cannot record the creation of a bucket yet");
-                env.clock.sleep(RECORD_RETRY).await;
+                env.clock.sleep(RECORD_RETRY_DELAY).await;
             }
         }
         if let Some(key) = &self.new_operator {

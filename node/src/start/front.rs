@@ -16,28 +16,28 @@ use trellis_s3api::tls::Certificates;
 use trellis_store::ClusterStore;
 
 /// Adds the node's clock, health check and metrics to the configuration of the S3 server.
-pub(crate) fn configure(front: S3ServerConfig, env: &Env, observer: &AdminContext, counted: Metrics) -> S3ServerConfig {
-    let (clock, observer) = (env.clock.clone(), observer.clone());
-    let recorder = observer.clone();
-    let served = move |served| {
+pub(crate) fn configure(config: S3ServerConfig, env: &Env, context: &AdminContext, metrics: Metrics) -> S3ServerConfig {
+    let (clock, context) = (env.clock.clone(), context.clone());
+    let recorder = context.clone();
+    let on_request = move |request| {
         recorder
             .coordinator()
             .replica
             .traffic
-            .record(recorder.now_ms(), &served);
-        counted.count(served);
+            .record(recorder.now_ms(), &request);
+        metrics.record(request);
     };
     S3ServerConfig {
         clock: Arc::new(move || WallTime::from_seconds((clock.wall_us() / 1_000_000).cast_signed())),
-        health: Arc::new(move || Box::pin(health(observer.clone()))),
-        served: Arc::new(served),
+        health: Arc::new(move || Box::pin(health(context.clone()))),
+        served: Arc::new(on_request),
         downloads: super::runtime::downloads(),
-        ..front
+        ..config
     }
 }
 
-async fn health(observer: AdminContext) -> Health {
-    let report = observer.health_report().await;
+async fn health(context: AdminContext) -> Health {
+    let report = context.health_report().await;
     let mut json = serde_json::to_string(&report).expect("a health report has only string keys");
     json.push('\n');
     match report.serving {
@@ -95,7 +95,7 @@ impl AdminPort {
 
 /// The URL at which clients on this machine reach a listener.
 pub(crate) fn url(scheme: &str, listener: &TcpListener) -> String {
-    let mut address = bound(listener);
+    let mut address = local_address(listener);
     if address.ip().is_unspecified() {
         address.set_ip(match address.ip() {
             IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::LOCALHOST),
@@ -105,7 +105,7 @@ pub(crate) fn url(scheme: &str, listener: &TcpListener) -> String {
     format!("{scheme}://{address}")
 }
 
-pub(crate) fn bound(listener: &TcpListener) -> SocketAddr {
+pub(crate) fn local_address(listener: &TcpListener) -> SocketAddr {
     listener.local_addr().expect("a listening socket has an address")
 }
 
@@ -146,30 +146,30 @@ impl ServerTask {
 pub(crate) fn open(
     store: ClusterStore,
     config: S3ServerConfig,
-    observer: &AdminContext,
+    context: &AdminContext,
     ports: Ports,
     k2v: Option<Port>,
     stop: CancellationToken,
 ) -> ServerTask {
     let clock = config.clock.clone();
-    let portal = Portal::new(store.clone(), config.clone(), AdminPages::new(observer.clone()));
+    let portal = Portal::new(store.clone(), config.clone(), AdminPages::new(context.clone()));
     let server = S3Server::new(store, config);
     let websites = server.websites(ports.domain);
-    let until = stop.clone();
+    let stop_signal = stop.clone();
     let serving = tokio::spawn(async move {
-        let watching = async {
+        let watch_certificates = async {
             if let Some(certificates) = ports.certificates {
-                let _ = until.run_until_cancelled(certificates.watch(|| clock())).await;
+                let _ = stop_signal.run_until_cancelled(certificates.watch(|| clock())).await;
             }
         };
-        let pages = ports.websites.into_iter().collect();
+        let website_ports = ports.websites.into_iter().collect();
         let admin = ports.admin.into_iter().map(|admin| admin.port).collect();
         tokio::join!(
-            server.serve_ports(vec![ports.s3], until.cancelled()),
-            server.serve_k2v(k2v.into_iter().collect(), until.cancelled()),
-            websites.serve(pages, until.cancelled()),
-            portal.serve_with_k2v(admin, until.cancelled()),
-            watching
+            server.serve_ports(vec![ports.s3], stop_signal.cancelled()),
+            server.serve_k2v(k2v.into_iter().collect(), stop_signal.cancelled()),
+            websites.serve(website_ports, stop_signal.cancelled()),
+            portal.serve_with_k2v(admin, stop_signal.cancelled()),
+            watch_certificates
         );
     });
     ServerTask { serving, stop }

@@ -120,7 +120,7 @@ pub enum StartError {
 
 /// A running node. Dropping it stops it as a crash would.
 pub struct Node {
-    observer: AdminContext,
+    context: AdminContext,
     mesh: Arc<Mesh>,
     rows: Arc<DiskRows>,
     server: ServerTask,
@@ -129,11 +129,11 @@ pub struct Node {
     trace: Option<TraceFiles>,
     _watch: DiskWatch,
     /// Declared last, so that the lock on the data directory is released last.
-    folder: NodeFolder,
+    data_dir: NodeFolder,
 }
 
 impl Node {
-    /// Opens the node's storage and starts serving. The node reports itself as not ready until [`Node::serving`] is
+    /// Opens the node's storage and starts serving. The node reports itself as not ready until [`Node::mark_ready`] is
     /// called.
     pub fn start(env: &Env, setup: Setup) -> Result<Self, StartError> {
         Self::start_with_k2v(env, setup, None)
@@ -151,29 +151,29 @@ impl Node {
         bandwidth: &BandwidthConfig,
     ) -> Result<Self, StartError> {
         let Setup {
-            folder,
+            folder: data_dir,
             layout,
             addresses,
             advertise,
             cluster_secret,
-            link,
-            s3,
+            link: peer_listener,
+            s3: ports,
             metrics,
             mut settings,
         } = setup;
-        seeded::announce();
-        let name = folder.name();
+        seeded::log_selected_bug();
+        let name = data_dir.name();
         check(env.clock.wall_us(), &name, &layout)?;
         if layout.members.iter().all(|member| member.key != name.key.0) {
             tracing::info!(id = %name, "the initial layout does not include this node");
         }
-        folder.record_first_layout(&layout.hash())?;
-        let data = &folder.folder;
-        check_rows(data.path())?;
-        let provisional = Provisional::load(data.path())?;
-        let unrecorded = check_fingerprint(data.path(), &cluster_secret)?;
-        let (rows, opened) = DiskRows::open(data, settings.rows.clone(), env.random.clone())?;
-        folder.rows_began()?;
+        data_dir.record_first_layout(&layout.hash())?;
+        let storage_dir = &data_dir.folder;
+        check_rows(storage_dir.path())?;
+        let provisional = Provisional::load(storage_dir.path())?;
+        let unrecorded_secret = check_fingerprint(storage_dir.path(), &cluster_secret)?;
+        let (rows, open_report) = DiskRows::open(storage_dir, settings.rows.clone(), env.random.clone())?;
+        data_dir.mark_rows_created()?;
         let rows = Arc::new(rows);
         let blocks = BlockSetup {
             node: name.disk,
@@ -181,31 +181,37 @@ impl Node {
             min_free_bytes: settings.rows.min_free_bytes,
             config: settings.blocks,
         };
-        let blocks = Arc::new(BlockFiles::open(data, &blocks, env.random.as_ref())?);
-        tracing::info!(id = %name, start = opened.start_counter, commits = opened.commit_counter, "storage opened");
-        let every = Duration::from_millis(settings.limits.greet_interval_ms);
+        let blocks = Arc::new(BlockFiles::open(storage_dir, &blocks, env.random.as_ref())?);
+        tracing::info!(
+            id = %name,
+            start = open_report.start_counter,
+            commits = open_report.commit_counter,
+            "storage opened"
+        );
+        let status_interval = Duration::from_millis(settings.limits.greet_interval_ms);
         let cluster_id = layout.hash();
         let parts = NodeParts {
             id: name.id(),
             key: name.key,
             layout,
             rows: rows.clone(),
-            opened,
+            opened: open_report,
             blocks: blocks.clone(),
-            peer_logs: Arc::new(Mutex::new(PeerLogs::load(folder.peers()).map_err(FolderError::from)?)),
+            peer_logs: Arc::new(Mutex::new(PeerLogs::load(data_dir.peers()).map_err(FolderError::from)?)),
             limits: settings.limits,
         };
         let builder = NodeBuilder::open(env, parts)?;
         builder.replica().bandwidth.configure(bandwidth.background_bytes_per_s);
         let wrapping = SecretWrapping::new(cluster_secret.bytes());
-        let verified = unrecorded.map(|secret| secret.verify(SecretEvidence::local(builder.replica(), &wrapping)));
-        let unverified = verified.transpose().inspect_err(|_| drop(rows.close()))?.flatten();
+        let verified =
+            unrecorded_secret.map(|secret| secret.verify(SecretEvidence::local(builder.replica(), &wrapping)));
+        let unverified_secret = verified.transpose().inspect_err(|_| drop(rows.close()))?.flatten();
         let trace = start_trace(env, name.id(), settings.trace.as_ref())?;
         let recorder = trace.as_ref().map(TraceFiles::recorder);
         let disks = Disks {
             rows: rows.clone(),
             blocks: blocks.clone(),
-            data: data.path().to_owned(),
+            data: storage_dir.path().to_owned(),
             min_free_bytes: settings.rows.min_free_bytes,
         };
         let disks = admin::DiskMonitor::new(env, disks);
@@ -214,16 +220,16 @@ impl Node {
             .with_disks(disks.reporter())
             .with_webhooks(settings.webhooks.clone(), settings.front.region.clone())
             .with_lifecycle_day(settings.lifecycle_day_ms.unwrap_or(DAY_MS));
-        let start = MembershipConfig {
+        let membership_config = MembershipConfig {
             name,
-            listen: link.local_addr().map_err(StartError::Address)?,
+            listen: peer_listener.local_addr().map_err(StartError::Address)?,
             advertise,
             configured: addresses,
-            file: folder.contacts(),
+            file: data_dir.contacts(),
         };
-        let membership = Membership::open(env.clone(), start);
+        let membership = Membership::open(env.clone(), membership_config);
         let region = settings.front.region.clone();
-        let data_path = data.path().to_owned();
+        let data_path = storage_dir.path().to_owned();
         let invitations = Invitations::open(
             env.clone(),
             data_path,
@@ -235,70 +241,72 @@ impl Node {
         let attach = |service: ReplicaService| {
             let mesh = Mesh::start(MeshConfig {
                 env: env.clone(),
-                identity: folder.identity.clone(),
+                identity: data_dir.identity.clone(),
                 secret: cluster_secret,
                 cluster: cluster_id,
-                listener: link,
+                listener: peer_listener,
                 peers: membership.peers(),
-                service: membership.reception(Arc::new(service)),
+                service: membership.wrap_service(Arc::new(service)),
                 host: Some(Announcer::new(invitations.clone(), membership.clone())),
                 timing: settings.timing,
             });
             (mesh.clone() as Arc<dyn Network>, mesh)
         };
         let (node, mesh) = builder.connect(wrapping, attach)?;
-        let (standing, coordinator, store) = (node.standing.clone(), node.coordinator.clone(), node.store.clone());
+        let (peer_trust, coordinator, store) = (node.trust.clone(), node.coordinator.clone(), node.store.clone());
         coordinator.uplink.set_deduplicates(bandwidth.deduplicate_uploads);
-        let watch = watch(&blocks, &coordinator)?;
+        let watch = watch_block_directories(&blocks, &coordinator)?;
         let stop = CancellationToken::new();
-        if let Some(guard) = provisional.map(|provisional| provisional.guard(env, &mesh, &standing)) {
-            work(env, "provisional", &stop, guard);
+        if let Some(guard) = provisional.map(|provisional| provisional.guard(env, &mesh, &peer_trust)) {
+            spawn_worker(env, "provisional", &stop, guard);
         }
         for (name, worker) in node.workers(Arc::new(|_| {})) {
-            work(env, name, &stop, worker);
+            spawn_worker(env, name, &stop, worker);
         }
-        work(env, "disks", &stop, disks.run());
-        let reporting = admin::log_removal(env.clone(), standing.clone(), coordinator.layouts().clone(), name);
-        work(env, "removal", &stop, reporting);
-        let needed = needed_by_layouts(coordinator.layouts().clone());
-        let discovering = membership.clone().run(mesh.clone(), every, needed, meet(node));
-        work(env, "membership", &stop, discovering);
+        spawn_worker(env, "disks", &stop, disks.run());
+        let removal_log = admin::log_removal(env.clone(), peer_trust.clone(), coordinator.layouts().clone(), name);
+        spawn_worker(env, "removal", &stop, removal_log);
+        let needed_peers = needed_by_layouts(coordinator.layouts().clone());
+        let discovering = membership
+            .clone()
+            .run(mesh.clone(), status_interval, needed_peers, discovery_callback(node));
+        spawn_worker(env, "membership", &stop, discovering);
         let watching = membership.clone().watch_connections(mesh.clone());
-        work(env, "connections", &stop, watching);
-        if let Some(secret) = unverified {
-            work(env, "secret", &stop, secret.verify_later(env.clone(), store.clone()));
+        spawn_worker(env, "connections", &stop, watching);
+        if let Some(secret) = unverified_secret {
+            spawn_worker(env, "secret", &stop, secret.verify_later(env.clone(), store.clone()));
         }
-        let seen = NodeComponents {
+        let components = NodeComponents {
             env: env.clone(),
             store: store.clone(),
             mesh: mesh.clone(),
             rows: rows.clone(),
             blocks,
-            standing,
-            opened,
+            standing: peer_trust,
+            opened: open_report,
             coordinator,
             membership,
             invitations,
             name,
-            folders: measured(&folder),
-            data_folder: data.path().to_owned(),
+            folders: row_store_directories(&data_dir),
+            data_folder: storage_dir.path().to_owned(),
             min_free_bytes: settings.rows.min_free_bytes,
-            console: s3.admin.as_ref().map(|admin| admin.url.clone()),
-            s3: settings.public_url.unwrap_or_else(|| s3.s3.url()),
+            console: ports.admin.as_ref().map(|admin| admin.url.clone()),
+            s3: settings.public_url.unwrap_or_else(|| ports.s3.url()),
         };
-        let observer = AdminContext::with_ports(seen, s3.website_url(), s3.certificates.clone());
-        work(env, "warnings", &stop, admin::log_warnings(observer.clone()));
-        let admin = admin::serve(env, data.path(), observer.clone())?;
-        let counted = Metrics::new(settings.front.rates.clone());
+        let context = AdminContext::with_ports(components, ports.website_url(), ports.certificates.clone());
+        spawn_worker(env, "warnings", &stop, admin::log_warnings(context.clone()));
+        let admin = admin::serve(env, storage_dir.path(), context.clone())?;
+        let request_metrics = Metrics::new(settings.front.rates.clone());
         if let Some(port) = metrics {
-            let serving = metrics::serve(env.clone(), port, counted.clone(), observer.clone());
-            work(env, "metrics", &stop, serving);
+            let serving = metrics::serve(env.clone(), port, request_metrics.clone(), context.clone());
+            spawn_worker(env, "metrics", &stop, serving);
         }
         settings.front.webhooks = settings.webhooks.iter().map(|webhook| webhook.name.clone()).collect();
-        let front = front::configure(settings.front, env, &observer, counted);
-        let server = front::open(store, front, &observer, s3, k2v, stop.child_token());
+        let front = front::configure(settings.front, env, &context, request_metrics);
+        let server = front::open(store, front, &context, ports, k2v, stop.child_token());
         Ok(Node {
-            observer,
+            context,
             mesh,
             rows,
             server,
@@ -306,23 +314,35 @@ impl Node {
             admin,
             trace,
             _watch: watch,
-            folder,
+            data_dir,
         })
     }
 
     /// The node's object store.
     pub fn store(&self) -> &ClusterStore {
-        self.observer.store()
+        self.context.store()
     }
 
     /// The state that the admin API reports and operates on.
+    pub fn admin_context(&self) -> &AdminContext {
+        &self.context
+    }
+
+    /// The released name of [`Self::admin_context`].
+    #[doc(hidden)]
     pub fn observer(&self) -> &AdminContext {
-        &self.observer
+        self.admin_context()
     }
 
     /// Marks the node as ready. From now on, `/health` reports the health of the cluster.
+    pub fn mark_ready(&self) {
+        self.context.enter_serving();
+    }
+
+    /// The released name of [`Self::mark_ready`].
+    #[doc(hidden)]
     pub fn serving(&self) {
-        self.observer.enter_serving();
+        self.mark_ready();
     }
 
     /// Waits until the row store has failed. The node then serves nothing until it is restarted.
@@ -333,7 +353,7 @@ impl Node {
 
     /// Stops accepting requests, waits for those in flight, and closes the storage.
     pub async fn stop(self) {
-        self.observer.enter_stopping();
+        self.context.enter_stopping();
         self.server.close().await;
         drop(self.stop);
         drop(self.admin);
@@ -341,8 +361,8 @@ impl Node {
         let (rows, trace) = (self.rows, self.trace);
         let close = move || {
             let closed = rows.close();
-            // Close the trace only once no row can change, and only if all rows are durable. Otherwise the next
-            // incarnation may start from an earlier state than the trace records.
+            // Close the trace only once no row can change, and only if all rows are durable. Otherwise the next run of
+            // the node may start from an earlier state than the trace records.
             if closed.is_ok() {
                 trace.into_iter().for_each(TraceFiles::close);
             }
@@ -353,7 +373,7 @@ impl Node {
             Ok(Err(error)) => log_unclean_close(&error),
             Err(error) => tracing::error!(%error, "failed to close the row store"),
         }
-        drop(self.folder);
+        drop(self.data_dir);
     }
 }
 
@@ -368,7 +388,12 @@ fn start_trace(env: &Env, node: NodeId, settings: Option<&TraceSettings>) -> Res
 }
 
 /// Runs a background task until the node stops.
-fn work(env: &Env, name: &'static str, stop: &CancellationToken, work: impl Future<Output = ()> + Send + 'static) {
+fn spawn_worker(
+    env: &Env,
+    name: &'static str,
+    stop: &CancellationToken,
+    work: impl Future<Output = ()> + Send + 'static,
+) {
     let (stop, work): (_, Boxed<'static, ()>) = (stop.clone(), Box::pin(work));
     let task = async move {
         // Workers can be cancelled at any point without losing data.
@@ -393,26 +418,26 @@ pub(crate) fn check(wall_us: u64, name: &NodeName, layout: &Layout) -> Result<()
 }
 
 /// Returns a callback that passes the nodes which the membership has discovered to the node.
-fn meet(node: AssembledNode) -> impl Fn(&[NodeName]) {
+fn discovery_callback(node: AssembledNode) -> impl Fn(&[NodeName]) {
     move |names| node.meet(&names.iter().map(|name| (name.id(), name.key)).collect::<Vec<_>>())
 }
 
 /// Monitors the block directories. When a disk disappears, its blocks are rechecked, so that they can be copied from
 /// other nodes.
-fn watch(blocks: &BlockFiles, coordinator: &Arc<Coordinator>) -> Result<DiskWatch, StartError> {
+fn watch_block_directories(blocks: &BlockFiles, coordinator: &Arc<Coordinator>) -> Result<DiskWatch, StartError> {
     let coordinator = Arc::downgrade(coordinator);
-    let changed = move || {
+    let on_change = move || {
         if let Some(coordinator) = coordinator.upgrade() {
             cluster::recheck_blocks(&coordinator.replica);
         }
     };
-    blocks.watch(changed).map_err(StartError::Thread)
+    blocks.watch(on_change).map_err(StartError::Thread)
 }
 
-fn measured(folder: &NodeFolder) -> MeasuredFolders {
+fn row_store_directories(data_dir: &NodeFolder) -> MeasuredFolders {
     MeasuredFolders {
-        log: folder.log(),
-        index: folder.rows().join("index"),
+        log: data_dir.log(),
+        index: data_dir.rows().join("index"),
     }
 }
 

@@ -18,10 +18,10 @@ use trellis_link::Mesh;
 use trellis_link::mesh::Misdirected;
 
 const FILE: &str = "provisional";
-const EXPECTED: &str = "the time at which this cluster was created; check that the right volume is mounted, and then delete \
+const EXPECTED_CONTENT: &str = "the time at which this cluster was created; check that the right volume is mounted, and then delete \
                         the file";
 /// For how long after its creation an unauthenticated connection stops the cluster: 24 hours.
-const NEW_FOR_S: u64 = 24 * 3600;
+const NEW_CLUSTER_WINDOW_S: u64 = 24 * 3600;
 
 /// The content of the file.
 #[derive(Debug, PartialEq, Eq)]
@@ -30,35 +30,31 @@ pub(crate) struct Provisional {
     /// Seconds since the Unix epoch.
     created_s: u64,
     /// The peer that expected another node at this address.
-    caller: Option<IpAddr>,
+    peer: Option<IpAddr>,
 }
 
 impl Provisional {
     /// Marks the cluster of a new data directory as provisional.
-    pub(crate) fn create(env: &Env, data: &Path) -> Result<(), SecretFileError> {
+    pub(crate) fn create(env: &Env, data_dir: &Path) -> Result<(), SecretFileError> {
         let provisional = Provisional {
-            file: data.join(FILE),
+            file: data_dir.join(FILE),
             created_s: now_s(env),
-            caller: None,
+            peer: None,
         };
         provisional.save()
     }
 
     /// Reads the file, if there is one.
-    pub(super) fn load(data: &Path) -> Result<Option<Self>, FolderError> {
-        let file = data.join(FILE);
+    pub(super) fn load(data_dir: &Path) -> Result<Option<Self>, FolderError> {
+        let file = data_dir.join(FILE);
         let Some(text) = read_public(&file)? else {
             return Ok(None);
         };
-        let malformed = || secret_file::malformed(&file, EXPECTED);
+        let malformed = || secret_file::malformed(&file, EXPECTED_CONTENT);
         let mut lines = text.lines();
         let created_s = lines.next().and_then(|line| line.parse().ok()).ok_or_else(malformed)?;
-        let caller = lines.next().map(str::parse).transpose().map_err(|_| malformed())?;
-        Ok(Some(Provisional {
-            file,
-            created_s,
-            caller,
-        }))
+        let peer = lines.next().map(str::parse).transpose().map_err(|_| malformed())?;
+        Ok(Some(Provisional { file, created_s, peer }))
     }
 
     /// Stops the node now if an earlier start was stopped. Returns a task that otherwise stops it when there is evidence of
@@ -67,25 +63,31 @@ impl Provisional {
         mut self,
         env: &Env,
         mesh: &Arc<Mesh>,
-        standing: &Arc<PeerTrust>,
+        peer_trust: &Arc<PeerTrust>,
     ) -> impl Future<Output = ()> + Send + use<> {
-        if let Some(caller) = self.caller {
-            standing.refuse_as_wrong_cluster(&self.explain(caller));
+        if let Some(peer) = self.peer {
+            peer_trust.refuse_as_wrong_cluster(&self.explain(peer));
         }
-        let (env, mesh, standing) = (env.clone(), mesh.clone(), standing.clone());
+        let (env, mesh, peer_trust) = (env.clone(), mesh.clone(), peer_trust.clone());
         async move {
-            if self.caller.is_some() {
+            if self.peer.is_some() {
                 return;
             }
-            let mut calls = mesh.misdirected();
-            let is_evidence = |call: &Option<Misdirected>| {
-                call.is_some_and(|call| self.is_evidence(call, now_s(&env))) && mesh.status().is_empty()
+            let mut connections = mesh.misdirected();
+            let is_evidence = |connection: &Option<Misdirected>| {
+                connection.is_some_and(|connection| self.is_evidence(connection, now_s(&env)))
+                    && mesh.status().is_empty()
             };
-            let Some(call) = calls.wait_for(is_evidence).await.ok().and_then(|call| *call) else {
+            let Some(connection) = connections
+                .wait_for(is_evidence)
+                .await
+                .ok()
+                .and_then(|connection| *connection)
+            else {
                 return;
             };
-            self.caller = Some(call.from);
-            standing.refuse_as_wrong_cluster(&self.explain(call.from));
+            self.peer = Some(connection.from);
+            peer_trust.refuse_as_wrong_cluster(&self.explain(connection.from));
             let saved = tokio::task::spawn_blocking(move || self.save()).await;
             if !matches!(saved, Ok(Ok(()))) {
                 tracing::warn!(
@@ -96,18 +98,19 @@ impl Provisional {
         }
     }
 
-    fn is_evidence(&self, call: Misdirected, now_s: u64) -> bool {
-        call.is_authenticated || now_s.abs_diff(self.created_s) < NEW_FOR_S
+    /// Whether a connection that was meant for another node shows that this cluster was created by mistake.
+    fn is_evidence(&self, connection: Misdirected, now_s: u64) -> bool {
+        connection.is_authenticated || now_s.abs_diff(self.created_s) < NEW_CLUSTER_WINDOW_S
     }
 
     fn save(&self) -> Result<(), SecretFileError> {
-        let caller = self.caller.map(|caller| format!("{caller}\n")).unwrap_or_default();
-        secret_file::write_public(&self.file, &format!("{}\n{caller}", self.created_s))
+        let peer = self.peer.map(|peer| format!("{peer}\n")).unwrap_or_default();
+        secret_file::write_public(&self.file, &format!("{}\n{peer}", self.created_s))
     }
 
-    fn explain(&self, caller: IpAddr) -> String {
+    fn explain(&self, peer: IpAddr) -> String {
         format!(
-            "this node created a new cluster because its volume was empty, but a node at {caller} expects a member of \
+            "this node created a new cluster because its volume was empty, but a node at {peer} expects a member of \
              another cluster at this address. The disk with that member's data is probably not mounted, so this node \
              has stopped serving. Stop it, mount the disk, and start it again. If that data is lost, replace the \
              member: start with another empty volume and an invitation in TRELLIS_JOIN. Objects that were written to \
@@ -127,25 +130,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unauthenticated_caller_stops_only_a_new_cluster() {
-        let home = tempfile::tempdir().unwrap();
-        assert_eq!(Provisional::load(home.path()).unwrap(), None);
-        std::fs::write(home.path().join(FILE), "1000000\n").unwrap();
-        let provisional = Provisional::load(home.path()).unwrap().unwrap();
+    fn unauthenticated_peer_stops_only_a_new_cluster() {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(Provisional::load(directory.path()).unwrap(), None);
+        std::fs::write(directory.path().join(FILE), "1000000\n").unwrap();
+        let provisional = Provisional::load(directory.path()).unwrap().unwrap();
         let stops = |is_authenticated, age_s: u64| {
             let from = IpAddr::from([127, 0, 0, 1]);
             provisional.is_evidence(Misdirected { from, is_authenticated }, 1_000_000 + age_s)
         };
-        assert!(stops(false, NEW_FOR_S - 1) && !stops(false, NEW_FOR_S));
-        assert!(stops(true, 1_000 * NEW_FOR_S));
+        assert!(stops(false, NEW_CLUSTER_WINDOW_S - 1) && !stops(false, NEW_CLUSTER_WINDOW_S));
+        assert!(stops(true, 1_000 * NEW_CLUSTER_WINDOW_S));
     }
 
     #[test]
     fn corrupt_file_is_an_error() {
-        let home = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for text in ["", "soon\n", "1000000\n127.0\n"] {
-            std::fs::write(home.path().join(FILE), text).unwrap();
-            assert!(Provisional::load(home.path()).is_err(), "{text}");
+            std::fs::write(directory.path().join(FILE), text).unwrap();
+            assert!(Provisional::load(directory.path()).is_err(), "{text}");
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use rustix::process::{Resource, Rlimit, getrlimit, nice, setrlimit};
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Unoptimised builds overflow the default stack of 2 MiB.
+/// The stack size of a thread. Unoptimised builds overflow the default of 2 MiB.
 const STACK_BYTES: usize = 16 << 20;
 /// When two threads compete for a CPU, this nice increment gives one of them a ninth of the other's time.
 const DOWNLOADS_NICE_INCREMENT: i32 = 10;

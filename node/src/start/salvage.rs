@@ -65,14 +65,14 @@ impl Report {
     }
 }
 
-/// Salvages the node in the data directory `data`.
-pub(crate) fn run(env: &Env, data: &Path, options: Options) -> Result<Report, Error> {
-    let folder = NodeFolder::open(data)?;
-    let has_peers = fs::metadata(folder.peers()).is_ok_and(|peers| peers.len() > 0);
+/// Salvages the node in the data directory `data_dir`.
+pub(crate) fn run(env: &Env, data_dir: &Path, options: Options) -> Result<Report, Error> {
+    let node_dir = NodeFolder::open(data_dir)?;
+    let has_peers = fs::metadata(node_dir.peers()).is_ok_and(|peers| peers.len() > 0);
     if has_peers && !options.no_intact_replica {
         return Err(Error::InCluster);
     }
-    let (rows, scratch, salvaged) = (folder.rows(), data.join(SCRATCH), data.join(SALVAGED));
+    let (rows, scratch, salvaged) = (node_dir.rows(), data_dir.join(SCRATCH), data_dir.join(SALVAGED));
     if !rows.exists() && salvaged.exists() {
         // An earlier run stopped between its two renames.
         rename(&salvaged, &rows)?;
@@ -82,9 +82,9 @@ pub(crate) fn run(env: &Env, data: &Path, options: Options) -> Result<Report, Er
     remove(&scratch)?;
     match report {
         Ok(mut report) if options.replace && !report.is_intact() => {
-            let names = (1..).map(|number: u32| data.join(format!("{DAMAGED}-{number}")));
+            let names = (1..).map(|number: u32| data_dir.join(format!("{DAMAGED}-{number}")));
             report.damaged_store = names.take_while(|_| rows.exists()).find(|name| !name.exists());
-            report.damaged_store.iter().try_for_each(|kept| rename(&rows, kept))?;
+            report.damaged_store.iter().try_for_each(|path| rename(&rows, path))?;
             rename(&salvaged, &rows)?;
             Ok(report)
         }
@@ -94,7 +94,7 @@ pub(crate) fn run(env: &Env, data: &Path, options: Options) -> Result<Report, Er
 
 fn read_and_write(env: &Env, rows: &Path, scratch: &Path, salvaged: Option<&Path>) -> Result<Report, Error> {
     let remains = Remains::read(rows, scratch).map_err(SalvageError::from)?;
-    let found = match salvaged {
+    let recovered = match salvaged {
         None => salvage(&remains, &mut |_, _| Ok(()))?,
         Some(salvaged) => {
             create_empty(salvaged)?;
@@ -104,38 +104,38 @@ fn read_and_write(env: &Env, rows: &Path, scratch: &Path, salvaged: Option<&Path
     Ok(Report {
         has_unknown_changes: !remains.are_all_rows_known,
         damage: remains.losses,
-        intact_objects: found.objects,
-        unreachable_objects: found.unreachable_objects,
-        lost: found.lost,
+        intact_objects: recovered.objects,
+        unreachable_objects: recovered.unreachable_objects,
+        lost: recovered.lost,
         damaged_store: None,
     })
 }
 
 fn write(env: &Env, remains: &Remains, salvaged: &Path) -> Result<Salvaged, SalvageError> {
     let mut store = remains.replacement(salvaged, env.random.clone())?;
-    let found = salvage(remains, &mut |key, value| store.put(key, value))?;
+    let recovered = salvage(remains, &mut |key, value| store.put(key, value))?;
     store.close()?;
-    Ok(found)
+    Ok(recovered)
 }
 
-fn failed(path: &Path) -> impl FnOnce(io::Error) -> Error {
+fn io_error(path: &Path) -> impl FnOnce(io::Error) -> Error {
     let path = path.to_owned();
     move |source| Error::Io { path, source }
 }
 
 fn create_empty(path: &Path) -> Result<(), Error> {
     remove(path)?;
-    create_dirs(path).map_err(failed(path))
+    create_dirs(path).map_err(io_error(path))
 }
 
 fn remove(path: &Path) -> Result<(), Error> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.map_err(failed(path)),
+        removed => removed.map_err(io_error(path)),
     }
 }
 
 fn rename(from: &Path, to: &Path) -> Result<(), Error> {
     let renamed = fs::rename(from, to).and_then(|()| File::open(to.join(".."))?.sync_all());
-    renamed.map_err(failed(from))
+    renamed.map_err(io_error(from))
 }

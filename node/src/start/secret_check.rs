@@ -1,9 +1,10 @@
 //! Keeps a node from running with a different cluster secret than the one that its data was written with.
 //!
-//! The data directory records a fingerprint of the secret, but only once that secret has decrypted the cluster's stored keys.
-//! Recording it earlier would make a mistake permanent: a mistyped secret on a new node, or a wrong one at the first start after
-//! an upgrade. Until then, each start tests the secret against the keys in the node's own replica. A node without such a replica
-//! cannot serve with a wrong secret, because the nodes that have one reject its connections.
+//! The data directory records a fingerprint of the secret, but only once that secret has decrypted the cluster's stored
+//! keys. Recording it earlier would make a mistake permanent: a mistyped secret on a new node, or a wrong one at the
+//! first start after an upgrade. Until then, each start tests the secret against the keys in the node's own replica. A
+//! node without such a replica cannot serve with a wrong secret, because the nodes that have one reject its
+//! connections.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -22,30 +23,33 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 /// A secret whose fingerprint the data directory does not record yet.
 #[derive(Debug)]
 pub(super) struct UnrecordedSecret {
-    data: PathBuf,
+    data_dir: PathBuf,
     fingerprint: [u8; 8],
     /// Whether the operator has accepted this secret, even if it does not match the data.
     is_accepted: bool,
 }
 
 /// Compares the secret with the recorded fingerprint, and returns `None` if they match. Changes nothing.
-pub(super) fn check_fingerprint(data: &Path, secret: &ClusterSecret) -> Result<Option<UnrecordedSecret>, FolderError> {
-    let (path, fingerprint) = (data.join(FILE), secret.fingerprint());
+pub(super) fn check_fingerprint(
+    data_dir: &Path,
+    secret: &ClusterSecret,
+) -> Result<Option<UnrecordedSecret>, FolderError> {
+    let (path, fingerprint) = (data_dir.join(FILE), secret.fingerprint());
     let recorded: Option<[u8; 8]> = match std::fs::read(&path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
         // A corrupt file counts as missing, so the secret is verified again.
-        read => unhex(String::from_utf8_lossy(&read.map_err(secret_file::failed(&path))?).trim()),
+        read => unhex(String::from_utf8_lossy(&read.map_err(secret_file::io_error(&path))?).trim()),
     };
-    let variables = Variables::of_process();
+    let variables = Variables::from_environment();
     let unrecorded = UnrecordedSecret {
-        data: data.to_owned(),
+        data_dir: data_dir.to_owned(),
         fingerprint,
         is_accepted: variables.text(ACCEPT_SECRET).ok().flatten().and_then(unhex) == Some(fingerprint),
     };
     match recorded {
         Some(recorded) if recorded == fingerprint => Ok(None),
         Some(recorded) if !unrecorded.is_accepted => {
-            Err(unrecorded.wrong(format!("{} contains {}", path.display(), hex(&recorded))))
+            Err(unrecorded.wrong_secret_error(format!("{} contains {}", path.display(), hex(&recorded))))
         }
         Some(_) | None => Ok(Some(unrecorded)),
     }
@@ -63,7 +67,7 @@ impl UnrecordedSecret {
                 self.record();
             }
             (0, 0) => return Ok(Some(self)),
-            (0, _) => return Err(self.wrong("it decrypts none of the stored keys".to_owned())),
+            (0, _) => return Err(self.wrong_secret_error("it decrypts none of the stored keys".to_owned())),
             (_, 0) => self.record(),
             // Earlier releases ran with any secret. The operator may need each of the secrets to rescue the data.
             (readable, unreadable) => tracing::warn!(
@@ -95,17 +99,18 @@ impl UnrecordedSecret {
         }
     }
 
-    /// A failure must not stop the node, which has to start on a full disk.
+    /// Writes the fingerprint to the data directory. A failure must not stop the node, which has to start on a full
+    /// disk.
     fn record(&self) {
         let text = format!("{}\n", hex(&self.fingerprint));
-        if let Err(error) = secret_file::write_public(&self.data.join(FILE), &text) {
+        if let Err(error) = secret_file::write_public(&self.data_dir.join(FILE), &text) {
             tracing::warn!(%error, "cannot record the fingerprint of the cluster secret; retrying at the next start");
         }
     }
 
-    fn wrong(&self, cause: String) -> FolderError {
+    fn wrong_secret_error(&self, cause: String) -> FolderError {
         FolderError::OtherSecret {
-            folder: self.data.clone(),
+            folder: self.data_dir.clone(),
             fingerprint: hex(&self.fingerprint),
             cause,
         }
@@ -116,33 +121,33 @@ impl UnrecordedSecret {
 mod tests {
     use super::*;
 
-    fn start(data: &Path, secret: u8, readable: usize, unreadable: usize) -> Result<(), FolderError> {
-        let unrecorded = check_fingerprint(data, &ClusterSecret::new([secret; 32]))?;
+    fn start(data_dir: &Path, secret: u8, readable: usize, unreadable: usize) -> Result<(), FolderError> {
+        let unrecorded = check_fingerprint(data_dir, &ClusterSecret::new([secret; 32]))?;
         let evidence = SecretEvidence { readable, unreadable };
         unrecorded.map(|secret| secret.verify(evidence)).transpose().map(drop)
     }
 
     #[test]
     fn fingerprint_is_recorded_only_if_the_secret_decrypts_every_key() {
-        let home = tempfile::tempdir().unwrap();
-        let (data, file) = (home.path(), home.path().join(FILE));
-        start(data, 2, 0, 0).unwrap();
-        start(data, 3, 1, 1).unwrap();
-        assert!(matches!(start(data, 4, 0, 2), Err(FolderError::OtherSecret { .. })));
+        let directory = tempfile::tempdir().unwrap();
+        let (data_dir, file) = (directory.path(), directory.path().join(FILE));
+        start(data_dir, 2, 0, 0).unwrap();
+        start(data_dir, 3, 1, 1).unwrap();
+        assert!(matches!(start(data_dir, 4, 0, 2), Err(FolderError::OtherSecret { .. })));
         assert!(!file.exists());
 
-        start(data, 1, 2, 0).unwrap();
+        start(data_dir, 1, 2, 0).unwrap();
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "37724e5fe84bcdd2\n");
-        assert!(matches!(start(data, 2, 0, 0), Err(FolderError::OtherSecret { .. })));
-        start(data, 1, 0, 0).unwrap();
+        assert!(matches!(start(data_dir, 2, 0, 0), Err(FolderError::OtherSecret { .. })));
+        start(data_dir, 1, 0, 0).unwrap();
     }
 
     #[test]
     fn corrupt_fingerprint_is_replaced_after_the_secret_is_verified() {
-        let home = tempfile::tempdir().unwrap();
-        std::fs::write(home.path().join(FILE), [0xff, 0]).unwrap();
-        assert!(start(home.path(), 2, 0, 1).is_err());
-        start(home.path(), 1, 1, 0).unwrap();
-        assert!(start(home.path(), 2, 0, 0).is_err());
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join(FILE), [0xff, 0]).unwrap();
+        assert!(start(directory.path(), 2, 0, 1).is_err());
+        start(directory.path(), 1, 1, 0).unwrap();
+        assert!(start(directory.path(), 2, 0, 0).is_err());
     }
 }

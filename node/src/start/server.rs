@@ -7,7 +7,7 @@ use trellis_admin::metrics::MetricsPort;
 use trellis_cluster::first_layout::FirstLayoutState;
 use trellis_cluster::folder::{NodeFolder, read_name};
 use trellis_config::{
-    ADMIN_PORT, AdminListen, BandwidthConfig, Config, ConfigError, ConfigFile, K2vConfig, kept_layout,
+    ADMIN_PORT, AdminListen, BandwidthConfig, Config, ConfigError, ConfigFile, K2vConfig, stored_layout,
 };
 use trellis_env::{Boxed, Env};
 use trellis_s3api::port::Port;
@@ -76,8 +76,8 @@ impl Listeners {
 fn own_address(config: &Config) -> Option<String> {
     config.links.advertise.clone().or_else(|| {
         let name = read_name(&config.data_folder).ok()?;
-        let own = config.initial_layout.nodes.iter().find(|node| node.id == name)?;
-        Some(own.address.clone())
+        let this_node = config.initial_layout.nodes.iter().find(|node| node.id == name)?;
+        Some(this_node.address.clone())
     })
 }
 
@@ -87,7 +87,7 @@ async fn listen_for_admin(config: &Config) -> Result<Option<TcpListener>, StartE
         "the console is disabled on this node; to enable it, set `listen` in the [admin] section of the configuration";
     match config.admin.listen {
         Some(AdminListen::At(address)) => listen(address, PURPOSE).await.map(Some),
-        None if config.may_take_admin_port() => {
+        None if config.may_bind_default_admin_port() => {
             let listener = listen(ADMIN_PORT, PURPOSE).await;
             if let Err(error) = &listener {
                 tracing::info!(%error, "{NO_CONSOLE}");
@@ -127,8 +127,8 @@ async fn start_with(
 ) -> Result<Node, ServerError> {
     let report = preflight::run(env.clock.wall_us(), config, path)?;
     report.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-    let first = FirstStart::of(config, path)?;
-    let folder = NodeFolder::open(&config.data_folder).map_err(StartError::from)?;
+    let first_start = FirstStart::of(config, path)?;
+    let data_dir = NodeFolder::open(&config.data_folder).map_err(StartError::from)?;
     let Listeners {
         s3,
         websites,
@@ -138,16 +138,16 @@ async fn start_with(
         admin,
     } = Listeners::open_with_k2v(config, k2v).await?;
     if report.beginning == FirstLayoutState::Corrected {
-        let corrected = folder.correct_first_layout(&report.layout.hash(), env, config.storage.clone());
+        let corrected = data_dir.correct_first_layout(&report.layout.hash(), env, config.storage.clone());
         corrected.map_err(StartError::from)?;
         tracing::info!("initial layout replaced, because no data was stored yet and no other node had joined");
     }
-    let links = link.local_addr().unwrap_or(config.links.listen);
+    let peer_address = link.local_addr().unwrap_or(config.links.listen);
     let admin = admin.map(|listener| AdminPort::new(listener, report.certificates.clone()));
     let console = admin.as_ref().map(|admin| admin.url.clone());
     let k2v_port = k2v_listener.map(|listener| Port::new(listener, report.certificates.clone()));
     let setup = Setup {
-        folder,
+        folder: data_dir,
         layout: report.layout,
         addresses: config.initial_layout.addresses(),
         advertise: config.links.advertise.clone(),
@@ -167,7 +167,7 @@ async fn start_with(
         settings: config.settings(),
     };
     let node = Node::start_with(env, setup, k2v_port, bandwidth)?;
-    if let Err(error) = kept_layout::keep(&config.data_folder, &config.initial_layout) {
+    if let Err(error) = stored_layout::save(&config.data_folder, &config.initial_layout) {
         tracing::warn!(%error, "cannot save a reference copy of the initial layout; retrying at the next start");
     }
     if let Some(address) = config.website.listen {
@@ -179,19 +179,19 @@ async fn start_with(
     if let Some(url) = console {
         tracing::info!(%url, "serving the console and the admin API");
     }
-    tracing::info!(s3 = %config.s3.listen, %links, "listening");
-    match first.key {
-        None => node.serving(),
-        Some(_) => env.spawner.spawn("first-key", run_first_start(env, &node, first)),
+    tracing::info!(s3 = %config.s3.listen, links = %peer_address, "listening");
+    match first_start.key {
+        None => node.mark_ready(),
+        Some(_) => env.spawner.spawn("first-key", run_first_start(env, &node, first_start)),
     }
     Ok(node)
 }
 
-fn run_first_start(env: &Env, node: &Node, first: FirstStart) -> Boxed<'static, ()> {
-    let (env, store, observer) = (env.clone(), node.store().clone(), node.observer().clone());
+fn run_first_start(env: &Env, node: &Node, first_start: FirstStart) -> Boxed<'static, ()> {
+    let (env, store, context) = (env.clone(), node.store().clone(), node.admin_context().clone());
     Box::pin(async move {
-        let deferred = first.create(&env, &store).await;
-        observer.enter_serving();
+        let deferred = first_start.create(&env, &store).await;
+        context.enter_serving();
         deferred.finish(&env, &store).await;
     })
 }

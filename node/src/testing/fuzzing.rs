@@ -38,51 +38,55 @@ use crate::cli::Cli;
 
 pub use choices::Choices;
 pub use trellis_cluster::assert_encoding_round_trip;
-pub use trellis_env::choices::is_kept_as_json;
+pub use trellis_env::choices::assert_json_round_trip;
+#[doc(hidden)]
+pub use trellis_env::choices::assert_json_round_trip as is_kept_as_json;
 
 #[doc(hidden)]
 pub use self::{
-    assert_encoding_round_trip as is_kept, check_json_round_trip as comes_back_as_json, check_round_trip as comes_back,
-    layout_reply as answer_about_layouts, layout_request as question_about_layouts,
+    assert_encoding_round_trip as is_kept, auxiliary_files as notes, check_json_round_trip as comes_back_as_json,
+    check_round_trip as comes_back, handshakes as hellos, layout_reply as answer_about_layouts,
+    layout_request as question_about_layouts, log_samples as logs, peer_replies as answers, peer_requests as questions,
 };
 
-/// Decodes a stream of frames from a peer connection. The first byte selects the lane.
+/// Decodes a stream of frames from a peer connection. The first byte selects the lane: the connection for control
+/// messages, or that for bulk data.
 pub fn frames(data: &[u8]) {
     let Some((lane, data)) = data.split_first() else {
         return;
     };
     let lane = if lane % 2 == 0 { Lane::Control } else { Lane::Bulk };
     let mut rest = Bytes::copy_from_slice(data);
-    while let Some((frame, taken)) = next_frame(&rest, lane) {
+    while let Some((frame, frame_len)) = next_frame(&rest, lane) {
         let mut batch = Batch::default();
         batch.push(frame);
         let mut batch = batch.seal();
-        assert_eq!(batch.copy_to_bytes(batch.len()), rest.split_to(taken));
+        assert_eq!(batch.copy_to_bytes(batch.len()), rest.split_to(frame_len));
     }
 }
 
 fn next_frame(bytes: &Bytes, lane: Lane) -> Option<(Frame, usize)> {
     let header = Header::decode(bytes.first_chunk::<HEADER_BYTES>()?, lane).ok()?;
-    let taken = HEADER_BYTES + header.payload_bytes();
-    let payload = bytes.get(HEADER_BYTES..taken)?;
-    Some((header.complete(bytes.slice_ref(payload)).ok()?, taken))
+    let frame_len = HEADER_BYTES + header.payload_bytes();
+    let payload = bytes.get(HEADER_BYTES..frame_len)?;
+    Some((header.complete(bytes.slice_ref(payload)).ok()?, frame_len))
 }
 
-/// Decodes the parts of a peer's handshake: its key and its claims.
-pub fn hellos(data: &[u8]) {
+/// Decodes the parts of a peer's handshake: its key, and its claims about its lane and its cluster.
+pub fn handshakes(data: &[u8]) {
     if let Some(peer) = decode_key(data) {
         assert_eq!(encode_key(peer), data);
     }
     if let Some(claims) = decode_claims(data)
         && let Some(lane) = decode_lane(claims.lane)
     {
-        let again = decode_claims(&encode_claims(lane, &claims.cluster)).expect("freshly encoded claims decode");
-        assert_eq!((again.lane, again.cluster), (claims.lane, claims.cluster));
+        let round_trip = decode_claims(&encode_claims(lane, &claims.cluster)).expect("freshly encoded claims decode");
+        assert_eq!((round_trip.lane, round_trip.cluster), (claims.lane, claims.cluster));
     }
 }
 
 /// Decodes every kind of request from a peer.
-pub fn questions(data: &[u8]) {
+pub fn peer_requests(data: &[u8]) {
     check_round_trip::<Envelope>(data);
     check_round_trip::<LayoutRequest>(data);
     check_round_trip::<Greeting>(data);
@@ -90,7 +94,7 @@ pub fn questions(data: &[u8]) {
 }
 
 /// Decodes every kind of reply from a peer.
-pub fn answers(data: &[u8]) {
+pub fn peer_replies(data: &[u8]) {
     check_round_trip::<CallReply>(data);
     check_round_trip::<LayoutResponse>(data);
     check_round_trip::<GreetingReply>(data);
@@ -123,9 +127,9 @@ pub fn log(data: &[u8]) {
     };
     if let Some(rows) = decode_payload(&Bytes::copy_from_slice(payload), (*batches).into()) {
         let batch = rows.into_iter().map(|row| (row.key, row.change)).collect();
-        let mut again = Vec::new();
-        encode_batch(&batch, &mut again);
-        let read = decode_payload(&again.into(), 1).expect("a freshly encoded batch decodes");
+        let mut round_trip = Vec::new();
+        encode_batch(&batch, &mut round_trip);
+        let read = decode_payload(&round_trip.into(), 1).expect("a freshly encoded batch decodes");
         assert_eq!(
             batch,
             read.into_iter().map(|row| (row.key, row.change)).collect::<Vec<_>>()
@@ -135,7 +139,7 @@ pub fn log(data: &[u8]) {
 
 /// Decodes the other data that a node stores: markers of block directories, the scrub log, dates, peer logs and
 /// compressed blocks.
-pub fn notes(data: &[u8]) {
+pub fn auxiliary_files(data: &[u8]) {
     let _ = check_json_round_trip::<Marker>(data);
     let _ = check_json_round_trip::<Record>(data);
     check_round_trip::<ScrubLog>(data);
@@ -150,7 +154,7 @@ pub fn notes(data: &[u8]) {
 /// Decodes JSON, and checks that the value survives a round trip.
 pub fn check_json_round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(data: &[u8]) -> Option<T> {
     let value = serde_json::from_slice::<T>(data).ok()?;
-    is_kept_as_json(&value, data.len());
+    assert_json_round_trip(&value, data.len());
     Some(value)
 }
 
@@ -185,7 +189,7 @@ pub fn layout_reply(choices: &mut Choices) -> Vec<u8> {
 }
 
 /// Valid parts of a commit log, as seed inputs for [`log`].
-pub fn logs() -> Vec<Vec<u8>> {
+pub fn log_samples() -> Vec<Vec<u8>> {
     let salt = [7; 16];
     let header = SegmentHeader {
         segment: 3,

@@ -8,7 +8,8 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::{Mutex, PoisonError};
 
-/// Below the ephemeral ports, and below the ports that the scripts in `verification/clients` choose.
+/// The ports to reserve. They are below the ephemeral ports, and below those that the scripts in `verification/clients`
+/// choose.
 const PORTS: Range<u16> = 12_000..20_000;
 /// Each reservation uses a file descriptor, so a process keeps only its most recent ones.
 const RESERVATIONS_MAX: usize = 256;
@@ -20,10 +21,10 @@ static RESERVATIONS: Mutex<VecDeque<UnixDatagram>> = Mutex::new(VecDeque::new())
 /// A port stays reserved while the node that uses it is stopped. The reservation is a socket in Linux's abstract
 /// namespace, which the kernel releases when this process exits.
 pub fn reserve(count: u16) -> io::Result<u16> {
-    let firsts = PORTS.start..PORTS.end.saturating_sub(count);
+    let candidates = PORTS.start..PORTS.end.saturating_sub(count);
     // Processes start at different ports, so that few of them compete for the same ones.
-    let offset = std::process::id() as usize * 64 % firsts.len().max(1);
-    for first in firsts.clone().skip(offset).chain(firsts.take(offset)) {
+    let offset = std::process::id() as usize * 64 % candidates.len().max(1);
+    for first in candidates.clone().skip(offset).chain(candidates.take(offset)) {
         if let Ok(sockets) = (first..first + count).map(reserve_one).collect::<io::Result<Vec<_>>>() {
             let mut reservations = RESERVATIONS.lock().unwrap_or_else(PoisonError::into_inner);
             let excess = (reservations.len() + sockets.len()).saturating_sub(RESERVATIONS_MAX);
@@ -49,8 +50,8 @@ mod tests {
 
     #[test]
     fn reserved_ports_are_not_allocated_again() {
-        let (one, other) = (reserve(4).unwrap(), reserve(4).unwrap());
-        assert!(one.abs_diff(other) >= 4, "{one} and {other}");
-        assert_eq!(reserve_one(one + 3).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        let (first, second) = (reserve(4).unwrap(), reserve(4).unwrap());
+        assert!(first.abs_diff(second) >= 4, "{first} and {second}");
+        assert_eq!(reserve_one(first + 3).unwrap_err().kind(), io::ErrorKind::AddrInUse);
     }
 }

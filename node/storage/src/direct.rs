@@ -35,13 +35,13 @@ impl DirectWriter {
     /// the rest through the page cache.
     pub(crate) fn write(&self, file: &File, data: &[u8]) -> io::Result<usize> {
         let sectors = &data[..data.len() - data.len() % SECTOR_MAX_BYTES];
-        let mut buffer = self.take();
+        let mut buffer = self.lock_buffer();
         if buffer.is_none() {
-            *buffer = map().ok();
+            *buffer = map_buffer().ok();
         }
         let Some(mapped) = buffer.as_mut() else { return Ok(0) };
         let start = mapped.as_ptr().addr().wrapping_neg() % HUGE_PAGE_BYTES;
-        match write_through(&mut mapped[start..][..HUGE_PAGE_BYTES], file, sectors) {
+        match write_direct(&mut mapped[start..][..HUGE_PAGE_BYTES], file, sectors) {
             Ok(()) => Ok(sectors.len()),
             // The file system does not support direct I/O, or requires another alignment (see `O_DIRECT` in open(2)).
             Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => Ok(0),
@@ -49,7 +49,7 @@ impl DirectWriter {
         }
     }
 
-    fn take(&self) -> MutexGuard<'_, Option<MmapMut>> {
+    fn lock_buffer(&self) -> MutexGuard<'_, Option<MmapMut>> {
         let free = self.buffers.iter().find_map(|buffer| buffer.try_lock().ok());
         free.unwrap_or_else(|| {
             let buffer = &self.buffers[self.waits.fetch_add(1, Ordering::Relaxed) % BUFFERS];
@@ -59,14 +59,14 @@ impl DirectWriter {
 }
 
 /// Maps enough memory to contain an aligned huge page. Pages that are never touched cost nothing.
-fn map() -> io::Result<MmapMut> {
+fn map_buffer() -> io::Result<MmapMut> {
     let mapped = MmapMut::map_anon(2 * HUGE_PAGE_BYTES)?;
     // This fails on a kernel without transparent huge pages.
     let _ = mapped.advise(Advice::HugePage);
     Ok(mapped)
 }
 
-fn write_through(buffer: &mut [u8], file: &File, sectors: &[u8]) -> io::Result<()> {
+fn write_direct(buffer: &mut [u8], file: &File, sectors: &[u8]) -> io::Result<()> {
     let flags = fcntl_getfl(file)?;
     fcntl_setfl(file, flags | OFlags::DIRECT)?;
     let mut chunks = (0..).step_by(buffer.len()).zip(sectors.chunks(buffer.len()));

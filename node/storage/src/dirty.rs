@@ -2,12 +2,12 @@
 //!
 //! A batch passes through three stages:
 //!
-//! 1. *Visible*: it has a position, reads return its rows, and it waits in the queue.
-//! 2. *Durable*: its group is on disk.
-//! 3. *Settled*: the index has its rows. They leave this table unless a later batch has changed them.
+//! 1. *Visible*: it has a [`Position`] in the commit log, reads return its rows, and it waits in the queue.
+//! 2. *Durable*: its [`Group`] is on disk.
+//! 3. *Indexed*: the index has its rows. They leave this table unless a later batch has changed them.
 //!
 //! A read of a change that is not yet durable, including a removal, also returns the position to wait for. This module
-//! is pure state: its owner provides locking, I/O and timing.
+//! is pure state: the engine provides locking, I/O and timing.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -17,17 +17,17 @@ use bytes::Bytes;
 
 use crate::rows::{Batch, Change, Position, Versioned};
 
-/// The unsettled rows and batches.
+/// The unindexed rows and batches.
 #[derive(Debug, Default)]
 pub(crate) struct Dirty {
     visible: Position,
     durable: Position,
-    settled: Position,
+    indexed: Position,
     rows: BTreeMap<Bytes, DirtyRow>,
     queue: VecDeque<(Position, Arc<Batch>)>,
-    /// The size of each unsettled batch.
+    /// The size of each unindexed batch.
     sizes: VecDeque<(Position, usize)>,
-    held_bytes: usize,
+    unindexed_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl Dirty {
         Self {
             visible: last,
             durable: last,
-            settled: last,
+            indexed: last,
             ..Self::default()
         }
     }
@@ -62,13 +62,13 @@ impl Dirty {
     }
 
     /// The position up to which all batches are in the index.
-    pub(crate) fn settled(&self) -> Position {
-        self.settled
+    pub(crate) fn indexed(&self) -> Position {
+        self.indexed
     }
 
-    /// The bytes of keys and values in unsettled batches.
-    pub(crate) fn held_bytes(&self) -> usize {
-        self.held_bytes
+    /// The bytes of keys and values in unindexed batches.
+    pub(crate) fn unindexed_bytes(&self) -> usize {
+        self.unindexed_bytes
     }
 
     /// Whether the write queue is empty.
@@ -102,13 +102,13 @@ impl Dirty {
             self.rows.insert(key.clone(), row);
         }
         let bytes = content_bytes(&batch);
-        self.held_bytes += bytes;
+        self.unindexed_bytes += bytes;
         self.sizes.push_back((self.visible, bytes));
         self.queue.push_back((self.visible, Arc::new(batch)));
         self.visible
     }
 
-    /// The unsettled change of this row, if any.
+    /// The unindexed change of this row, if any.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Versioned<Change>> {
         self.rows.get(key).map(|row| self.versioned(row))
     }
@@ -116,19 +116,19 @@ impl Dirty {
     /// The changed rows with `from <= key < to`, up to and including the `limit`-th that has a value. No later row can
     /// be among the first `limit` rows of a merge with the index.
     pub(crate) fn range(&self, from: &[u8], to: &[u8], limit: usize) -> DirtyRange {
-        let mut found = Vec::new();
+        let mut changes = Vec::new();
         let mut values = 0;
         if from >= to {
-            return found;
+            return changes;
         }
         for (key, row) in self.rows.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to))) {
             if values == limit {
                 break;
             }
             values += usize::from(matches!(row.change, Change::Put(_)));
-            found.push((key.clone(), self.versioned(row)));
+            changes.push((key.clone(), self.versioned(row)));
         }
-        found
+        changes
     }
 
     fn versioned(&self, row: &DirtyRow) -> Versioned<Change> {
@@ -148,11 +148,11 @@ impl Dirty {
         let mut group = Vec::new();
         let mut bytes = 0;
         while let Some((_, batch)) = self.queue.front() {
-            let more = content_bytes(batch);
-            if bytes + more > max_bytes && !group.is_empty() {
+            let batch_bytes = content_bytes(batch);
+            if bytes + batch_bytes > max_bytes && !group.is_empty() {
                 break;
             }
-            bytes += more;
+            bytes += batch_bytes;
             group.extend(self.queue.pop_front());
         }
         group
@@ -160,26 +160,30 @@ impl Dirty {
 
     /// Returns the most recently dequeued group to the front of the queue.
     pub(crate) fn requeue(&mut self, group: Group) {
-        for waiting in group.into_iter().rev() {
-            self.queue.push_front(waiting);
+        for entry in group.into_iter().rev() {
+            self.queue.push_front(entry);
         }
     }
 
     /// Records that all groups up to `position` are durable.
-    pub(crate) fn flushed(&mut self, position: Position) {
+    pub(crate) fn mark_durable(&mut self, position: Position) {
         self.durable = self.durable.max(position);
     }
 
     /// Records that the index has these rows as of `position`.
-    pub(crate) fn settle<'a>(&mut self, position: Position, keys: impl IntoIterator<Item = &'a Bytes>) {
-        self.settled = self.settled.max(position);
+    pub(crate) fn mark_indexed<'a>(&mut self, position: Position, keys: impl IntoIterator<Item = &'a Bytes>) {
+        self.indexed = self.indexed.max(position);
         for key in keys {
             if self.rows.get(key).is_some_and(|row| row.at <= position) {
                 self.rows.remove(key);
             }
         }
-        let done = self.sizes.partition_point(|(at, _)| *at <= position);
-        self.held_bytes -= self.sizes.drain(..done).map(|(_, bytes)| bytes).sum::<usize>();
+        let indexed_batches = self.sizes.partition_point(|(at, _)| *at <= position);
+        self.unindexed_bytes -= self
+            .sizes
+            .drain(..indexed_batches)
+            .map(|(_, bytes)| bytes)
+            .sum::<usize>();
     }
 }
 
@@ -192,35 +196,35 @@ pub(crate) fn content_bytes(batch: &Batch) -> usize {
     batch.iter().map(bytes).sum()
 }
 
-/// Overlays `dirty` on `settled`, and returns the first `limit` rows. Both must be in key order. Unless its range is
-/// exhausted, `settled` must have `limit` rows plus one per dirty row. `fresh` converts a dirty value to the type of
-/// the settled values.
+/// Overlays `dirty` on `indexed`, and returns the first `limit` rows. Both must be in key order. Unless its range is
+/// exhausted, `indexed` must have `limit` rows plus one per dirty row. `convert` converts a dirty value to the type of
+/// the indexed values.
 pub(crate) fn merge<T>(
-    settled: Vec<(Bytes, T)>,
+    indexed: Vec<(Bytes, T)>,
     dirty: DirtyRange,
     limit: usize,
-    fresh: impl Fn(Bytes) -> T,
+    convert: impl Fn(Bytes) -> T,
 ) -> Versioned<Vec<(Bytes, T)>> {
     let mut value = Vec::new();
     let mut written_at = Position::default();
-    let mut settled = settled.into_iter().peekable();
+    let mut indexed = indexed.into_iter().peekable();
     let mut dirty = dirty.into_iter().peekable();
     while value.len() < limit {
-        let takes_dirty = match (settled.peek(), dirty.peek()) {
+        let is_dirty_next = match (indexed.peek(), dirty.peek()) {
             (None, None) => break,
             (Some(_), None) => false,
             (None, Some(_)) => true,
             (Some((old, _)), Some((new, _))) => new <= old,
         };
-        if !takes_dirty {
-            value.extend(settled.next());
+        if !is_dirty_next {
+            value.extend(indexed.next());
             continue;
         }
         let Some((key, change)) = dirty.next() else { break };
-        settled.next_if(|(old, _)| *old == key);
+        indexed.next_if(|(old, _)| *old == key);
         written_at = written_at.max(change.written_at);
         match change.value {
-            Change::Put(bytes) => value.push((key, fresh(bytes))),
+            Change::Put(bytes) => value.push((key, convert(bytes))),
             Change::Remove => {}
         }
     }
@@ -247,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_reported_dirty_until_durable_and_kept_until_settled() {
+    fn a_row_is_reported_dirty_until_durable_and_kept_until_indexed() {
         let mut dirty = Dirty::new(Position(5));
         let at = dirty.apply(vec![put("a", "1"), remove("b")]);
         assert_eq!(at, Position(6));
@@ -259,7 +263,7 @@ mod tests {
             })
         );
         assert_eq!(dirty.take_group(100).len(), 1);
-        dirty.flushed(at);
+        dirty.mark_durable(at);
         assert_eq!(
             dirty.get(b"b"),
             Some(Versioned {
@@ -268,20 +272,20 @@ mod tests {
             })
         );
         let later = dirty.apply(vec![put("a", "2")]);
-        dirty.settle(at, &[row("a", "").0, row("b", "").0]);
+        dirty.mark_indexed(at, &[row("a", "").0, row("b", "").0]);
         assert_eq!(dirty.get(b"b"), None);
         assert_eq!(dirty.get(b"a").unwrap().written_at, later, "a later change stays");
     }
 
     #[test]
-    fn copied_rows_are_written_and_settled_without_delaying_readers() {
+    fn copied_rows_are_written_and_indexed_without_delaying_readers() {
         let mut dirty = Dirty::new(Position(5));
         let at = dirty.copy(vec![put("a", "1")]);
         assert_eq!(dirty.get(b"a").unwrap().written_at, Position(0));
         assert_eq!(dirty.take_group(100).len(), 1);
-        dirty.settle(Position(5), &[row("a", "").0]);
+        dirty.mark_indexed(Position(5), &[row("a", "").0]);
         assert!(dirty.get(b"a").is_some());
-        dirty.settle(at, &[row("a", "").0]);
+        dirty.mark_indexed(at, &[row("a", "").0]);
         assert!(dirty.get(b"a").is_none());
     }
 
@@ -294,19 +298,19 @@ mod tests {
         let sizes: Vec<usize> = [16, 17, 1, 100].map(|max| dirty.take_group(max).len()).into();
         assert_eq!(sizes, [2, 2, 1, 0]);
         assert!(dirty.is_idle());
-        assert_eq!(dirty.held_bytes(), 40);
-        dirty.settle(Position(4), []);
-        assert_eq!(dirty.held_bytes(), 8);
+        assert_eq!(dirty.unindexed_bytes(), 40);
+        dirty.mark_indexed(Position(4), []);
+        assert_eq!(dirty.unindexed_bytes(), 8);
     }
 
     #[test]
     fn merge_overlays_dirty_rows_and_position_covers_scanned_removals() {
-        let settled = vec![row("a", "old"), row("b", "old"), row("d", "old")];
+        let indexed = vec![row("a", "old"), row("b", "old"), row("d", "old")];
         let mut dirty = Dirty::new(Position(0));
         dirty.apply(vec![put("b", "new")]);
         dirty.apply(vec![remove("a"), put("c", "new")]);
         dirty.apply(vec![remove("d")]);
-        let all = merge(settled.clone(), dirty.range(b"a", b"z", 9), 9, |value| value);
+        let all = merge(indexed.clone(), dirty.range(b"a", b"z", 9), 9, |value| value);
         assert_eq!(
             all,
             Versioned {
@@ -314,7 +318,7 @@ mod tests {
                 written_at: Position(3)
             }
         );
-        let first = merge(settled, dirty.range(b"a", b"z", 1), 1, |value| value);
+        let first = merge(indexed, dirty.range(b"a", b"z", 1), 1, |value| value);
         assert_eq!(
             first,
             Versioned {

@@ -24,8 +24,8 @@ pub enum StorageFault {
 }
 
 impl StorageFault {
-    /// The fault, if the error shows that the kernel rejected an operation without attempting it. The operation can
-    /// then be repeated. This never applies to the error of a sync: see `sync_failed`.
+    /// Returns the fault if the error shows that the kernel rejected an operation without attempting it. The operation
+    /// can then be repeated. This never applies to the error of a sync: see `sync_failed`.
     pub fn temporary(error: &io::Error) -> Option<Self> {
         match Errno::from_io_error(error) {
             Some(Errno::MFILE | Errno::NFILE) => Some(Self::NoDescriptors),
@@ -34,12 +34,13 @@ impl StorageFault {
         }
     }
 
-    /// The body of a reply that reports a failure. Older versions send none, and ignore it.
+    /// Encodes a fault as the body of a failure reply to another node. Older versions send no body, and ignore this
+    /// one.
     pub fn encode(fault: Option<Self>) -> Bytes {
         fault.map_or_else(Bytes::new, |fault| vec![fault as u8].into())
     }
 
-    /// The fault in such a body, if this version knows it.
+    /// Decodes the body of a failure reply. Returns `None` if it has no fault that this version knows.
     pub fn decode(body: &[u8]) -> Option<Self> {
         let all = [Self::ReadOnly, Self::NoDescriptors, Self::DiskMissing, Self::DiskFailed];
         all.into_iter().find(|fault| body == [*fault as u8])

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use rustix::buffer::spare_capacity;
 use rustix::fs::{FallocateFlags, StatVfs, XattrFlags, fallocate, fgetxattr, fsetxattr, fstat, stat, statvfs};
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2};
+
 use trellis_env::ownership::{inherit_dir_owner, inherit_owner};
 
 use crate::direct::DirectWriter;
@@ -37,14 +38,15 @@ pub struct Inodes {
 }
 
 impl Inodes {
-    /// Blocks leave this many free, so that the row store can still record deletions and the node can restart.
+    /// New blocks are rejected when fewer inodes than this are free, so that the row store can still record deletions
+    /// and the node can restart.
     pub const RESERVE: u64 = 128;
 
-    /// `None` for a file system that allocates inodes on demand, such as Btrfs.
-    pub fn of(found: &StatVfs) -> Option<Self> {
-        (found.f_files > 0).then_some(Inodes {
-            total: found.f_files,
-            free: found.f_favail,
+    /// Reads the counts from `status`. Returns `None` for a file system that allocates inodes on demand, such as Btrfs.
+    pub fn of(status: &StatVfs) -> Option<Self> {
+        (status.f_files > 0).then_some(Inodes {
+            total: status.f_files,
+            free: status.f_favail,
         })
     }
 
@@ -104,7 +106,7 @@ const WRITE_CHUNK_BYTES: usize = 256 << 10;
 
 /// The extended attribute for checksums. Its name is short so that it fits into the inode.
 const CHECKSUMS_ATTRIBUTE: &str = "user.sums";
-const SUMS_MAX_BYTES: usize = 1 << 10;
+const CHECKSUMS_MAX_BYTES: usize = 1 << 10;
 
 /// An open file. All methods may be called from several threads.
 pub(crate) trait FileHandle: Send + Sync {
@@ -134,7 +136,7 @@ pub(crate) trait FileHandle: Send + Sync {
     /// Makes the content and the length durable.
     fn sync_data(&self) -> io::Result<()>;
     /// The checksums in the file's extended attribute, or `None` if there are none or attributes are unsupported.
-    fn sums(&self) -> io::Result<Option<Vec<u8>>> {
+    fn checksums(&self) -> io::Result<Option<Vec<u8>>> {
         Ok(None)
     }
     /// Stores checksums in the file's extended attribute.
@@ -145,14 +147,14 @@ pub(crate) trait FileHandle: Send + Sync {
 
 /// Replaces a small file atomically and durably. `path` must have a file name and a parent.
 pub(crate) fn replace_file(files: &dyn Files, path: &Path, data: &[u8]) -> io::Result<()> {
-    let fresh = path.with_extension("new");
-    if files.size(&fresh)?.is_some() {
-        files.remove(&fresh)?;
+    let temp_path = path.with_extension("new");
+    if files.size(&temp_path)?.is_some() {
+        files.remove(&temp_path)?;
     }
-    let file = files.open(&fresh, OpenFor::Create)?;
+    let file = files.open(&temp_path, OpenFor::Create)?;
     file.write_at(0, data)?;
     file.sync_data()?;
-    files.rename(&fresh, path)?;
+    files.rename(&temp_path, path)?;
     files.sync_dir(parent(path))
 }
 
@@ -232,7 +234,7 @@ impl Files for RealFiles {
 
     fn size(&self, path: &Path) -> io::Result<Option<u64>> {
         match fs::metadata(path) {
-            Ok(found) => Ok(Some(found.len())),
+            Ok(status) => Ok(Some(status.len())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
@@ -251,8 +253,8 @@ impl Files for RealFiles {
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
-        let found = statvfs(path)?;
-        Ok(found.f_bavail.saturating_mul(found.f_frsize))
+        let status = statvfs(path)?;
+        Ok(status.f_bavail.saturating_mul(status.f_frsize))
     }
 }
 
@@ -326,7 +328,7 @@ impl FileHandle for RealFile {
     }
 
     fn is_removed(&self) -> bool {
-        !fstat(&self.0).is_ok_and(|found| found.st_nlink > 0)
+        !fstat(&self.0).is_ok_and(|status| status.st_nlink > 0)
     }
 
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
@@ -362,16 +364,16 @@ impl FileHandle for RealFile {
         self.0.sync_data().map_err(sync_failed)
     }
 
-    fn sums(&self) -> io::Result<Option<Vec<u8>>> {
-        let mut sums = Vec::with_capacity(SUMS_MAX_BYTES);
-        match fgetxattr(&self.0, CHECKSUMS_ATTRIBUTE, spare_capacity(&mut sums)) {
-            Ok(_) => Ok(Some(sums)),
+    fn checksums(&self) -> io::Result<Option<Vec<u8>>> {
+        let mut checksums = Vec::with_capacity(CHECKSUMS_MAX_BYTES);
+        match fgetxattr(&self.0, CHECKSUMS_ATTRIBUTE, spare_capacity(&mut checksums)) {
+            Ok(_) => Ok(Some(checksums)),
             Err(Errno::NODATA | Errno::OPNOTSUPP | Errno::RANGE) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
 
-    fn set_checksums(&self, sums: &[u8]) -> io::Result<()> {
-        Ok(fsetxattr(&self.0, CHECKSUMS_ATTRIBUTE, sums, XattrFlags::empty())?)
+    fn set_checksums(&self, checksums: &[u8]) -> io::Result<()> {
+        Ok(fsetxattr(&self.0, CHECKSUMS_ATTRIBUTE, checksums, XattrFlags::empty())?)
     }
 }

@@ -32,7 +32,7 @@ impl Progress {
     }
 
     /// Records that everything up to `position` is durable.
-    pub(crate) fn durable(&self, position: Position) {
+    pub(crate) fn record_durable(&self, position: Position) {
         self.change(|now| now.durable = now.durable.max(position));
     }
 
@@ -42,17 +42,17 @@ impl Progress {
     }
 
     /// Records that the store has closed, and why.
-    pub(crate) fn closed(&self, why: Arc<str>) {
-        self.change(|now| now.closed = Some(why));
+    pub(crate) fn record_closed(&self, reason: Arc<str>) {
+        self.change(|now| now.closed = Some(reason));
         self.ended.notify_waiters();
     }
 
     /// Waits until the store is closed, and returns the reason.
-    pub(crate) async fn end(&self) -> RowsError {
+    pub(crate) async fn wait_closed(&self) -> RowsError {
         loop {
             let ended = self.ended.notified();
-            if let Some(why) = self.with_state(|now| now.closed.clone()) {
-                return RowsError::Closed(why.to_string());
+            if let Some(reason) = self.with_state(|now| now.closed.clone()) {
+                return RowsError::Closed(reason.to_string());
             }
             ended.await;
         }
@@ -86,7 +86,7 @@ impl State {
         if self.durable >= position {
             return Some(Ok(()));
         }
-        let why = self.closed.as_ref()?;
-        Some(Err(RowsError::Closed(why.to_string())))
+        let reason = self.closed.as_ref()?;
+        Some(Err(RowsError::Closed(reason.to_string())))
     }
 }

@@ -9,23 +9,23 @@ use crate::rows::{Rows, RowsError};
 ///
 /// This bisects the key space, so it scans `limit` keys about as many times as the logarithm of the range's size.
 pub fn start_of_last(rows: &dyn Rows, from: &[u8], to: &[u8], limit: usize) -> Result<Bytes, RowsError> {
-    let (mut wanted, mut high) = (limit, Bytes::copy_from_slice(to));
-    let mut first = rows.keys(from, to, wanted + 1)?.value;
-    if first.len() <= wanted {
+    let (mut remaining, mut high) = (limit, Bytes::copy_from_slice(to));
+    let mut first = rows.keys(from, to, remaining + 1)?.value;
+    if first.len() <= remaining {
         return Ok(Bytes::copy_from_slice(from));
     }
-    // `first` starts a range that ends at `high` and has more than `wanted` keys.
-    while wanted > 0 {
+    // `first` starts a range that ends at `high` and has more than `remaining` keys.
+    while remaining > 0 {
         let middle = match first[1].starts_with(&first[0]) {
             // These keys can be equal as fractions, so that no midpoint would separate them.
             true => first[1].clone(),
             false => midpoint(&first[0], &high).max(first[1].clone()),
         };
-        let upper = rows.keys(&middle, &high, wanted + 1)?.value;
-        if upper.len() > wanted {
+        let upper = rows.keys(&middle, &high, remaining + 1)?.value;
+        if upper.len() > remaining {
             first = upper;
         } else {
-            wanted -= upper.len();
+            remaining -= upper.len();
             high = middle;
         }
     }
@@ -54,6 +54,7 @@ mod tests {
     use proptest::collection::{btree_set, vec};
     use proptest::prelude::{Strategy, prop_assert_eq, proptest};
     use proptest::sample::select;
+
     use trellis_env::simulation::Simulation;
 
     use super::*;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+
 use trellis_env::Boxed;
 use trellis_env::tags::table::CORRUPT_KEYS;
 
@@ -13,7 +14,7 @@ pub const CORRUPT_VALUE: &[u8] = b"\xfftrellis: corrupt row";
 /// An upper bound for all keys.
 pub(crate) const KEYS_END: [u8; 64] = [u8::MAX; 64];
 
-/// The entry of a key in the table [`CORRUPT_KEYS`].
+/// The key under which `key` is listed in the table [`CORRUPT_KEYS`].
 pub fn corrupt_key(key: &[u8]) -> Bytes {
     [&[CORRUPT_KEYS], key].concat().into()
 }
@@ -21,7 +22,9 @@ pub fn corrupt_key(key: &[u8]) -> Bytes {
 /// The progress of one pass of [`Rows::verify`]. The default is the start of a pass.
 #[derive(Debug, Clone, Default)]
 pub struct Verification {
+    /// The log segment that is being verified.
     pub segment: u64,
+    /// The newest segment at the start of the pass.
     pub(crate) last_segment: Option<u64>,
     /// The offset and first position of the next group.
     pub offset: u64,
@@ -124,7 +127,7 @@ pub(crate) const SHUTTING_DOWN: &str = "the node is shutting down";
 impl RowsError {
     /// Whether the only cause is that the node is shutting down.
     pub fn is_stopping(&self) -> bool {
-        matches!(self, RowsError::Closed(why) if why == SHUTTING_DOWN)
+        matches!(self, RowsError::Closed(reason) if reason == SHUTTING_DOWN)
     }
 }
 
@@ -169,7 +172,7 @@ pub trait Rows: Send + Sync {
     fn taking(&self) -> WriteAdmission {
         WriteAdmission::Everything
     }
-    /// The temporary fault for which it rejects writes as if its disk were full, if there is one.
+    /// The temporary fault because of which the store rejects writes as if its disk were full, if there is one.
     fn fault(&self) -> Option<StorageFault> {
         None
     }

@@ -1,8 +1,8 @@
 //! Reading what remains of a row store that does not open, and writing a new one.
 //!
 //! The damaged store is never changed. Its index is copied to a scratch directory and brought up to date from every
-//! readable commit. The index holds the keys of all rows and the small values, so an intact one names what the lost
-//! segments held.
+//! readable commit. The index holds the keys of all rows and the small values, so an intact index shows which rows the
+//! lost segments held.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,12 +10,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+
 use trellis_env::Random;
 use trellis_env::tags::table::INLINE_BODIES;
 
 use crate::data_dir::OpenError;
 use crate::dirty::content_bytes;
-use crate::engine::{Engine, INDEX_DIR, LOG_DIR, RowsConfig, Step, entries};
+use crate::engine::{Engine, INDEX_DIR, LOG_DIR, RowsConfig, Step, index_entries};
 use crate::files::{Files, OpenFor, ReadOnlyFiles, RealFiles, read_file};
 use crate::index::{Checkpoint, Entry, Index, IndexError};
 use crate::log::extent::Extent;
@@ -23,10 +24,10 @@ use crate::log::recovery::{Commit, Scan, recover_remains};
 use crate::log::{LogRead, Segment};
 use crate::rows::{Batch, CORRUPT_VALUE, Change, KEYS_END, RowsError};
 
-/// The new log continues this far after the last known commit, and so after every lost one: peers reject a log that is
-/// shorter than they have seen before.
+/// The new log continues this far after the last known commit, and so after every lost one: peers reject a log whose
+/// commit counter is lower than one that it reported before.
 const COMMITS_SKIPPED: u64 = 1 << 32;
-/// Keys and values in one batch of the new store.
+/// The bytes of keys and values in one batch of the new store.
 const BATCH_BYTES: usize = 1 << 20;
 
 /// The readable part of a damaged row store.
@@ -84,15 +85,19 @@ impl Remains {
             ..
         } = checkpoint.unwrap_or_default();
         let mut replay = |commit: Commit| match commit.first > indexed {
-            true => add(&index, commit).map_err(|error| OpenError::io(scratch)(error.0)),
+            true => add_to_index(&index, commit).map_err(|error| OpenError::io(scratch)(error.0)),
             false => Ok(()),
         };
         let (recovered, mut losses) = recover_remains(&files, &log, Scan::From { segment, indexed }, &mut replay)?;
         if let Some(extent) = &extent {
             let first = recovered.segments.keys().next().copied().unwrap_or(1);
-            losses.extend(extent.missing_head(&recovered).map(|what| (first - 1, what)));
-            let tail = extent.missing_tail(&recovered).map_err(OpenError::io(dir))?;
-            losses.extend(tail.map(|what| (u64::MAX, what)));
+            losses.extend(
+                extent
+                    .missing_oldest(&recovered)
+                    .map(|description| (first - 1, description)),
+            );
+            let tail = extent.missing_newest(&recovered).map_err(OpenError::io(dir))?;
+            losses.extend(tail.map(|description| (u64::MAX, description)));
         } else if recovered.last < indexed || recovered.segments.is_empty() {
             losses.push((u64::MAX, format!("the log ends early, at commit {}", recovered.last)));
         }
@@ -101,8 +106,8 @@ impl Remains {
         Ok(Remains {
             dir: dir.to_owned(),
             index,
-            are_all_rows_known: losses.iter().all(|(lost, _)| *lost < segment),
-            losses: losses.into_iter().map(|(_, what)| what).collect(),
+            are_all_rows_known: losses.iter().all(|(last_affected, _)| *last_affected < segment),
+            losses: losses.into_iter().map(|(_, description)| description).collect(),
             starts: recovered.starts.max(extent.starts),
             last: recovered.last.max(extent.durable).max(indexed),
             segments: recovered.segments,
@@ -128,8 +133,8 @@ impl Remains {
             min_free_bytes: 0,
             ..RowsConfig::default()
         };
-        let after = (self.starts, self.last + COMMITS_SKIPPED);
-        let (engine, _) = Engine::open_after(Arc::new(RealFiles), dir, config, random, after)?;
+        let counters = (self.starts, self.last + COMMITS_SKIPPED);
+        let (engine, _) = Engine::open_after(Arc::new(RealFiles), dir, config, random, counters)?;
         Ok(Replacement {
             engine,
             batch: Batch::new(),
@@ -138,9 +143,9 @@ impl Remains {
     }
 
     fn load(&self, key: &[u8], entry: Entry) -> Result<Remnant, OpenError> {
-        let read = match (entry.value, self.segments.get(&entry.place.segment)) {
+        let read = match (entry.value, self.segments.get(&entry.location.segment)) {
             (Some(value), _) => LogRead::Value(value),
-            (None, Some(segment)) => segment.read(entry.place, key).map_err(OpenError::io(&self.dir))?,
+            (None, Some(segment)) => segment.read(entry.location, key).map_err(OpenError::io(&self.dir))?,
             (None, None) => LogRead::Moved,
         };
         Ok(match read {
@@ -180,7 +185,7 @@ impl Replacement {
         if self.engine.write_step() == Step::Stalled {
             return Err(self.engine.fail("the disk is full"));
         }
-        while [self.engine.settle_step(), self.engine.clean_step()].contains(&Step::Worked) {}
+        while [self.engine.index_step(), self.engine.clean_step()].contains(&Step::Worked) {}
         self.engine.check()
     }
 }
@@ -196,12 +201,12 @@ fn copy_index(from: &Path, to: &Path) -> io::Result<Index> {
     Index::open(Arc::new(RealFiles), to, RowsConfig::default().index_sizes())
 }
 
-fn add(index: &Index, commit: Commit) -> Result<(), IndexError> {
+fn add_to_index(index: &Index, commit: Commit) -> Result<(), IndexError> {
     if index.is_memtable_full() {
         index.checkpoint(Checkpoint::default())?;
         while index.merge_step()? {}
     }
-    for (key, entry) in entries(commit)? {
+    for (key, entry) in index_entries(commit)? {
         index.set(&key, entry.as_ref())?;
     }
     Ok(())

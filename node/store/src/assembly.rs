@@ -2,6 +2,9 @@
 //!
 //! The binary, the simulator and the cluster tests all use it, so a check or a worker that is added here runs in all of
 //! them. It is internal to the workspace, and not a stable API.
+//!
+//! A node's *replica* serves requests from its peers, and its *coordinator* runs quorum operations for its clients. The
+//! terms are defined in `docs/concepts/glossary.md`.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -50,7 +53,7 @@ pub struct NodeBuilder {
     key: PeerId,
     limits: Limits,
     rows: Arc<dyn Rows>,
-    standing: Arc<PeerTrust>,
+    trust: Arc<PeerTrust>,
     replica: Replica,
     webhooks: Vec<WebhookConfig>,
     region: String,
@@ -61,7 +64,7 @@ pub struct NodeBuilder {
 #[derive(Clone)]
 pub struct AssembledNode {
     /// Whether the node's peers trust it.
-    pub standing: Arc<PeerTrust>,
+    pub trust: Arc<PeerTrust>,
     /// Runs the node's quorum operations.
     pub coordinator: Arc<Coordinator>,
     /// The object store.
@@ -94,12 +97,12 @@ impl NodeBuilder {
             limits,
         } = parts;
         let members = layout.members.iter().map(|member| PeerId(member.key));
-        let life = IncarnationState {
+        let incarnation = IncarnationState {
             opened_at: opened.commit_counter,
             peers: members.filter(|member| *member != key).collect(),
             peer_logs,
         };
-        let standing = PeerTrust::tracked(env.clone(), life, opened.start_counter, &limits);
+        let trust = PeerTrust::tracked(env.clone(), incarnation, opened.start_counter, &limits);
         let peer = Peer {
             me: id,
             knowledge: Knowledge::of(layout),
@@ -110,8 +113,8 @@ impl NodeBuilder {
             key,
             limits,
             rows,
-            replica: replica.with_standing(standing.clone()),
-            standing,
+            replica: replica.with_peer_trust(trust.clone()),
+            trust,
             webhooks: Vec::new(),
             region: String::new(),
             lifecycle_day_ms: DAY_MS,
@@ -151,12 +154,12 @@ impl NodeBuilder {
         self
     }
 
-    /// Trusts the node's clock unconditionally. The scenarios of the model need this, because they make time pass on
-    /// one node.
+    /// Trusts the node's clock unconditionally. Replays of the model checker's scenarios need this, because they
+    /// advance the clock of a single node.
     #[must_use]
     pub fn with_unchecked_clock(self, is_unchecked: bool) -> Self {
         if is_unchecked {
-            self.standing.clock().exempt();
+            self.trust.clock().exempt();
         }
         self
     }
@@ -172,35 +175,35 @@ impl NodeBuilder {
     ) -> Result<(AssembledNode, T), EventsError> {
         let events = events::open(&self.env, self.rows.clone(), &self.webhooks)?;
         let replica = Arc::new(self.replica.with_events(events.clone()));
-        let (network, attached) = attach(ReplicaService::new(replica.clone()));
+        let (network, attachment) = attach(ReplicaService::new(replica.clone()));
         // The task that sends status messages must not keep the row store open.
         let rows = Arc::downgrade(&self.rows);
-        let commits = move || rows.upgrade().map_or(0, |rows| rows.durable_so_far().0);
+        let commit_counter = move || rows.upgrade().map_or(0, |rows| rows.durable_so_far().0);
         let interval = Duration::from_millis(self.limits.greet_interval_ms);
-        self.standing.greet(&network, Arc::new(commits), interval);
+        self.trust.start_greeting(&network, Arc::new(commit_counter), interval);
         let coordinator = Arc::new(Coordinator::new(self.env, self.limits, replica, network));
         let store = ClusterStore::with_events(coordinator.clone(), wrapping, Some(events.clone()));
         let node = AssembledNode {
-            standing: self.standing,
+            trust: self.trust,
             coordinator,
             store: store.with_lifecycle_day(self.lifecycle_day_ms),
             key: self.key,
             events,
             region: self.region,
         };
-        Ok((node, attached))
+        Ok((node, attachment))
     }
 }
 
 impl AssembledNode {
     /// Sets the other known nodes, with or without a role. They receive status messages and layouts.
     pub fn meet(&self, nodes: &[(NodeId, PeerId)]) {
-        self.standing.meet(nodes.iter().map(|(_, key)| *key));
+        self.trust.add_peers(nodes.iter().map(|(_, key)| *key));
         self.coordinator.set_known_nodes(nodes.iter().copied());
     }
 
-    /// Confirms the date, as the operator of a single node does. Returns whether there was anything to confirm and
-    /// record.
+    /// Confirms that the clock shows the correct [date](trellis_spec::date), as the operator of a single node does.
+    /// Returns whether a confirmation was needed and has been recorded.
     pub async fn confirm_date(&self) -> bool {
         self.coordinator.replica.confirm_date().await.unwrap_or(false)
     }
@@ -209,29 +212,29 @@ impl AssembledNode {
     pub fn workers(&self, on_gc_round: Arc<dyn Fn(GcRound) + Send + Sync>) -> Vec<(&'static str, Boxed<'static, ()>)> {
         let (coordinator, store) = (|| self.coordinator.clone(), || self.store.clone());
         let layouts = self.coordinator.layouts().clone();
-        let standing = depend_on_active_layouts(self.standing.clone(), layouts, self.key);
+        let track_layouts = depend_on_active_layouts(self.trust.clone(), layouts, self.key);
         let report = on_gc_round.clone();
-        let blocks = Collector::new(coordinator()).run_reporting(move |round| report(GcRound::Blocks(round)));
+        let block_gc = Collector::new(coordinator()).run_reporting(move |round| report(GcRound::Blocks(round)));
         let report = move |round| on_gc_round(GcRound::Tombstones(round));
-        let tombstones = TombstoneGc::new(coordinator()).run_reporting(report);
+        let tombstone_gc = TombstoneGc::new(coordinator()).run_reporting(report);
         let event_peers = Arc::new(EventPeers::new(&self.coordinator));
         let progress = Arc::new(WebhookProgress::new(coordinator()));
         let sender = events::Sender::new(self.events.clone(), self.region.clone(), event_peers, progress);
-        let movers = Migrator::new(coordinator(), Arc::new(store()));
-        let repairer = Repairer::new(coordinator(), &movers);
+        let migrator = Migrator::new(coordinator(), Arc::new(store()));
+        let repairer = Repairer::new(coordinator(), &migrator);
         vec![
-            worker("standing", standing),
+            worker("standing", track_layouts),
             worker("gossip", gossip_layouts(coordinator())),
             worker("bandwidth", watch_bandwidth(coordinator())),
-            worker("movers", movers.run()),
+            worker("movers", migrator.run()),
             worker("repairer", repairer.run()),
             worker("scrubber", Scrubber::new(coordinator()).run()),
-            worker("collector", blocks),
-            worker("forgetter", tombstones),
+            worker("collector", block_gc),
+            worker("forgetter", tombstone_gc),
             worker("webhooks", sender.run()),
-            worker("events", store().settle_events()),
-            worker("uploads", store().watch_uploads()),
-            worker("lifecycle", store().carry_out_lifecycles()),
+            worker("events", store().resolve_events()),
+            worker("uploads", store().run_upload_expiry()),
+            worker("lifecycle", store().run_lifecycle_worker()),
             worker("sharding", store().balance_shards()),
             worker("reconciliation", store().reconcile_buckets()),
         ]

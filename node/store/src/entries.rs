@@ -1,5 +1,5 @@
-//! Entries: opaque values in the system partition, addressed by a kind and a name. They hold cluster-wide state other
-//! than buckets and access keys.
+//! Entries: opaque values in the system partition, the partition for cluster-wide metadata. They are addressed by a
+//! kind and a name, and hold state other than buckets and access keys, such as encryption keys.
 //!
 //! Each kind is expected to have at most a few hundred entries, because listings are not paginated.
 
@@ -24,7 +24,7 @@ pub struct StoredEntry {
 /// All entries of a kind, ordered by name.
 pub(crate) async fn list(coordinator: &Coordinator, kind: &str) -> Result<Vec<(String, Blob)>, StoreError> {
     let prefix = Address::entries(kind);
-    let named = |(key, row): (RowKey, Row)| {
+    let to_entry = |(key, row): (RowKey, Row)| {
         let Row::Entry(Entry { text }) = row else { return None };
         let name = std::str::from_utf8(key.strip_prefix(&prefix[..])?).ok()?;
         Some((name.to_owned(), text))
@@ -32,7 +32,7 @@ pub(crate) async fn list(coordinator: &Coordinator, kind: &str) -> Result<Vec<(S
     Ok(system_table(coordinator, &prefix)
         .await?
         .into_iter()
-        .filter_map(named)
+        .filter_map(to_entry)
         .collect())
 }
 
@@ -49,25 +49,25 @@ pub(crate) async fn get(coordinator: &Coordinator, kind: &str, name: &str) -> Re
     Ok(stored)
 }
 
-/// Writes the entry, or removes it if `text` is `None`, on the condition that the operation `before` last wrote it. If
-/// `before` is `None`, the entry must not exist.
+/// Writes the entry, or removes it if `text` is `None`, on the condition that the operation `expected_op` last wrote
+/// it. If `expected_op` is `None`, the entry must not exist.
 ///
 /// Returns whether the condition held. Fails without waiting while any node is too old to read entries.
 pub(crate) async fn change(
     coordinator: &Coordinator,
     kind: &str,
     name: &str,
-    before: Option<OpId>,
+    expected_op: Option<OpId>,
     text: Option<Blob>,
 ) -> Result<bool, StoreError> {
     require_format(coordinator, SINCE_ENTRIES).await?;
     let target = Target::of(Address::entry(kind, name));
     let swap = Swap {
-        guard: before.map_or(Guard::Absent, Guard::MadeBy),
+        guard: expected_op.map_or(Guard::Absent, Guard::MadeBy),
         content: text.map_or(Content::Tombstone, |text| Content::Value(Row::Entry(Entry { text }))),
     };
-    let swapped = coordinator
+    let swap_result = coordinator
         .swap_row(&target, coordinator.fresh_op(), swap, u64::MAX)
         .await;
-    Ok(matches!(swapped.map_err(write_failed)?, Swapped::Written(_)))
+    Ok(matches!(swap_result.map_err(write_failed)?, Swapped::Written(_)))
 }

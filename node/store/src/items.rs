@@ -1,4 +1,8 @@
 //! The [`ItemStore`] of a cluster: K2V requests in terms of quorum operations on items.
+//!
+//! An *item* is a set of concurrent values ([`trellis_spec::causal`]). Each write has a unique *dot*, and a client's
+//! *causality token* lists the dots of the values that its write replaces. A bucket's [gates](trellis_spec::gate)
+//! reject writes while it is being deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,6 +36,7 @@ use crate::{ClusterStore, read_failed, write_failed};
 const CONCURRENT_WRITES: usize = 1_000;
 /// The number of times that a write is sent if it encounters the gates of a deletion that then fails.
 const GATED_ATTEMPTS: usize = 3;
+/// The number of locks that the buckets which have almost reached their quota share.
 const NEARLY_FULL_LOCKS: usize = 16;
 
 /// The K2V items of all buckets.
@@ -40,7 +45,7 @@ pub(crate) struct Items {
     pub buckets: Arc<Buckets>,
     pub(crate) quotas: Arc<Quotas>,
     /// The locks for writes to buckets that have almost reached their quota.
-    pub(crate) nearly_full: [Mutex<()>; NEARLY_FULL_LOCKS],
+    pub(crate) nearly_full_locks: [Mutex<()>; NEARLY_FULL_LOCKS],
 }
 
 /// Space within a quota, and the lock of a bucket that is nearly full.
@@ -69,13 +74,13 @@ impl Items {
         }
         self.buckets.allow_items(bucket).await?;
         let client = &self.client();
-        let _admitted = match self.quotas.applies_to(bucket).await? {
+        let _reservation = match self.quotas.applies_to(bucket).await? {
             true => Some(self.admit(bucket, &writes).await?),
             false => None,
         };
         let writes = stream::iter(writes).map(|write| self.write(client, bucket, write));
         writes.buffer_unordered(CONCURRENT_WRITES).try_collect::<()>().await?;
-        // A forced layout may have rolled back the mark meanwhile.
+        // A forced layout may meanwhile have rolled back the mark that shows that the bucket has items.
         self.buckets.allow_items(bucket).await?;
         // Closed gates accept tombstones.
         self.buckets.check_gate(bucket, client.gate()).await
@@ -92,7 +97,7 @@ impl Items {
                     }
                 }
                 Err(ItemError::Cluster(error)) => return Err(write_failed(error)),
-                Err(error) => return Err(Box::pin(self.explain(bucket, error)).await),
+                Err(error) => return Err(Box::pin(self.to_store_error(bucket, error)).await),
             }
         }
         Err(StoreError::OutcomeUnknown)
@@ -113,11 +118,11 @@ impl Items {
         }
         match self.quotas.admit_items(bucket, upper_bound).await {
             Err(StoreError::QuotaExceeded(_)) => {}
-            admitted => return Ok((admitted?, None)),
+            result => return Ok((result?, None)),
         }
         // The batch fits only if it replaces values. Such batches are serialised, or several could be credited for the
         // same values.
-        let guard = self.nearly_full[usize::from(bucket.id.0[0]) % NEARLY_FULL_LOCKS]
+        let guard = self.nearly_full_locks[usize::from(bucket.id.0[0]) % NEARLY_FULL_LOCKS]
             .lock()
             .await;
         let growth = self.growth(bucket, writes, upper_bound.bytes).await?;
@@ -137,11 +142,11 @@ impl Items {
                 let replaced = siblings.values().iter().filter(|value| dots.contains(&value.dot));
                 // Equal values count once, so they free their space only when all of them are replaced.
                 let is_freed = |value: &&Value<Blob>| {
-                    let mut equal = siblings.values().iter().filter(|other| other.bytes == value.bytes);
-                    equal.all(|other| dots.contains(&other.dot) && other.dot >= value.dot)
+                    let mut equal_values = siblings.values().iter().filter(|other| other.bytes == value.bytes);
+                    equal_values.all(|other| dots.contains(&other.dot) && other.dot >= value.dot)
                 };
-                let freed: u64 = replaced.filter(is_freed).filter_map(|value| value.entry.length).sum();
-                Ok((1 - siblings.counts().entries, freed))
+                let freed_bytes: u64 = replaced.filter(is_freed).filter_map(|value| value.entry.length).sum();
+                Ok((1 - siblings.counts().entries, freed_bytes))
             }
             // The write is the only way to repair such an item.
             Err(ItemError::Unreadable(..)) => Ok((0, ITEM_BYTES_MAX as u64)),
@@ -151,10 +156,10 @@ impl Items {
         let effects = stream::iter(reads)
             .buffer_unordered(CONCURRENT_WRITES)
             .try_collect::<Vec<(u64, u64)>>();
-        let effects = self.checked(bucket, client, effects.await).await?;
+        let effects = self.check_read(bucket, client, effects.await).await?;
         Ok(Usage {
             objects: effects.iter().map(|(new_items, _)| new_items).sum(),
-            bytes: bytes.saturating_sub(effects.iter().map(|(_, freed)| freed).sum()),
+            bytes: bytes.saturating_sub(effects.iter().map(|(_, freed_bytes)| freed_bytes).sum()),
         })
     }
 
@@ -165,7 +170,7 @@ impl Items {
         }
         let client = self.client();
         let siblings = self
-            .checked(bucket, &client, client.read(&key_of(bucket, key)).await)
+            .check_read(bucket, &client, client.read(&key_of(bucket, key)).await)
             .await?;
         Ok((!siblings.values().is_empty()).then(|| item_of(&siblings)))
     }
@@ -180,7 +185,7 @@ impl Items {
         let (client, mut page) = (self.client(), ItemPage::default());
         if self.buckets.may_have_items(bucket).await? {
             page = self
-                .checked(bucket, &client, client.read_page(&range, limit).await)
+                .check_read(bucket, &client, client.read_page(&range, limit).await)
                 .await?;
         }
         Ok(page_of(page, &range, item_of))
@@ -196,7 +201,7 @@ impl Items {
         let (client, mut page) = (self.client(), ItemPage::default());
         if self.buckets.may_have_items(bucket).await? {
             page = self
-                .checked(bucket, &client, client.read_index(&range, limit).await)
+                .check_read(bucket, &client, client.read_index(&range, limit).await)
                 .await?;
         }
         Ok(page_of(page, &range, |counts: &Counts| PartitionCounts {
@@ -216,8 +221,8 @@ impl Items {
         timeout: Duration,
     ) -> Result<PolledItem, StoreError> {
         let (client, token) = (self.client(), parse_token(token)?);
-        let polled = client.poll(&key, token, timeout).await;
-        Ok(match self.checked(bucket, &client, polled).await? {
+        let result = client.poll(&key, token, timeout).await;
+        Ok(match self.check_read(bucket, &client, result).await? {
             None => PolledItem::Unchanged,
             Some(siblings) if siblings.values().is_empty() => PolledItem::Purged,
             Some(siblings) => PolledItem::Changed(item_of(&siblings)),
@@ -234,8 +239,8 @@ impl Items {
     ) -> Result<Option<RangeChanges>, StoreError> {
         let invalid = |error| StoreError::InvalidRequest(format!("the seen marker is not valid: {error}"));
         let (client, marker) = (self.client(), marker.map(Marker::decode).transpose().map_err(invalid)?);
-        let polled = client.poll_range(&range, marker, timeout).await;
-        let Some((items, marker)) = self.checked(bucket, &client, polled).await? else {
+        let result = client.poll_range(&range, marker, timeout).await;
+        let Some((items, marker)) = self.check_read(bucket, &client, result).await? else {
             return Ok(None);
         };
         let marker = marker.encode();
@@ -249,24 +254,24 @@ impl Items {
     }
 
     fn client(&self) -> ItemClient<'_> {
-        self.coordinator.note_operation();
+        self.coordinator.record_client_operation();
         ItemClient::new(&self.coordinator)
     }
 
     /// Converts the result of a read, which is valid only if the bucket has not been deleted.
-    async fn checked<T>(
+    async fn check_read<T>(
         &self,
         bucket: &BucketInfo,
         client: &ItemClient<'_>,
         result: Result<T, ItemError>,
     ) -> Result<T, StoreError> {
         match result {
-            Ok(found) => self.buckets.check_gate(bucket, client.gate()).await.map(|()| found),
-            Err(error) => Err(Box::pin(self.explain(bucket, error)).await),
+            Ok(value) => self.buckets.check_gate(bucket, client.gate()).await.map(|()| value),
+            Err(error) => Err(Box::pin(self.to_store_error(bucket, error)).await),
         }
     }
 
-    async fn explain(&self, bucket: &BucketInfo, error: ItemError) -> StoreError {
+    async fn to_store_error(&self, bucket: &BucketInfo, error: ItemError) -> StoreError {
         match error {
             ItemError::Cluster(ClusterError::Gated) => self.buckets.closed_gate_error(bucket).await,
             ItemError::Cluster(error) => {

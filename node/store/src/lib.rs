@@ -1,15 +1,17 @@
 //! The object store on top of the cluster: implements the traits of `trellis-s3api` with rows and blocks.
 //!
-//! A small object is stored inline in its row, in one round trip. A larger one is split into blocks, and its row is
-//! written only after a majority has stored each block with its reference. Writing the row is the commit point.
+//! A *row* is a replicated metadata record, and a *block* is an immutable chunk of an object
+//! (`docs/concepts/glossary.md` defines these and other terms). A small object is stored inline in its row, in one
+//! round trip. A larger one is split into blocks, and its row is written only after a majority has stored each block
+//! with a reference to that row. Writing the row is the commit point.
 //!
 //! [`ClusterStore`] only composes these components, each of which depends only on those listed before it:
 //!
 //! | Component | Responsibility |
 //! |---|---|
-//! | `Buckets` | Buckets: names, settings, permissions and gates. |
+//! | `Buckets` | Buckets: names, settings, permissions and [gates](trellis_spec::gate). |
 //! | `AccessKeys` | Access keys. |
-//! | `EncryptionKeys` | Encryption keys and write intents. |
+//! | `EncryptionKeys` | Encryption keys, and the records of the writes that are using them. |
 //! | `Envelopes` | Authenticating and encrypting the metadata of objects and parts. |
 //! | `Quotas` | Checking writes against quotas. |
 //! | `Notifier` | Recording event notifications. |
@@ -18,7 +20,7 @@
 //! | `Objects`, `Uploads` | Objects and multipart uploads. |
 //! | `Items` | K2V items. |
 //! | `Sharding` | Splitting, merging and moving the shards of buckets. |
-//! | `Reconciler` | Reconciling buckets and finding lost data after a forced layout. |
+//! | `Reconciler` | Reconciling buckets and finding lost data after a [forced layout](trellis_spec::layout::Forced). |
 //! | `LifecycleWorker`, `UploadExpiry` | Expiring objects and uploads in the background. |
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
@@ -32,6 +34,7 @@ pub mod common;
 pub(crate) mod encryption;
 mod entries;
 mod events;
+mod former_names;
 mod items;
 pub mod keys;
 mod lifecycle;
@@ -161,7 +164,7 @@ impl ClusterStore {
             coordinator: coordinator.clone(),
             buckets: buckets.clone(),
             quotas: quotas.clone(),
-            nearly_full: Default::default(),
+            nearly_full_locks: Default::default(),
         });
         let uploads = Arc::new(Uploads {
             coordinator: coordinator.clone(),
@@ -178,7 +181,7 @@ impl ClusterStore {
             uploads: uploads.clone(),
             committer,
             day_ms: DAY_MS,
-            work: Arc::default(),
+            counters: Arc::default(),
         });
         let upload_expiry = Arc::new(UploadExpiry {
             coordinator: coordinator.clone(),
@@ -213,13 +216,13 @@ impl ClusterStore {
     }
 
     /// Applies the lifecycle rules of all buckets until the node stops.
-    pub fn carry_out_lifecycles(self) -> impl Future<Output = ()> {
+    pub fn run_lifecycle_worker(self) -> impl Future<Output = ()> {
         self.lifecycle.run()
     }
 
     /// The counters of the lifecycle worker.
-    pub fn lifecycle_work(&self) -> &LifecycleCounters {
-        &self.lifecycle.work
+    pub fn lifecycle_counters(&self) -> &LifecycleCounters {
+        &self.lifecycle.counters
     }
 
     /// Spreads large buckets over the nodes, and drives their moves, until the node stops.
@@ -234,7 +237,7 @@ impl ClusterStore {
     }
 
     /// Counts unfinished uploads and aborts idle ones until the node stops.
-    pub fn watch_uploads(self) -> impl Future<Output = ()> {
+    pub fn run_upload_expiry(self) -> impl Future<Output = ()> {
         self.upload_expiry.run()
     }
 
@@ -244,8 +247,8 @@ impl ClusterStore {
     }
 
     /// Resolves the event notifications of writes with an unknown outcome until the node stops.
-    pub fn settle_events(self) -> impl Future<Output = ()> {
-        self.notifier.settle_events()
+    pub fn resolve_events(self) -> impl Future<Output = ()> {
+        self.notifier.resolve_events()
     }
 
     /// This node's queue of event notifications.

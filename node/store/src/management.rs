@@ -1,5 +1,9 @@
 //! The operations of [`ClusterStore`] that S3 does not have. Each returns the future of the component that implements
 //! it.
+//!
+//! A [shard](trellis_spec::shard) is a range of a bucket's keys whose rows are stored in one partition. A
+//! [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its quorum;
+//! it can lose or roll back rows.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -39,22 +43,22 @@ impl ClusterStore {
         self.buckets.buckets_of(caller).await
     }
 
-    /// Lists the buckets that match `wanted` with their settings, ordered by name.
+    /// Lists the buckets that match `filter` with their settings, ordered by name.
     pub fn buckets_with_settings(
         &self,
-        wanted: impl Fn(&BucketInfo) -> bool,
+        filter: impl Fn(&BucketInfo) -> bool,
     ) -> impl Future<Output = Result<Vec<(BucketInfo, Arc<Settings>)>, StoreError>> {
-        self.buckets.buckets_with_settings(wanted)
+        self.buckets.buckets_with_settings(filter)
     }
 
     /// Reads a bucket from a quorum, bypassing the cache.
-    pub fn bucket_now(&self, name: &BucketName) -> impl Future<Output = Result<Option<BucketInfo>, StoreError>> {
-        self.buckets.bucket_now(name)
+    pub fn bucket_uncached(&self, name: &BucketName) -> impl Future<Output = Result<Option<BucketInfo>, StoreError>> {
+        self.buckets.bucket_uncached(name)
     }
 
     /// Reads the settings of a bucket from a quorum, bypassing the cache.
-    pub fn settings_now(&self, bucket: &BucketInfo) -> impl Future<Output = Result<Arc<Settings>, StoreError>> {
-        self.buckets.settings_now(bucket)
+    pub fn settings_uncached(&self, bucket: &BucketInfo) -> impl Future<Output = Result<Arc<Settings>, StoreError>> {
+        self.buckets.settings_uncached(bucket)
     }
 
     /// Removes a version whose metadata is lost, whatever its lock was. Returns false for any other version.
@@ -125,13 +129,13 @@ impl ClusterStore {
     }
 
     /// Changes the permissions of an access key in a bucket. Other nodes apply them within `limits.control_cache_ms`.
-    pub fn change_right(
+    pub fn change_permission(
         &self,
         name: &BucketName,
         key: &AccessKey,
         change: RightChange,
     ) -> impl Future<Output = Result<BucketInfo, RightsError>> {
-        self.buckets.change_right(name, key, change)
+        self.buckets.change_permission(name, key, change)
     }
 
     /// Sets the quota of a bucket. Other nodes apply it within `limits.control_cache_ms`.
@@ -153,9 +157,9 @@ impl ClusterStore {
     pub fn block_public_access(
         &self,
         bucket: &BucketInfo,
-        blocks: bool,
+        is_blocked: bool,
     ) -> impl Future<Output = Result<(), StoreError>> {
-        self.buckets.block_public_access(bucket, blocks)
+        self.buckets.block_public_access(bucket, is_blocked)
     }
 }
 
@@ -170,7 +174,9 @@ impl ClusterStore {
     pub async fn require_all_shards(&self, bucket: &BucketInfo) -> Result<(), StoreError> {
         let map = self.shard_map(bucket).await?;
         let starts = map.shards().iter().map(|shard| &shard.start);
-        let starts: Vec<_> = starts.chain(map.moving().map(|moving| &moving.keys.from)).collect();
+        let starts: Vec<_> = starts
+            .chain(map.current_move().map(|moving| &moving.keys.from))
+            .collect();
         for start in starts {
             let scan = Scan {
                 prefix: String::new(),
@@ -182,15 +188,15 @@ impl ClusterStore {
         Ok(())
     }
 
-    /// Starts to move the keys from `at` to the end of their shard into a new shard. Without a key, the largest shard
-    /// is split in the middle. Returns the map with the new move, which continues in the background.
-    pub async fn split_shard(&self, bucket: &BucketInfo, at: Option<&ObjectKey>) -> Result<ShardMap, ShardError> {
-        self.sharding.split(bucket, at.cloned()).await
+    /// Starts to move the keys from `boundary` to the end of their shard into a new shard. Without a key, the largest
+    /// shard is split in the middle. Returns the map with the new move, which continues in the background.
+    pub async fn split_shard(&self, bucket: &BucketInfo, boundary: Option<&ObjectKey>) -> Result<ShardMap, ShardError> {
+        self.sharding.split(bucket, boundary.cloned()).await
     }
 
-    /// Starts to merge the shard that starts at `at` with the one before it. Returns the map with the new move.
-    pub async fn merge_shards(&self, bucket: &BucketInfo, at: &ObjectKey) -> Result<ShardMap, ShardError> {
-        self.sharding.merge(bucket, at).await
+    /// Starts to merge the shard that starts at `boundary` with the one before it. Returns the map with the new move.
+    pub async fn merge_shards(&self, bucket: &BucketInfo, boundary: &ObjectKey) -> Result<ShardMap, ShardError> {
+        self.sharding.merge(bucket, boundary).await
     }
 
     /// The shard map as of this node's last read of the bucket's row, which includes a listing of buckets.
@@ -237,8 +243,8 @@ impl ClusterStore {
     }
 
     /// Creates an access key with the given ID and secret, unless a key with that ID exists or was deleted.
-    pub fn import_key(&self, name: &str, new: &NewKey) -> impl Future<Output = Result<ImportOutcome, KeyError>> {
-        self.access_keys.import_key(name, new)
+    pub fn import_key(&self, name: &str, new_key: &NewKey) -> impl Future<Output = Result<ImportOutcome, KeyError>> {
+        self.access_keys.import_key(name, new_key)
     }
 
     /// Whether an access key with this ID exists or was deleted.
@@ -267,8 +273,8 @@ impl ClusterStore {
     }
 
     /// Reads an access key from a quorum. Returns `None` if it does not exist, is suspended or has expired.
-    pub fn key_now(&self, key: &AccessKey) -> impl Future<Output = Result<Option<KeySummary>, StoreError>> {
-        self.access_keys.key_now(key)
+    pub fn key_uncached(&self, key: &AccessKey) -> impl Future<Output = Result<Option<KeySummary>, StoreError>> {
+        self.access_keys.key_uncached(key)
     }
 
     /// Reads an access key and its secret from this node's replica. The outer option is `None` if there is no replica.
@@ -277,12 +283,12 @@ impl ClusterStore {
     }
 
     /// Replaces the secret of an access key. Of several concurrent rotations, one succeeds.
-    pub fn renew_key(&self, id: &str) -> impl Future<Output = Result<(KeySummary, Secret), KeyError>> {
+    pub fn rotate_key(&self, id: &str) -> impl Future<Output = Result<(KeySummary, Secret), KeyError>> {
         self.access_keys.rotate_key(id)
     }
 
     /// Sets whether an access key may create buckets.
-    pub fn let_create_buckets(
+    pub fn set_creates_buckets(
         &self,
         id: &str,
         creates_buckets: bool,
@@ -291,17 +297,17 @@ impl ClusterStore {
     }
 
     /// Sets whether an access key is an operator key.
-    pub fn let_operate(&self, id: &str, is_operator: bool) -> impl Future<Output = Result<KeySummary, KeyError>> {
+    pub fn set_operator(&self, id: &str, is_operator: bool) -> impl Future<Output = Result<KeySummary, KeyError>> {
         self.access_keys.set_operator(id, is_operator)
     }
 
     /// Sets an access key to expire after `after_s` seconds, or never.
-    pub fn end_key(&self, id: &str, after_s: Option<u64>) -> impl Future<Output = Result<KeySummary, KeyError>> {
+    pub fn set_key_expiry(&self, id: &str, after_s: Option<u64>) -> impl Future<Output = Result<KeySummary, KeyError>> {
         self.access_keys.set_expiry(id, after_s)
     }
 
     /// Sets the rate limit of an access key, which applies to each node.
-    pub fn limit_key(&self, id: &str, rate: Rate) -> impl Future<Output = Result<KeySummary, KeyError>> {
+    pub fn set_key_rate_limit(&self, id: &str, rate: Rate) -> impl Future<Output = Result<KeySummary, KeyError>> {
         self.access_keys.set_rate_limit(id, rate)
     }
 
@@ -319,23 +325,23 @@ impl ClusterStore {
 /// Encryption keys.
 impl ClusterStore {
     /// Lists all encryption keys, ordered by name.
-    pub fn list_secrets(&self) -> impl Future<Output = Result<Vec<SecretSummary>, SecretError>> {
-        self.encryption_keys.list_secrets()
+    pub fn list_encryption_keys(&self) -> impl Future<Output = Result<Vec<SecretSummary>, SecretError>> {
+        self.encryption_keys.list()
     }
 
     /// Creates an encryption key.
-    pub fn create_secret(&self, name: &str) -> impl Future<Output = Result<SecretSummary, SecretError>> {
-        self.encryption_keys.create_secret(name)
+    pub fn create_encryption_key(&self, name: &str) -> impl Future<Output = Result<SecretSummary, SecretError>> {
+        self.encryption_keys.create(name)
     }
 
     /// Adds a version to an encryption key. New objects use that version.
-    pub fn rotate_secret(&self, name: &str) -> impl Future<Output = Result<SecretSummary, SecretError>> {
-        self.encryption_keys.rotate_secret(name)
+    pub fn rotate_encryption_key(&self, name: &str) -> impl Future<Output = Result<SecretSummary, SecretError>> {
+        self.encryption_keys.rotate(name)
     }
 
     /// Deletes an encryption key, which makes its objects unreadable. No write with the key takes effect afterwards.
-    pub fn delete_secret(&self, name: &str) -> impl Future<Output = Result<(), SecretError>> {
-        self.encryption_keys.delete_secret(name, &self.objects.versions)
+    pub fn delete_encryption_key(&self, name: &str) -> impl Future<Output = Result<(), SecretError>> {
+        self.encryption_keys.delete(name, &self.objects.versions)
     }
 }
 
@@ -352,15 +358,15 @@ impl ClusterStore {
     }
 
     /// Writes an entry, or deletes it if `text` is `None`. Returns `false` and changes nothing unless the entry is
-    /// still the one that the operation `before` wrote, or is absent if `before` is `None`. Fails while any node is too
-    /// old to read entries.
+    /// still the one that the operation `expected_op` wrote, or is absent if `expected_op` is `None`. Fails while any
+    /// node is too old to read entries.
     pub fn change_entry(
         &self,
         kind: &str,
         name: &str,
-        before: Option<OpId>,
+        expected_op: Option<OpId>,
         text: Option<Blob>,
     ) -> impl Future<Output = Result<bool, StoreError>> {
-        entries::change(&self.coordinator, kind, name, before, text)
+        entries::change(&self.coordinator, kind, name, expected_op, text)
     }
 }

@@ -15,7 +15,7 @@ pub fn any_value<T: DeserializeOwned + Debug>() -> impl Strategy<Value = T> {
     from_choices(|choices| choices.any())
 }
 
-/// A strategy for values that `make` builds from generated parts.
-pub fn from_choices<T: Debug>(make: impl Fn(&mut Choices) -> T) -> impl Strategy<Value = T> {
-    vectors(any::<u8>(), 0..CHOICES_MAX).prop_map(move |choices| make(&mut Choices::of(choices)))
+/// A strategy for values that `generate` builds from generated parts.
+pub fn from_choices<T: Debug>(generate: impl Fn(&mut Choices) -> T) -> impl Strategy<Value = T> {
+    vectors(any::<u8>(), 0..CHOICES_MAX).prop_map(move |choices| generate(&mut Choices::from_bytes(choices)))
 }

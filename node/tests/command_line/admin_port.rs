@@ -80,9 +80,9 @@ fn token_grants_access_only_within_its_scope() {
         &json!({ "name": "app" }),
     );
     assert_eq!((status, key["name"].as_str()), (200, Some("app")));
-    let listed = run_json(&["bucket", "list", "--json", "--data", data]);
+    let bucket_list = run_json(&["bucket", "list", "--json", "--data", data]);
     assert_eq!(
-        listed[0]["rights"],
+        bucket_list[0]["rights"],
         json!([{ "key": key["id"], "name": "app", "writes": false }])
     );
 
@@ -103,17 +103,17 @@ fn apply_configures_a_cluster_and_is_idempotent() {
     let (data, file) = (text(home.path()), home.path().join("cluster.toml"));
     let _running = Running::dev(home.path(), &["--admin", "off"]);
     assert_eq!(run_json(&["status", "--json", "--data", data])["console"], Value::Null);
-    let wanted = "[[key]]\nname = \"backups\"\n[[bucket]]\nname = \"photos\"\nowner = \"backups\"\nread = [\"dev\"]\n\
+    let declaration = "[[key]]\nname = \"backups\"\n[[bucket]]\nname = \"photos\"\nowner = \"backups\"\nread = [\"dev\"]\n\
                   [[node]]\nname = \"HOST\"\ncapacity = \"2TB\"\ntags = [\"attic\"]\n";
     let status = run_json(&["status", "--json", "--data", data]);
     fs::write(
         &file,
-        wanted.replace("HOST", status["nodes"][0]["host"].as_str().unwrap()),
+        declaration.replace("HOST", status["nodes"][0]["host"].as_str().unwrap()),
     )
     .unwrap();
 
-    let differs = fails(2, &["apply", text(&file), "--diff", "--data", data]);
-    assert_eq!(differs, "");
+    let diff_errors = fails(2, &["apply", text(&file), "--diff", "--data", data]);
+    assert_eq!(diff_errors, "");
     let applied = run_json(&["apply", text(&file), "--json", "--data", data]);
     assert_eq!(applied["changes"].as_array().unwrap().len(), 4, "{applied}");
     assert_eq!(applied["layout"], 2);
@@ -169,8 +169,8 @@ fn without_a_quorum_operators_can_read_the_status_and_nothing_else() {
     let config = fs::read_to_string(servers.config(1)).unwrap();
     let config = format!("{config}\n[admin]\nlisten = \"127.0.0.1:{port}\"\n");
     fs::write(servers.config(1), config).unwrap();
-    let [mut one, two] = [1, 2].map(|number| servers.start(number));
-    one.wait_until_healthy(&format!("http://127.0.0.1:{}", servers.ports));
+    let [mut first_node, second_node] = [1, 2].map(|number| servers.start(number));
+    first_node.wait_until_healthy(&format!("http://127.0.0.1:{}", servers.ports));
     let create = |name: &str| run_json(&["key", "create", name, "--json", "--config", &servers.config(1)]);
     let [operator, revoked, user] = ["operator", "revoked", "user"].map(create);
     for name in ["operator", "revoked"] {
@@ -179,11 +179,11 @@ fn without_a_quorum_operators_can_read_the_status_and_nothing_else() {
     servers.run_on(1, &["key", "delete", "revoked"]);
 
     // After a restart the node has only its own replica, and no cached key.
-    one.kill();
-    two.kill();
+    first_node.kill();
+    second_node.kill();
     let console = format!("http://127.0.0.1:{port}");
-    let mut one = servers.spawn(1);
-    one.wait_until("it listens", || get(&console, "/console/").is_some());
+    let mut first_node = servers.spawn(1);
+    first_node.wait_until("it listens", || get(&console, "/console/").is_some());
     let get = |key: &Value, path: &str| send_signed(&console, key, "GET", path, &Value::Null);
     let (code, status) = get(&operator, "/v1/status");
     assert_eq!(
@@ -291,6 +291,6 @@ fn owners_share_their_buckets_without_an_operator() {
         json!({ "key": "other", "change": "allow-read" }),
     );
     assert_eq!(status, 404, "an owner cannot discover the names of unrelated keys");
-    let wrong = json!({ "id": anna["id"], "secret": "wrong" });
-    assert_eq!(send(&wrong, "GET", "/v1/me", Value::Null).0, 403);
+    let wrong_secret = json!({ "id": anna["id"], "secret": "wrong" });
+    assert_eq!(send(&wrong_secret, "GET", "/v1/me", Value::Null).0, 403);
 }

@@ -15,7 +15,7 @@ fn limit_replaces_the_configured_one_on_every_node_and_survives_restarts() {
         servers.run_on(1, &["wait", "--timeout", "60s"]);
         nodes
     };
-    let report = |words: &[&str]| -> Value { serde_json::from_str(&servers.run_on(2, words)).unwrap() };
+    let report = |arguments: &[&str]| -> Value { serde_json::from_str(&servers.run_on(2, arguments)).unwrap() };
     let own_status = || report(&["status", "--json"]);
     let has_limit = |rate: u64| own_status()["background_limit_bytes_per_s"] == rate;
     let [mut first, second] = start();
@@ -36,13 +36,13 @@ fn limit_replaces_the_configured_one_on_every_node_and_survives_restarts() {
     drop((first, second));
     let [mut first, _second] = start();
     first.wait_until("the limit is read again", || has_limit(250_000));
-    let shown = report(&["bandwidth", "show", "--json"]);
-    assert_eq!(shown["limits"]["default"]["utc_offset"], json!("-05:00"));
-    assert_eq!(shown["nodes"][1]["background_limit_bytes_per_s"], 250_000);
+    let bandwidth = report(&["bandwidth", "show", "--json"]);
+    assert_eq!(bandwidth["limits"]["default"]["utc_offset"], json!("-05:00"));
+    assert_eq!(bandwidth["nodes"][1]["background_limit_bytes_per_s"], 250_000);
     servers.run_on(2, &["bandwidth", "clear"]);
     first.wait_until("the configured limit applies again", || has_limit(125_000));
 
-    for (code, words, expected) in [
+    for (code, arguments, expected) in [
         (2, "2", "2Mbit/s"),
         (1, "2kbit/s", "at least 10 kB/s"),
         (1, "2Mbit/s --zone nowhere", "trellis layout show"),
@@ -51,7 +51,7 @@ fn limit_replaces_the_configured_one_on_every_node_and_survives_restarts() {
     ] {
         let command = ["bandwidth", "set", "--config", &config]
             .into_iter()
-            .chain(words.split(' '));
+            .chain(arguments.split(' '));
         let error = fails(code, &command.collect::<Vec<_>>());
         assert!(error.contains(expected), "{error}");
     }

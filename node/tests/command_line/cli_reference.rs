@@ -71,7 +71,7 @@ fn read_entry(line: &str, entries: &mut Vec<Entry>) {
     }
 }
 
-/// Escapes what Markdown would take for HTML, outside code spans.
+/// Escapes the characters that Markdown would interpret as HTML, outside code spans.
 fn escape(text: &str) -> String {
     let spans = text.split('`').enumerate();
     let escaped = spans.map(|(index, span)| match index % 2 {
@@ -103,8 +103,9 @@ fn describe(command: &[&str], common: &[Entry]) -> String {
     let (level, name) = ("#".repeat(command.len()), command.join(" "));
     let about = escape(&help.about);
     let mut text = format!("{level} trellis {name}\n\n{about}\n\n```text\n{}\n```\n", help.usage);
-    let (shared, own): (Vec<&Entry>, Vec<&Entry>) = help.options.iter().partition(|option| common.contains(option));
-    text += &option_table(own);
+    let (shared, specific): (Vec<&Entry>, Vec<&Entry>) =
+        help.options.iter().partition(|option| common.contains(option));
+    text += &option_table(specific);
     if !shared.is_empty() {
         let names: Vec<String> = shared.iter().map(|(name, _)| format!("`{name}`")).collect();
         text += &format!("\n[Common options](../cli.md#common-options): {}\n", names.join(", "));
@@ -157,8 +158,8 @@ fn the_manual_matches_the_help_texts() {
         if is_update {
             std::fs::write(reference.join(name), text).unwrap();
         }
-        let written = std::fs::read_to_string(reference.join(name)).unwrap_or_default();
-        assert!(written == *text, "docs/reference/{name} is out of date; run\n{UPDATE}");
+        let on_disk = std::fs::read_to_string(reference.join(name)).unwrap_or_default();
+        assert!(on_disk == *text, "docs/reference/{name} is out of date; run\n{UPDATE}");
     }
     for entry in std::fs::read_dir(reference.join("cli")).unwrap() {
         let name = format!("cli/{}", entry.unwrap().file_name().display());

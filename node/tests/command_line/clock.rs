@@ -36,7 +36,7 @@ impl Clock for SettableClock {
 #[test]
 fn jump_is_reported_until_the_clock_is_corrected_or_confirmed() {
     let (home, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
-    let _inside = runtime.enter();
+    let _runtime_guard = runtime.enter();
     let real = Env::real();
     let clock = Arc::new(SettableClock {
         real: real.clock.clone(),
@@ -63,16 +63,16 @@ fn jump_is_reported_until_the_clock_is_corrected_or_confirmed() {
     };
     let confirm = |date| ["node", "confirm-date", date, "--data", data];
 
-    let behind = warnings_at(NOON_US[2]);
+    let backward_warning = warnings_at(NOON_US[2]);
     assert!(
-        behind.contains("jumped back: it shows 2027-01-01 (UTC), but 2030-01-01 was expected"),
-        "{behind}"
+        backward_warning.contains("jumped back: it shows 2027-01-01 (UTC), but 2030-01-01 was expected"),
+        "{backward_warning}"
     );
     assert!(!warnings_at(NOON_US[0]).contains("clock"));
-    let ahead = warnings_at(NOON_US[1]);
+    let forward_warning = warnings_at(NOON_US[1]);
     assert!(
-        ahead.contains("jumped forward") && ahead.contains("72 remain"),
-        "{ahead}"
+        forward_warning.contains("jumped forward") && forward_warning.contains("72 remain"),
+        "{forward_warning}"
     );
 
     assert!(fails(1, &confirm("today")).contains("YYYY-MM-DD"));

@@ -1,4 +1,5 @@
-//! A node never runs with a different cluster secret than its data was written with, and never generates one for existing data.
+//! A node never runs with a different cluster secret than its data was written with, and never generates one for
+//! existing data.
 
 use std::fs;
 
@@ -9,22 +10,22 @@ use super::support::{Running, fails, free_ports, ok, text, trellis};
 const OTHER_SECRET: &str = "abababababababababababababababababababababababababababababababab";
 
 /// A single node that has run, and has created its first access key.
-struct Single {
+struct SingleNode {
     home: tempfile::TempDir,
     address: String,
 }
 
-impl Single {
-    fn new() -> Single {
+impl SingleNode {
+    fn new() -> SingleNode {
         let (home, address) = (tempfile::tempdir().unwrap(), format!("127.0.0.1:{}", free_ports(2)));
-        let single = Single { home, address };
-        ok(&single.generate());
-        let config = fs::read_to_string(single.path("node-1.toml")).unwrap();
-        fs::write(single.path("node-1.toml"), config + "\n[admin]\nlisten = \"off\"\n").unwrap();
-        let mut node = single.start("");
-        node.wait_until("the fingerprint is recorded", || single.fingerprint().is_some());
+        let fixture = SingleNode { home, address };
+        ok(&fixture.generate());
+        let config = fs::read_to_string(fixture.path("node-1.toml")).unwrap();
+        fs::write(fixture.path("node-1.toml"), config + "\n[admin]\nlisten = \"off\"\n").unwrap();
+        let mut node = fixture.start("");
+        node.wait_until("the fingerprint is recorded", || fixture.fingerprint().is_some());
         assert!(node.stop_by(Signal::TERM).success());
-        single
+        fixture
     }
 
     fn generate(&self) -> [&str; 8] {
@@ -49,9 +50,9 @@ impl Single {
         fs::read_to_string(self.path("node-1/secret-fingerprint")).ok()
     }
 
-    fn start(&self, accepted: &str) -> Running {
+    fn start(&self, accepted_fingerprint: &str) -> Running {
         let mut command = trellis(&["server", "--config", &self.path("node-1.toml")]);
-        command.env("TRELLIS_ACCEPT_SECRET_FINGERPRINT", accepted);
+        command.env("TRELLIS_ACCEPT_SECRET_FINGERPRINT", accepted_fingerprint);
         let mut node = Running::spawn(&mut command, &self.home.path().join("log"));
         node.wait_until_healthy(&format!("http://{}", self.address));
         node
@@ -64,40 +65,40 @@ impl Single {
 
 #[test]
 fn data_without_a_fingerprint_rejects_a_wrong_secret_and_records_the_right_one() {
-    let single = Single::new();
-    let (secret, fingerprint) = (fs::read(single.path("cluster.secret")).unwrap(), single.fingerprint());
-    fs::remove_file(single.path("node-1/secret-fingerprint")).unwrap();
-    fs::write(single.path("cluster.secret"), OTHER_SECRET).unwrap();
-    assert!(single.rejection().contains("decrypts none of the stored keys"));
-    assert_eq!(single.fingerprint(), None);
+    let fixture = SingleNode::new();
+    let (secret, fingerprint) = (fs::read(fixture.path("cluster.secret")).unwrap(), fixture.fingerprint());
+    fs::remove_file(fixture.path("node-1/secret-fingerprint")).unwrap();
+    fs::write(fixture.path("cluster.secret"), OTHER_SECRET).unwrap();
+    assert!(fixture.rejection().contains("decrypts none of the stored keys"));
+    assert_eq!(fixture.fingerprint(), None);
 
-    fs::write(single.path("cluster.secret"), secret).unwrap();
-    let _node = single.start("");
-    assert_eq!(single.fingerprint(), fingerprint);
+    fs::write(fixture.path("cluster.secret"), secret).unwrap();
+    let _node = fixture.start("");
+    assert_eq!(fixture.fingerprint(), fingerprint);
 }
 
 #[test]
 fn lost_secret_is_replaced_only_if_the_operator_names_the_new_fingerprint() {
-    let single = Single::new();
-    fs::write(single.path("cluster.secret"), OTHER_SECRET).unwrap();
-    let error = single.rejection();
-    let offered = &error.split_once("its fingerprint is ").unwrap().1[..16];
-    let mut check = trellis(&["config", "check", &single.path("node-1.toml")]);
-    let checked = check.env("TRELLIS_ACCEPT_SECRET_FINGERPRINT", "0".repeat(16)).output();
-    assert!(String::from_utf8_lossy(&checked.unwrap().stderr).contains("Restore the original secret"));
+    let fixture = SingleNode::new();
+    fs::write(fixture.path("cluster.secret"), OTHER_SECRET).unwrap();
+    let error = fixture.rejection();
+    let new_fingerprint = &error.split_once("its fingerprint is ").unwrap().1[..16];
+    let mut check = trellis(&["config", "check", &fixture.path("node-1.toml")]);
+    let check_output = check.env("TRELLIS_ACCEPT_SECRET_FINGERPRINT", "0".repeat(16)).output();
+    assert!(String::from_utf8_lossy(&check_output.unwrap().stderr).contains("Restore the original secret"));
 
-    assert!(single.start(offered).stop_by(Signal::TERM).success());
-    assert_eq!(single.fingerprint().unwrap().trim(), offered);
-    single.start("");
+    assert!(fixture.start(new_fingerprint).stop_by(Signal::TERM).success());
+    assert_eq!(fixture.fingerprint().unwrap().trim(), new_fingerprint);
+    fixture.start("");
 }
 
 #[test]
 fn no_command_generates_a_secret_for_existing_data() {
-    let single = Single::new();
+    let fixture = SingleNode::new();
     for file in ["cluster.secret", "credentials.env", "node-1.toml"] {
-        fs::remove_file(single.path(file)).unwrap();
+        fs::remove_file(fixture.path(file)).unwrap();
     }
-    let (data, home) = (single.path("node-1"), text(single.home.path()));
+    let (data, home) = (fixture.path("node-1"), text(fixture.home.path()));
     let up = [
         "up",
         "--prepare",
@@ -108,12 +109,12 @@ fn no_command_generates_a_secret_for_existing_data() {
         "--data",
         &data,
     ];
-    let dev = ["dev", "--data", home, "--s3", &single.address];
-    for command in [&single.generate()[..], &up, &dev] {
+    let dev = ["dev", "--data", home, "--s3", &fixture.address];
+    for command in [&fixture.generate()[..], &up, &dev] {
         assert!(
             fails(1, command).contains("its cluster secret is missing"),
             "{command:?}"
         );
-        assert!(!single.home.path().join("cluster.secret").exists());
+        assert!(!fixture.home.path().join("cluster.secret").exists());
     }
 }

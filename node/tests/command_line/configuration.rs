@@ -62,17 +62,14 @@ fn initial_layout_can_be_edited_only_until_data_is_stored() {
     let config = cluster.config(1);
     cluster.edit(1, "capacity_bytes = 1_000_000_000_000", "capacity_bytes = 2");
     for command in [&["server", "--config", &config][..], &["config", "check", &config]] {
-        let refused = fails(1, command);
-        assert!(
-            refused.contains("2 bytes") && refused.contains("such as 2TB"),
-            "{refused}"
-        );
+        let error = fails(1, command);
+        assert!(error.contains("2 bytes") && error.contains("such as 2TB"), "{error}");
     }
     cluster.edit(1, "capacity_bytes = 2", "capacity_bytes = \"9000TB\"");
     cluster.edit(1, "zone-1", "hoem");
-    let checked = trellis(&["config", "check", &config]).output().unwrap();
-    assert!(checked.status.success());
-    let warning = String::from_utf8(checked.stderr).unwrap();
+    let check_result = trellis(&["config", "check", &config]).output().unwrap();
+    assert!(check_result.status.success());
+    let warning = String::from_utf8(check_result.stderr).unwrap();
     assert!(
         warning.contains("9PB") && warning.contains("the size of its disk is only"),
         "{warning}"
@@ -82,48 +79,51 @@ fn initial_layout_can_be_edited_only_until_data_is_stored() {
     stop(node);
 
     cluster.edit(1, "hoem", "home");
-    let good = ok(&["config", "check", &config]);
+    let check_output = ok(&["config", "check", &config]);
     assert!(
-        good.contains("is valid") && good.contains("replaces the previous one"),
-        "{good}"
+        check_output.contains("is valid") && check_output.contains("replaces the previous one"),
+        "{check_output}"
     );
     let node = cluster.run(1);
     assert_eq!(cluster.zone(), "home");
-    let good = ok(&["config", "check", &config]);
-    assert!(good.contains("restart the node"), "{good}");
+    let check_output = ok(&["config", "check", &config]);
+    assert!(check_output.contains("restart the node"), "{check_output}");
     ok(&["key", "create", "me", "--config", &config]);
     stop(node);
 
     cluster.edit(1, "\"home\"", "\"attic\"");
-    let refused = fails(1, &["server", "--config", &config]);
+    let error = fails(1, &["server", "--config", &config]);
     for expected in [
         "was \"home\", not \"attic\"",
         "first-layout.toml",
         "trellis layout assign",
     ] {
-        assert!(refused.contains(expected), "no {expected:?} in: {refused}");
+        assert!(error.contains(expected), "no {expected:?} in: {error}");
     }
-    assert_eq!(fails(1, &["config", "check", &config]), refused);
-    let kept = fs::read_to_string(cluster.path("node-1/first-layout.toml")).unwrap();
-    let before = fs::read_to_string(&config).unwrap();
-    let own = before.split("[initial_layout]").next().unwrap();
-    fs::write(&config, format!("{own}{kept}")).unwrap();
+    assert_eq!(fails(1, &["config", "check", &config]), error);
+    let original_layout = fs::read_to_string(cluster.path("node-1/first-layout.toml")).unwrap();
+    let current_config = fs::read_to_string(&config).unwrap();
+    let local_settings = current_config.split("[initial_layout]").next().unwrap();
+    fs::write(&config, format!("{local_settings}{original_layout}")).unwrap();
     let node = cluster.run(1);
     let id = ok(&["node", "id", "--data", text(&cluster.path("node-1"))]);
     let assign = ["layout", "assign", id.trim(), "--zone", "attic", "--config", &config];
     ok(&assign);
     ok(&["layout", "apply", "--config", &config]);
     assert_eq!(cluster.zone(), "attic");
-    let few = fails(
+    let tiny_capacity_error = fails(
         2,
         &["layout", "assign", id.trim(), "--capacity", "2", "--config", &config],
     );
-    assert!(few.contains("2 bytes") && few.contains("2TB"), "{few}");
-    let far = ["layout", "assign", id.trim(), "--capacity", "8000000000000000"];
-    let far = trellis(&far).args(["--config", &config]).output().unwrap();
-    let warning = String::from_utf8(far.stderr).unwrap();
     assert!(
-        far.status.success() && warning.contains("the size of its disk is only"),
+        tiny_capacity_error.contains("2 bytes") && tiny_capacity_error.contains("2TB"),
+        "{tiny_capacity_error}"
+    );
+    let huge_capacity = ["layout", "assign", id.trim(), "--capacity", "8000000000000000"];
+    let huge_capacity = trellis(&huge_capacity).args(["--config", &config]).output().unwrap();
+    let warning = String::from_utf8(huge_capacity.stderr).unwrap();
+    assert!(
+        huge_capacity.status.success() && warning.contains("the size of its disk is only"),
         "{warning}"
     );
     stop(node);
@@ -136,9 +136,12 @@ fn new_node_accepts_the_initial_layout_of_an_older_cluster() {
     cluster.edit(1, "capacity_bytes = 1_000_000_000_000", "capacity_bytes = 2000");
     ok(&["node", "init", "--data", text(&new)]);
     cluster.edit(1, "data_dir = \"node-1\"", "data_dir = \"new\"");
-    let checked = trellis(&["config", "check", &cluster.config(1)]).output().unwrap();
-    let warning = String::from_utf8(checked.stderr).unwrap();
-    assert!(checked.status.success() && warning.contains("2000 bytes"), "{warning}");
+    let check_result = trellis(&["config", "check", &cluster.config(1)]).output().unwrap();
+    let warning = String::from_utf8(check_result.stderr).unwrap();
+    assert!(
+        check_result.status.success() && warning.contains("2000 bytes"),
+        "{warning}"
+    );
 }
 
 #[test]
@@ -146,16 +149,16 @@ fn configuration_accepts_crlf_byte_order_marks_and_utf16() {
     let cluster = Servers::empty(1);
     let config = cluster.config(1);
     let (check, plain) = (["config", "check", &config], fs::read_to_string(&config).unwrap());
-    let good = ok(&check);
+    let check_output = ok(&check);
     let dos = plain.replace('\n', "\r\n");
     let utf16 = |text: &str| -> Vec<u8> { text.encode_utf16().flat_map(u16::to_le_bytes).collect() };
-    for saved in [
+    for encoded in [
         dos.clone().into_bytes(),
         format!("\u{feff}{dos}").into_bytes(),
         utf16(&format!("\u{feff}{dos}")),
     ] {
-        fs::write(&config, saved).unwrap();
-        assert_eq!(ok(&check), good);
+        fs::write(&config, encoded).unwrap();
+        assert_eq!(ok(&check), check_output);
     }
     fs::write(&config, plain.replace("\"zone-1\"", "“zone-1”")).unwrap();
     let error = fails(1, &check);
@@ -165,16 +168,16 @@ fn configuration_accepts_crlf_byte_order_marks_and_utf16() {
     let secret = cluster.path("cluster.secret");
     let digits = fs::read_to_string(&secret).unwrap();
     fs::write(&secret, format!("\u{feff}{}\r\n", digits.trim())).unwrap();
-    assert_eq!(ok(&check), good);
+    assert_eq!(ok(&check), check_output);
 }
 
 #[test]
 fn options_take_precedence_over_variables_that_select_the_node() {
     let cluster = Servers::empty(1);
     let (config, data) = (cluster.config(1), cluster.path("node-1"));
-    let run = |arguments: &[&str], set: &[(&str, &str)]| {
+    let run = |arguments: &[&str], variables: &[(&str, &str)]| {
         let mut command = trellis(arguments);
-        command.envs(set.iter().copied()).env("HOME", cluster.home.path());
+        command.envs(variables.iter().copied()).env("HOME", cluster.home.path());
         let output = command.output().unwrap();
         let error = String::from_utf8(output.stderr).unwrap();
         output.status.success().then_some(()).ok_or(error)
@@ -184,13 +187,14 @@ fn options_take_precedence_over_variables_that_select_the_node() {
     let node = cluster.run(1);
     let list = &["key", "list"][..];
     assert!(run(list, &[]).unwrap_err().contains("trellis-dev"));
-    for set in [&[by_config][..], &[by_data], &[("TRELLIS_DATA", ""), by_config]] {
-        assert_eq!(run(list, set), Ok(()), "{set:?}");
+    for variables in [&[by_config][..], &[by_data], &[("TRELLIS_DATA", ""), by_config]] {
+        assert_eq!(run(list, variables), Ok(()), "{variables:?}");
     }
-    let elsewhere = |set: &[(&str, &str)], options: &[&str]| run(&[list, options].concat(), set).unwrap_err();
-    assert!(elsewhere(&[by_config, ("TRELLIS_DATA", "/elsewhere")], &[]).contains("/elsewhere"));
-    assert!(elsewhere(&[by_config, by_data], &["--data", "/elsewhere"]).contains("/elsewhere"));
-    assert!(elsewhere(&[by_data], &["--config", "/elsewhere.toml"]).contains("/elsewhere.toml"));
+    let error_with =
+        |variables: &[(&str, &str)], options: &[&str]| run(&[list, options].concat(), variables).unwrap_err();
+    assert!(error_with(&[by_config, ("TRELLIS_DATA", "/elsewhere")], &[]).contains("/elsewhere"));
+    assert!(error_with(&[by_config, by_data], &["--data", "/elsewhere"]).contains("/elsewhere"));
+    assert!(error_with(&[by_data], &["--config", "/elsewhere.toml"]).contains("/elsewhere.toml"));
     for command in [&["status"][..], &["layout", "assign"], &["repair", "replace-folder"]] {
         let help = ok(&[command, &["--help"]].concat());
         assert!(
@@ -235,21 +239,21 @@ fn files_created_by_root_belong_to_the_directory_owner() {
     stop(node);
     ok(&["repair", "replace-folder", &path("disk"), "--config", &config]);
     let files = owners(home.path());
-    let roots = files.iter().filter(|(_, owner)| *owner != NOBODY_ID);
-    assert_eq!(roots.collect::<Vec<_>>(), [&(path("log"), 0)]);
+    let root_files = files.iter().filter(|(_, owner)| *owner != NOBODY_ID);
+    assert_eq!(root_files.collect::<Vec<_>>(), [&(path("log"), 0)]);
     assert!(files.len() > 20, "{files:?}");
 }
 
 /// All paths below a directory, with their owners.
 fn owners(dir: &Path) -> Vec<(String, u32)> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
-        found.push((text(&entry.path()).to_owned(), entry.metadata().unwrap().uid()));
+        paths.push((text(&entry.path()).to_owned(), entry.metadata().unwrap().uid()));
         if entry.file_type().unwrap().is_dir() {
-            found.extend(owners(&entry.path()));
+            paths.extend(owners(&entry.path()));
         }
     }
-    found
+    paths
 }
 
 #[test]
@@ -269,7 +273,7 @@ fn node_reports_a_duplicate_that_runs_on_a_copy_of_its_directory() {
         .status();
     assert!(copied.unwrap().success());
     let (config, ports) = (fs::read_to_string(cluster.config(2)).unwrap(), free_ports(2));
-    let elsewhere = config
+    let copy_config = config
         .replace("data_dir = \"node-2\"", "data_dir = \"copy\"")
         .replacen(
             &format!("listen = \"127.0.0.1:{}\"", cluster.ports + 1),
@@ -281,7 +285,7 @@ fn node_reports_a_duplicate_that_runs_on_a_copy_of_its_directory() {
             &format!("listen = \"127.0.0.1:{}\"", ports + 1),
             1,
         );
-    fs::write(cluster.config(3), elsewhere).unwrap();
+    fs::write(cluster.config(3), copy_config).unwrap();
     let mut copy = cluster.spawn(3);
     copy.wait_until_healthy(&format!("http://127.0.0.1:{ports}"));
     kill_process(original.id(), Signal::CONT).unwrap();
@@ -291,80 +295,84 @@ fn node_reports_a_duplicate_that_runs_on_a_copy_of_its_directory() {
         let warnings = status()["warnings"].to_string();
         warnings.contains("duplicate node") && warnings.contains(&other)
     });
-    let refused =
-        || health(&cluster.endpoint(2)).is_some_and(|(code, why)| code == 503 && why.contains("copy of its data"));
-    original.wait_until("/health reports the duplicate", refused);
+    let reports_duplicate = || {
+        health(&cluster.endpoint(2)).is_some_and(|(code, reason)| code == 503 && reason.contains("copy of its data"))
+    };
+    original.wait_until("/health reports the duplicate", reports_duplicate);
     assert!(
         original.log().contains("duplicate node: another process is running"),
         "{}",
         original.log()
     );
-    let shown = trellis(&["status", "--config", &cluster.config(2)]).output().unwrap();
-    let shown = String::from_utf8(shown.stdout).unwrap();
-    assert!(shown.contains("- duplicate node"), "{shown}");
+    let status_output = trellis(&["status", "--config", &cluster.config(2)]).output().unwrap();
+    let status_output = String::from_utf8(status_output.stdout).unwrap();
+    assert!(status_output.contains("- duplicate node"), "{status_output}");
     stop(original);
     let mut original = cluster.spawn(2);
-    original.wait_until("/health reports it after a restart", refused);
+    original.wait_until("/health reports it after a restart", reports_duplicate);
 }
 
 #[test]
 fn startup_errors_name_their_cause() {
     let home = tempfile::tempdir().unwrap();
     let path = |name: &str| text(&home.path().join(name)).to_owned();
-    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = taken.local_addr().unwrap().to_string();
+    let occupied_listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = occupied_listener.local_addr().unwrap().to_string();
     let in_use = fails(1, &["dev", "--data", &path("a"), "--s3", &address]);
     assert!(
         in_use.contains(&format!("cannot listen on {address} for S3")),
         "{in_use}"
     );
 
-    let high = fails(
+    let port_error = fails(
         1,
         &["dev", "--nodes", "3", "--data", &path("c"), "--s3", "127.0.0.1:65535"],
     );
     assert!(
-        high.contains("3 nodes need 3 consecutive ports starting at 65535"),
-        "{high}"
+        port_error.contains("3 nodes need 3 consecutive ports starting at 65535"),
+        "{port_error}"
     );
 
     fs::create_dir_all(home.path().join("b/node-1")).unwrap();
     fs::write(home.path().join("b/node-1/format"), "trellis data folder, format 99\n").unwrap();
-    let newer = fails(1, &["dev", "--data", &path("b")]);
+    let format_error = fails(1, &["dev", "--data", &path("b")]);
     assert!(
-        newer.contains("format 99") && newer.contains("newer version"),
-        "{newer}"
+        format_error.contains("format 99") && format_error.contains("newer version"),
+        "{format_error}"
     );
 
     fs::write(home.path().join("file"), "").unwrap();
     let not_a_dir = fails(1, &["dev", "--data", &path("file")]);
     assert!(not_a_dir.contains(&path("file")), "{not_a_dir}");
 
-    let odd = fails(2, &["dev", "--data", &path("d"), "--s3", "localhost:3900"]);
-    assert!(odd.contains("such as 127.0.0.1:3900"), "{odd}");
+    let address_error = fails(2, &["dev", "--data", &path("d"), "--s3", "localhost:3900"]);
+    assert!(address_error.contains("such as 127.0.0.1:3900"), "{address_error}");
 
     ok(&["node", "init", "--data", &path("node")]);
     for command in [&["dev", "--data"][..], &["config", "generate", "--folder"]] {
-        let mixed = fails(1, &[command, &[&path("node")]].concat());
-        assert!(mixed.contains("a separate directory"), "{mixed}");
+        let directory_error = fails(1, &[command, &[&path("node")]].concat());
+        assert!(directory_error.contains("a separate directory"), "{directory_error}");
     }
 
-    let file = fails(1, &["key", "list", "--data", &path("file")]);
-    assert!(file.contains("is a file") && file.contains("--config"), "{file}");
-    let nowhere = fails(1, &["key", "list", "--data", &path("none")]);
+    let file_error = fails(1, &["key", "list", "--data", &path("file")]);
     assert!(
-        nowhere.contains("no node is running") && nowhere.contains("--data"),
-        "{nowhere}"
+        file_error.contains("is a file") && file_error.contains("--config"),
+        "{file_error}"
     );
-    let unread = fails(1, &["server", "--config", &path("none.toml")]);
+    let no_node_error = fails(1, &["key", "list", "--data", &path("none")]);
     assert!(
-        unread.contains("cannot read the configuration") && unread.contains("the path is correct"),
-        "{unread}"
+        no_node_error.contains("no node is running") && no_node_error.contains("--data"),
+        "{no_node_error}"
+    );
+    let read_error = fails(1, &["server", "--config", &path("none.toml")]);
+    assert!(
+        read_error.contains("cannot read the configuration") && read_error.contains("the path is correct"),
+        "{read_error}"
     );
     let mut by_variable = trellis(&["dev", "--s3", &address]);
-    let named = by_variable.env("TRELLIS_DATA", path("file")).env("HOME", home.path());
-    let named = String::from_utf8(named.output().unwrap().stderr).unwrap();
-    assert!(named.contains(&path("file")), "{named}");
+    let variable_error = by_variable.env("TRELLIS_DATA", path("file")).env("HOME", home.path());
+    let variable_error = String::from_utf8(variable_error.output().unwrap().stderr).unwrap();
+    assert!(variable_error.contains(&path("file")), "{variable_error}");
 }
 
 /// Imitates the mount namespace of a systemd service. Mounts and unmounts propagate from the host, and each writable
@@ -378,27 +386,27 @@ fn node_detects_a_disk_that_was_unmounted_only_on_the_host() {
     if std::env::var_os(IN_NAMESPACE_VARIABLE).is_some() {
         return check_unmount_detection();
     }
-    let own = ["--mount", "--propagation", "private", "--pid", "--fork", "--mount-proc"];
+    let namespaces = ["--mount", "--propagation", "private", "--pid", "--fork", "--mount-proc"];
     let as_root = ["--user", "--map-root-user"];
-    let variants = [&own[..], &[&as_root[..], &own].concat()].map(<[_]>::to_vec);
+    let variants = [&namespaces[..], &[&as_root[..], &namespaces].concat()].map(<[_]>::to_vec);
     let works = |variant: &&Vec<&str>| {
-        let tried = Command::new("unshare")
+        let attempt = Command::new("unshare")
             .args(*variant)
             .args(["mount", "-t", "tmpfs", "none", "/mnt"])
             .output();
-        tried.is_ok_and(|tried| tried.status.success())
+        attempt.is_ok_and(|attempt| attempt.status.success())
     };
     let Some(variant) = variants.iter().find(works) else {
         eprintln!("SKIPPED: neither root nor a user namespace can mount anything here, so there is no disk to try");
         return;
     };
     let name = "configuration::node_detects_a_disk_that_was_unmounted_only_on_the_host";
-    let mut again = Command::new("unshare");
-    again
+    let mut child_test = Command::new("unshare");
+    child_test
         .args(variant)
         .arg(std::env::current_exe().unwrap())
         .args(["--exact", name, "--nocapture"]);
-    assert!(again.env(IN_NAMESPACE_VARIABLE, "1").status().unwrap().success());
+    assert!(child_test.env(IN_NAMESPACE_VARIABLE, "1").status().unwrap().success());
 }
 
 fn run_checked(command: &str, arguments: &[&str]) {
@@ -412,16 +420,16 @@ fn check_unmount_detection() {
     // Mounts are shared on a host with systemd. This namespace started as private, so nothing propagates to the real
     // host.
     run_checked("mount", &["--make-rshared", "/"]);
-    let named = DROP_IN.lines().find_map(|line| line.strip_prefix("ReadWritePaths=-"));
-    let named = named.and_then(|paths| paths.split(' ').next()).unwrap();
-    let (cluster, mut node) = start_and_unmount(named, "node-1");
+    let writable_path = DROP_IN.lines().find_map(|line| line.strip_prefix("ReadWritePaths=-"));
+    let writable_path = writable_path.and_then(|paths| paths.split(' ').next()).unwrap();
+    let (cluster, mut node) = start_and_unmount(writable_path, "node-1");
     node.wait_until("the unmount propagates", || cluster.block_dir()["state"] == "away");
     assert!(!node.log().contains("ReadWritePaths="), "{}", node.log());
 
     let (cluster, mut node) = start_and_unmount("/mnt/a/blocks", "node-1");
     node.wait_until("it is detected", || cluster.block_dir()["state"] == "away");
-    let why = cluster.block_dir()["why"].take();
-    assert!(why.as_str().unwrap().contains("ReadWritePaths="), "{why}");
+    let reason = cluster.block_dir()["why"].take();
+    assert!(reason.as_str().unwrap().contains("ReadWritePaths="), "{reason}");
     assert!(node.log().contains("its disk was unmounted or replaced on the host"));
 
     // The admin socket is on the unmounted disk, so only the log is available.
@@ -442,9 +450,9 @@ fn start_and_unmount(allowed: &str, data: &str) -> (Servers, Running) {
     fs::create_dir(&dir).unwrap();
     run_checked("cp", &["-a", text(&cluster.path("node-1")), text(&disk.join("node"))]);
     cluster.edit(1, "data_dir = \"node-1\"", &format!("data_dir = {data:?}"));
-    let more = format!("\n[[block_folder]]\npath = {dir:?}\ncapacity = \"20MB\"\n");
+    let block_dir_section = format!("\n[[block_folder]]\npath = {dir:?}\ncapacity = \"20MB\"\n");
     let config = cluster.config(1);
-    fs::write(&config, fs::read_to_string(&config).unwrap() + &more).unwrap();
+    fs::write(&config, fs::read_to_string(&config).unwrap() + &block_dir_section).unwrap();
     let mut service = Command::new("unshare");
     service
         .args(["--mount", "--propagation", "unchanged", "sh", "-c", SERVICE, "sh"])
@@ -467,7 +475,7 @@ fn metrics_are_served_on_the_configured_port() {
     assert_eq!(get(&cluster.endpoint(1), "/photos/cat.jpg").unwrap().0, 404);
 
     let prometheus = format!("http://127.0.0.1:{port}");
-    let (status, numbers) = get(&prometheus, "/metrics").unwrap();
+    let (status, metrics) = get(&prometheus, "/metrics").unwrap();
     assert_eq!(status, 200);
     for line in [
         "trellis_s3_requests_total{operation=\"GetObject\",code=\"404\"} 1",
@@ -476,16 +484,16 @@ fn metrics_are_served_on_the_configured_port() {
         "trellis_takes_new_data 1",
     ] {
         assert!(
-            numbers.lines().any(|found| found == line),
-            "{line} is not in\n{numbers}"
+            metrics.lines().any(|actual| actual == line),
+            "{line} is not in\n{metrics}"
         );
     }
     let manual = include_str!("../../../docs/reference/metrics.md");
-    let named = |name: &str| manual.contains(&format!("`{name}")) || manual.contains(&format!(" `{name}`"));
-    let names = numbers
+    let is_documented = |name: &str| manual.contains(&format!("`{name}")) || manual.contains(&format!(" `{name}`"));
+    let names = metrics
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
-    let unknown: Vec<&str> = names.filter(|name| !named(name)).collect();
+    let unknown: Vec<&str> = names.filter(|name| !is_documented(name)).collect();
     assert!(unknown.is_empty(), "the manual does not name {unknown:?}");
     assert_eq!(get(&prometheus, "/").unwrap().0, 404);
 }

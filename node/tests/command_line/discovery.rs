@@ -77,7 +77,7 @@ fn new_secret(parent: &Path, name: &str) -> PathBuf {
 }
 
 #[test]
-fn new_node_finds_a_cluster_whose_initial_nodes_are_all_gone() {
+fn new_node_finds_a_cluster_whose_initial_nodes_have_all_been_replaced() {
     let home = tempfile::tempdir().unwrap();
     let secret = new_secret(home.path(), "secret");
     let [first, second, third] = ["a", "b", "c"].map(|name| Machine::new(home.path(), name, &secret));
@@ -117,9 +117,9 @@ fn nodes_with_different_secrets_neither_form_nor_join_a_cluster() {
     });
     let peers = format!("{},{}", ours.address, theirs.address);
     let reason = "it has a different cluster secret";
-    let waiting = ours.wait_for(&peers, "needs all of its nodes");
+    let discovery = ours.wait_for(&peers, "needs all of its nodes");
     theirs.wait_for(&peers, reason).kill();
-    waiting.kill();
+    discovery.kill();
 
     let _running = ours.serve(&ok(&ours.discover(&ours.address, "1")));
     std::fs::remove_file(theirs.root.join("discover.log")).unwrap();

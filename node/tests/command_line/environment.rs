@@ -117,8 +117,11 @@ fn container_serves_an_applications_bucket_on_its_first_start() {
     assert_eq!(bucket_names(&data), ["uploads", "videos"]);
     assert!(node.log().contains("TRELLIS_SECRET_ACCESS_KEY was ignored"));
 
-    let invited = ok(&["invite", "--machines", "2", "--data", text(&data)]);
-    let invitation = invited.split_whitespace().find(|word| word.contains('@')).unwrap();
+    let invite_output = ok(&["invite", "--machines", "2", "--data", text(&data)]);
+    let invitation = invite_output
+        .split_whitespace()
+        .find(|word| word.contains('@'))
+        .unwrap();
     let mut command = container(&home.path().join("second"), port + 4);
     command.env(
         "TRELLIS_JOIN_FILE",
@@ -165,7 +168,8 @@ fn container_starts_after_an_interrupted_first_start_and_warns_about_a_new_key()
 
 #[test]
 fn container_with_a_separate_data_volume_needs_its_secret_from_a_variable() {
-    // `/dev/shm` is a separate mount. Each container gets a new volume for its configuration, as after `docker compose down`.
+    // `/dev/shm` is a separate mount. Each container gets a new volume for its configuration, as after
+    // `docker compose down`.
     let (home, mount) = (tempfile::tempdir().unwrap(), tempfile::tempdir_in("/dev/shm").unwrap());
     let (port, log) = (free_ports(4), home.path().join("container.log"));
     let recreate = |name: &str, secret: &str| {
@@ -223,18 +227,21 @@ fn check_unmounted_volume(cluster_secret: Option<&str>) {
         node
     };
     let send = |request: &str, body: &str| Endpoint::new(&url(port)).send(&application(), request, body);
-    let is_stopped = || health(&url(port)).is_some_and(|(code, why)| code == 503 && why.contains("empty volume"));
+    let is_stopped = || health(&url(port)).is_some_and(|(code, reason)| code == 503 && reason.contains("empty volume"));
 
     let first = start_ready("disk");
     assert_eq!(send("PUT /uploads/note", "hello").status, 200);
-    let invited = ok(&[
+    let invite_output = ok(&[
         "invite",
         "--machines",
         "2",
         "--data",
         text(&home.path().join("disk/data")),
     ]);
-    let invitation = invited.split_whitespace().find(|word| word.contains('@')).unwrap();
+    let invitation = invite_output
+        .split_whitespace()
+        .find(|word| word.contains('@'))
+        .unwrap();
     let mut joining = container(&home.path().join("second"), port + 4);
     let mut second = Running::spawn(joining.env("TRELLIS_JOIN", invitation), &log);
     second.wait_until_healthy(&url(port + 4));
@@ -253,7 +260,7 @@ fn check_unmounted_volume(cluster_secret: Option<&str>) {
     node.wait_until("the node has stopped serving", is_stopped);
     assert_eq!(send("PUT /uploads/later", "stray").status, 503);
     assert!(status(&["--data", text(&empty)]).contains("TRELLIS_JOIN"));
-    node.wait_until("that is persisted", || {
+    node.wait_until("the stop is persisted", || {
         fs::read_to_string(empty.join("provisional")).is_ok_and(|content| content.lines().count() == 2)
     });
 
@@ -353,12 +360,12 @@ fn nodes_without_files_create_the_key_and_buckets_once_they_have_a_quorum() {
         command
     };
     let start = |node: u16| Running::spawn(&mut command(node, &["server"]), &data(node).with_extension("log"));
-    let checked = command(0, &["config", "check"])
+    let check_output = command(0, &["config", "check"])
         .env("TRELLIS_BUCKET", "typo")
         .output()
         .unwrap();
-    assert!(checked.status.success(), "{checked:?}");
-    assert!(String::from_utf8_lossy(&checked.stderr).contains("TRELLIS_BUCKET is unknown"));
+    assert!(check_output.status.success(), "{check_output:?}");
+    assert!(String::from_utf8_lossy(&check_output.stderr).contains("TRELLIS_BUCKET is unknown"));
 
     let mut first = start(0);
     first.wait_until("the node is alive", || {

@@ -14,8 +14,8 @@ fn first_content_addressed_bucket_waits_for_every_node() {
     first.wait_until("the first key can own a bucket", || succeeds(&create("photos")));
 
     third.kill();
-    let addressed = [create("blobs"), vec!["--content-addressed"]].concat();
-    let error = fails(1, &addressed);
+    let create_content_addressed = [create("blobs"), vec!["--content-addressed"]].concat();
+    let error = fails(1, &create_content_addressed);
     assert!(
         error.contains("every node") && error.contains("does not respond"),
         "{error}"
@@ -23,5 +23,5 @@ fn first_content_addressed_bucket_waits_for_every_node() {
     assert!(!servers.run_on(1, &["bucket", "list"]).contains("blobs"));
 
     let _third = servers.start(3);
-    first.wait_until("the bucket is created", || succeeds(&addressed));
+    first.wait_until("the bucket is created", || succeeds(&create_content_addressed));
 }

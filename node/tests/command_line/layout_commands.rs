@@ -1,4 +1,8 @@
 //! The `trellis layout` commands: adding and removing nodes, changing replication settings, and forcing a layout.
+//!
+//! Changes are first *staged* on one node, and then applied. In the JSON output, a layout is `settled` once its
+//! migration has finished, and a *share* is one replica of one partition. `docs/concepts/glossary.md` defines the other
+//! terms.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixListener;
@@ -78,7 +82,7 @@ fn partitions(layout: &Value, id: &str) -> Option<u64> {
     role["partitions"].as_u64()
 }
 
-fn contains_all(text: &str, words: &[&str]) {
+fn assert_contains_all(text: &str, words: &[&str]) {
     for word in words {
         assert!(text.contains(word), "no {word:?} in: {text}");
     }
@@ -88,9 +92,9 @@ fn contains_all(text: &str, words: &[&str]) {
 fn node_is_removed_and_added_again_and_each_command_prints_the_next_step() {
     let mut cluster = Cluster::start(4);
     let (first, last) = (cluster.id(1), cluster.id(4));
-    let shown = cluster.run(1, &["show"]);
-    contains_all(
-        &shown,
+    let output = cluster.run(1, &["show"]);
+    assert_contains_all(
+        &output,
         &[
             "layout  1",
             "3 replicas, in as many zones",
@@ -102,7 +106,7 @@ fn node_is_removed_and_added_again_and_each_command_prints_the_next_step() {
     );
 
     let staged = cluster.run(1, &["remove", &last]);
-    contains_all(
+    assert_contains_all(
         &staged,
         &[
             "remove node",
@@ -110,10 +114,10 @@ fn node_is_removed_and_added_again_and_each_command_prints_the_next_step() {
             "trellis layout preview --data",
         ],
     );
-    let elsewhere = cluster.run_failing(2, &["preview"]);
-    contains_all(&elsewhere, &["nothing is staged on this node"]);
+    let other_node_error = cluster.run_failing(2, &["preview"]);
+    assert_contains_all(&other_node_error, &["nothing is staged on this node"]);
     let preview = cluster.run(1, &["preview"]);
-    contains_all(
+    assert_contains_all(
         &preview,
         &[
             "layout  2, if applied",
@@ -123,17 +127,17 @@ fn node_is_removed_and_added_again_and_each_command_prints_the_next_step() {
             "currently 1.3 TiB",
         ],
     );
-    contains_all(&preview, &["Next: trellis layout apply --version 2 --hash "]);
+    assert_contains_all(&preview, &["Next: trellis layout apply --version 2 --hash "]);
     // A preview triggers the count of the data to move.
     let dir = cluster.dir(1);
     cluster.dev.wait_until("the data to move is counted", || {
         let preview = json(&["layout", "preview", "--json", "--data", &dir]);
         preview["copies"]["uncounted"] == 0 && preview["copies"]["counted"]["bytes"].is_u64()
     });
-    let stale = cluster.run_failing(1, &["apply", "--version", "3"]);
-    contains_all(&stale, &["would now be version 2", "Nothing was changed"]);
+    let version_error = cluster.run_failing(1, &["apply", "--version", "3"]);
+    assert_contains_all(&version_error, &["would now be version 2", "Nothing was changed"]);
     let applied = cluster.run(1, &["apply", "--version", "2"]);
-    contains_all(
+    assert_contains_all(
         &applied,
         &[
             "layout 2 was applied",
@@ -148,8 +152,11 @@ fn node_is_removed_and_added_again_and_each_command_prints_the_next_step() {
         (Some(256), None)
     );
     assert_eq!(cluster.json(1, &["show"])["staged"]["nodes"], Value::Array(Vec::new()));
-    let idle = cluster.run(2, &["show"]);
-    contains_all(&idle, &["Without a role:", &format!("trellis layout assign {last}")]);
+    let show_output = cluster.run(2, &["show"]);
+    assert_contains_all(
+        &show_output,
+        &["Without a role:", &format!("trellis layout assign {last}")],
+    );
 
     cluster.run(
         3,
@@ -166,16 +173,16 @@ fn node_is_removed_and_added_again_and_each_command_prints_the_next_step() {
             "loud",
         ],
     );
-    contains_all(
+    assert_contains_all(
         &cluster.run(3, &["show"]),
         &["in zone attic (old loud)", "Next: trellis layout preview"],
     );
-    let (waited, progress) = cluster.run_waiting(3, &["apply"]);
-    contains_all(&waited, &["layout 3 was applied, and the migration has finished"]);
+    let (result, progress) = cluster.run_waiting(3, &["apply"]);
+    assert_contains_all(&result, &["layout 3 was applied, and the migration has finished"]);
     assert!(!progress.contains('\r'), "no terminal: {progress:?}");
-    let (layout, moved) = (cluster.json(3, &["show"]), cluster.versions(3));
+    let (layout, history_versions) = (cluster.json(3, &["show"]), cluster.versions(3));
     assert_eq!((&layout["state"], &layout["version"]), (&"settled".into(), &3.into()));
-    assert_eq!(moved[0]["shares_synced"], moved[0]["shares"]);
+    assert_eq!(history_versions[0]["shares_synced"], history_versions[0]["shares"]);
     cluster.wait_until_settled(3);
     let layout = cluster.json(2, &["show"]);
     assert_eq!(
@@ -183,8 +190,8 @@ fn node_is_removed_and_added_again_and_each_command_prints_the_next_step() {
         (Some(192), &"proven".into())
     );
     let history = cluster.run(2, &["history"]);
-    contains_all(&history, &["retired", "active", "100%", "No migration is in progress."]);
-    contains_all(&history, &["APPLIED", "initial", "retired 20"]);
+    assert_contains_all(&history, &["retired", "active", "100%", "No migration is in progress."]);
+    assert_contains_all(&history, &["APPLIED", "initial", "retired 20"]);
     let versions = cluster.versions(1);
     let dates = |version: usize| ["decided_ms", "retired_ms"].map(|date| versions[version][date].as_u64());
     assert_eq!((dates(0)[1], dates(2)[0]), (None, None), "{versions}");
@@ -201,7 +208,7 @@ fn node_is_removed_and_added_again_and_each_command_prints_the_next_step() {
         .as_array()
         .unwrap()
         .iter()
-        .map(|v| v["version"].as_u64().unwrap())
+        .map(|entry| entry["version"].as_u64().unwrap())
         .collect();
     assert_eq!(versions, [3, 2, 1]);
 }
@@ -209,22 +216,22 @@ fn node_is_removed_and_added_again_and_each_command_prints_the_next_step() {
 #[test]
 fn replication_settings_change_and_invalid_changes_are_explained() {
     let mut cluster = Cluster::start(3);
-    let [one, two] = [1, 2].map(|node| cluster.id(node));
+    let [first_id, second_id] = [1, 2].map(|node| cluster.id(node));
     let unknown = cluster.run_failing(1, &["assign", "fffffffffff", "--zone", "z", "--gateway"]);
-    contains_all(&unknown, &["trellis node list", "trellis node connect ID@HOST:PORT"]);
-    contains_all(
+    assert_contains_all(&unknown, &["trellis node list", "trellis node connect ID@HOST:PORT"]);
+    assert_contains_all(
         &cluster.run_failing(1, &["assign", "", "--gateway"]),
-        &["use a longer prefix", &one],
+        &["use a longer prefix", &first_id],
     );
-    contains_all(&cluster.run_failing(1, &["apply"]), &["nothing is staged"]);
-    contains_all(&cluster.run_failing(1, &["config"]), &["--replication-factor N"]);
-    fails(2, &["layout", "assign", &one, "--capacity", "2T"]);
+    assert_contains_all(&cluster.run_failing(1, &["apply"]), &["nothing is staged"]);
+    assert_contains_all(&cluster.run_failing(1, &["config"]), &["--replication-factor N"]);
+    fails(2, &["layout", "assign", &first_id, "--capacity", "2T"]);
     fails(2, &["layout", "config", "--zone-redundancy", "most"]);
     fails(2, &["layout", "config", "--replication-factor", "0"]);
 
-    cluster.run(1, &["remove", &two]);
+    cluster.run(1, &["remove", &second_id]);
     let too_few = cluster.run_failing(1, &["apply"]);
-    contains_all(
+    assert_contains_all(
         &too_few,
         &[
             "3 replicas cannot be stored on 2 storage nodes",
@@ -232,12 +239,15 @@ fn replication_settings_change_and_invalid_changes_are_explained() {
         ],
     );
     cluster.run(1, &["config", "--replication-factor", "2"]);
-    let (data, mut kept) = (
+    let (data, mut staged_changes) = (
         cluster.home.path().to_owned(),
         cluster.json(1, &["show"])["staged"].take(),
     );
     assert_eq!(
-        (kept["nodes"].as_array().unwrap().len(), &kept["replication_factor"]),
+        (
+            staged_changes["nodes"].as_array().unwrap().len(),
+            &staged_changes["replication_factor"]
+        ),
         (1, &Value::from(2))
     );
     assert_eq!(cluster.dev.stop_by(Signal::TERM).code(), Some(0));
@@ -248,15 +258,15 @@ fn replication_settings_change_and_invalid_changes_are_explained() {
     };
     assert_eq!(
         cluster.json(1, &["show"])["staged"].take(),
-        kept,
+        staged_changes,
         "staged changes are durable"
     );
-    let forgotten = cluster.run(1, &["revert"]);
-    contains_all(&forgotten, &["Discarded", "remove node", "replication factor 2"]);
-    kept = cluster.json(1, &["show"])["staged"].take();
-    assert_eq!(kept["nodes"].as_array().unwrap().len(), 0);
+    let revert_output = cluster.run(1, &["revert"]);
+    assert_contains_all(&revert_output, &["Discarded", "remove node", "replication factor 2"]);
+    staged_changes = cluster.json(1, &["show"])["staged"].take();
+    assert_eq!(staged_changes["nodes"].as_array().unwrap().len(), 0);
 
-    cluster.run(2, &["assign", &one, "--zone", "zone-2"]);
+    cluster.run(2, &["assign", &first_id, "--zone", "zone-2"]);
     let zones = ["config", "--zone-redundancy", "2", "--replication-factor", "2"];
     cluster.run(2, &zones);
     let preview = cluster.json(2, &["preview"]);
@@ -291,88 +301,100 @@ fn background_work_is_listed_and_can_be_awaited() {
     };
     // Until all nodes are connected, some partitions cannot be compared, and the command fails.
     cluster.dev.wait_until("all partitions are compared", is_compared);
-    let unforced = fails(1, &["repair", "reconcile", "--data", &dir]);
-    assert!(unforced.contains("nothing to reconcile"), "{unforced}");
+    let reconcile_error = fails(1, &["repair", "reconcile", "--data", &dir]);
+    assert!(reconcile_error.contains("nothing to reconcile"), "{reconcile_error}");
     let scrubbed = ok(&["repair", "scrub", "--wait", "--data", &dir]);
-    contains_all(&scrubbed, &["done in"]);
+    assert_contains_all(&scrubbed, &["done in"]);
     let workers = json(&["worker", "list", "--json", "--data", &dir]);
     let worker = |name: &str| {
-        let all = workers.as_array().unwrap();
-        all.iter().find(|worker| worker["worker"] == name).unwrap().clone()
+        let reports = workers.as_array().unwrap();
+        reports.iter().find(|worker| worker["worker"] == name).unwrap().clone()
     };
-    let compared = worker("comparison");
+    let comparison = worker("comparison");
     assert!(
-        compared["runs"].as_u64() >= Some(1) && compared["steps"].as_u64() >= Some(1),
-        "{compared}"
+        comparison["runs"].as_u64() >= Some(1) && comparison["steps"].as_u64() >= Some(1),
+        "{comparison}"
     );
     assert!(worker("scrub")["runs"].as_u64() >= Some(1));
     assert_eq!(worker("membership")["steps"], 2);
     let table = ok(&["worker", "list", "--data", &dir]);
-    contains_all(
+    assert_contains_all(
         &table,
         &["WORKER", "comparison", " partitions", "2 of 2 nodes connected"],
     );
-    let evidence = json(&["status", "--json", "--data", &dir])["copies"].take();
-    assert!(evidence["below"].is_array() && evidence["missing"]["at_least"]["bytes"].is_u64());
+    let redundancy = json(&["status", "--json", "--data", &dir])["copies"].take();
+    assert!(redundancy["below"].is_array() && redundancy["missing"]["at_least"]["bytes"].is_u64());
 }
 
-/// The arguments of `trellis layout force_arguments` that declare these nodes lost, for the node in the given directory.
-fn force_arguments(dir: &str, lost: &[&str], more: &[&str]) -> Vec<String> {
+/// The arguments of `trellis layout force` that declare these nodes lost, for the node in the given directory.
+fn force_arguments(dir: &str, lost: &[&str], options: &[&str]) -> Vec<String> {
     let lost = lost.iter().flat_map(|id| ["--lost", id]);
-    let all = ["layout", "force", "--epoch", "1", "--data", dir]
+    let arguments = ["layout", "force", "--epoch", "1", "--data", dir]
         .into_iter()
         .chain(lost);
-    all.chain(more.iter().copied()).map(str::to_owned).collect()
+    arguments.chain(options.iter().copied()).map(str::to_owned).collect()
 }
 
 #[test]
 fn layout_is_forced_only_if_necessary_and_confirmed() {
     let mut cluster = Cluster::start(3);
-    let (one, two, three) = (cluster.id(1), cluster.id(2), cluster.id(3));
-    let (here, there) = (cluster.dir(1), cluster.dir(2));
-    let run_failing = |lost: &[&str], more: &[&str]| {
-        let arguments = force_arguments(&here, lost, more);
+    let (first_id, second_id, third_id) = (cluster.id(1), cluster.id(2), cluster.id(3));
+    let (own_dir, lost_dir) = (cluster.dir(1), cluster.dir(2));
+    let run_failing = |lost: &[&str], options: &[&str]| {
+        let arguments = force_arguments(&own_dir, lost, options);
         fails(1, &arguments.iter().map(String::as_str).collect::<Vec<_>>())
     };
-    let run = |lost: &[&str], more: &[&str]| {
-        let arguments = force_arguments(&here, lost, more);
+    let run = |lost: &[&str], options: &[&str]| {
+        let arguments = force_arguments(&own_dir, lost, options);
         ok(&arguments.iter().map(String::as_str).collect::<Vec<_>>())
     };
     let allow_recent = "--although-heard";
-    let too_soon = run_failing(&[&two, &three], &[]);
-    contains_all(&too_soon, &["less than 60 seconds ago", &two, "--allow-recently-seen"]);
-    contains_all(
-        &run_failing(&[&two], &[allow_recent]),
+    let too_soon = run_failing(&[&second_id, &third_id], &[]);
+    assert_contains_all(
+        &too_soon,
+        &["less than 60 seconds ago", &second_id, "--allow-recently-seen"],
+    );
+    assert_contains_all(
+        &run_failing(&[&second_id], &[allow_recent]),
         &["no quorum is lost", "trellis node replace"],
     );
-    contains_all(&run_failing(&[&one, &two], &[allow_recent]), &["is this node"]);
-    let too_few = run_failing(&[&two, &three], &[allow_recent]);
-    contains_all(&too_few, &["--replication-factor", "Nothing was changed"]);
+    assert_contains_all(
+        &run_failing(&[&first_id, &second_id], &[allow_recent]),
+        &["is this node"],
+    );
+    let too_few = run_failing(&[&second_id, &third_id], &[allow_recent]);
+    assert_contains_all(&too_few, &["--replication-factor", "Nothing was changed"]);
 
-    let keys = json(&["key", "list", "--json", "--data", &here]);
+    let keys = json(&["key", "list", "--json", "--data", &own_dir]);
     let owner = keys[0]["id"].as_str().unwrap();
-    ok(&["bucket", "create", "photos", "--owner", owner, "--data", &here]);
+    ok(&["bucket", "create", "photos", "--owner", owner, "--data", &own_dir]);
     cluster.run(1, &["config", "--replication-factor", "1"]);
-    let shown = run(&[&two, &three], &[allow_recent]);
+    let output = run(&[&second_id, &third_id], &[allow_recent]);
     let expected = ["1 of 3 storage nodes", "MAY BE LOST", "--version 2 --yes-lose-data"];
-    contains_all(&shown, &expected);
+    assert_contains_all(&output, &expected);
     let buckets = [
         "names and access keys are kept, except",
         "photos  stays readable; the latest writes",
     ];
-    contains_all(&shown, &buckets);
+    assert_contains_all(&output, &buckets);
     assert_eq!(cluster.json(1, &["show"])["version"], 1, "a preview changes nothing");
-    let stale = run_failing(&[&two, &three], &[allow_recent, "--version", "3", "--yes-lose-data"]);
-    contains_all(&stale, &["version 2"]);
+    let version_error = run_failing(
+        &[&second_id, &third_id],
+        &[allow_recent, "--version", "3", "--yes-lose-data"],
+    );
+    assert_contains_all(&version_error, &["version 2"]);
 
-    let unnumbered = force_arguments(&here, &[&two, &three], &[allow_recent, "--yes-lose-data"]);
+    let unnumbered = force_arguments(&own_dir, &[&second_id, &third_id], &[allow_recent, "--yes-lose-data"]);
     let unnumbered: Vec<&str> = unnumbered.iter().map(String::as_str).collect();
-    contains_all(&fails(2, &unnumbered), &["--version"]);
+    assert_contains_all(&fails(2, &unnumbered), &["--version"]);
 
-    let done = run(&[&two, &three], &[allow_recent, "--version", "2", "--yes-lose-data"]);
-    contains_all(&done, &["layout 2 was forced, epoch 1"]);
+    let force_output = run(
+        &[&second_id, &third_id],
+        &[allow_recent, "--version", "2", "--yes-lose-data"],
+    );
+    assert_contains_all(&force_output, &["layout 2 was forced, epoch 1"]);
     let is_settled = || {
-        let layout = json(&["layout", "show", "--json", "--data", &here]);
+        let layout = json(&["layout", "show", "--json", "--data", &own_dir]);
         layout["state"] == "settled" && layout["epoch"] == 1 && layout["staged"]["replication_factor"].is_null()
     };
     cluster.dev.wait_until("the survivor is synced", is_settled);
@@ -381,16 +403,16 @@ fn layout_is_forced_only_if_necessary_and_confirmed() {
     assert_eq!(forced["lost"].as_array().unwrap().len(), 2);
     assert!(forced["doubtful"].as_u64().unwrap() > 0);
     let history = cluster.run(1, &["history"]);
-    contains_all(&history, &["Layout 2 was forced, epoch 1", &two]);
+    assert_contains_all(&history, &["Layout 2 was forced, epoch 1", &second_id]);
     let health = |dir: &str| json(&["status", "--json", "--data", dir])["health"].clone();
     cluster.dev.wait_until("a lost node reports its state", || {
-        let reason = health(&there)["reason"].as_str().unwrap().to_owned();
+        let reason = health(&lost_dir)["reason"].as_str().unwrap().to_owned();
         reason.contains("declared lost") && reason.contains("new node with an empty data directory")
     });
-    assert_eq!(health(&here)["state"], "well");
-    contains_all(&run_failing(&[&two], &[allow_recent]), &["no quorum is lost"]);
-    let back = cluster.run_failing(1, &["assign", &two, "--zone", "attic", "--gateway"]);
-    contains_all(&back, &["declared lost", "trellis node init"]);
+    assert_eq!(health(&own_dir)["state"], "well");
+    assert_contains_all(&run_failing(&[&second_id], &[allow_recent]), &["no quorum is lost"]);
+    let rejoin_error = cluster.run_failing(1, &["assign", &second_id, "--zone", "attic", "--gateway"]);
+    assert_contains_all(&rejoin_error, &["declared lost", "trellis node init"]);
 }
 
 /// A mock node that lists no nodes, confirms one staged change, and then closes the connection.

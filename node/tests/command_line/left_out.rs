@@ -1,4 +1,5 @@
-//! Applying a layout while a node has been offline for a long time, with separate server processes.
+//! Applying a layout while a node has been offline for a long time, with separate server processes. The layout then
+//! *leaves out* that node: it keeps its role, but is assigned no partitions.
 
 use std::fs;
 
@@ -31,9 +32,9 @@ impl Servers {
         self.run_on(1, &["layout", "config", "--away", "keep"]);
         self.run_on(1, &["layout", "assign", &first, "--zone", "attic"]);
         let config = self.config(1);
-        let waited = fails(1, &["layout", "apply", "--wait", "--config", &config]);
+        let wait_error = fails(1, &["layout", "apply", "--wait", "--config", &config]);
         let (history, status) = (self.run_on(1, &["layout", "history"]), self.status());
-        for output in [waited, history] {
+        for output in [wait_error, history] {
             assert!(
                 output.contains(&format!("Waiting for {fourth}, which is unreachable")),
                 "{output}"
@@ -76,12 +77,12 @@ fn offline_node_is_left_out_and_regains_its_role_when_it_returns() {
     assert!(applied.contains("the migration has finished"), "{applied}");
     running[0].wait_until("redundancy is full", || servers.status().contains("replicas in sync:"));
 
-    let mut back = servers.start(4);
+    let mut returned_node = servers.start(4);
     running[0].wait_until("it is back", || servers.connected() == 4);
-    let shown = servers.run_on(1, &["layout", "show"]);
+    let output = servers.run_on(1, &["layout", "show"]);
     assert!(
-        shown.contains("LEFT OUT") && shown.contains("Online again after being left out"),
-        "{shown}"
+        output.contains("LEFT OUT") && output.contains("Online again after being left out"),
+        "{output}"
     );
     let status = servers.status();
     assert!(
@@ -90,11 +91,11 @@ fn offline_node_is_left_out_and_regains_its_role_when_it_returns() {
     );
     let applied = servers.run_on(1, &["layout", "apply", "--wait"]);
     assert!(applied.contains("the migration has finished"), "{applied}");
-    let shown = servers.run_on(1, &["layout", "show"]);
-    assert!(!shown.contains("LEFT OUT"), "{shown}");
-    back.wait_until("it is synced", || servers.status().contains("replicas in sync:"));
+    let output = servers.run_on(1, &["layout", "show"]);
+    assert!(!output.contains("LEFT OUT"), "{output}");
+    returned_node.wait_until("it is synced", || servers.status().contains("replicas in sync:"));
     running
         .into_iter()
-        .chain([back])
+        .chain([returned_node])
         .for_each(|node| assert!(node.stop_by(Signal::TERM).success()));
 }

@@ -1,10 +1,11 @@
-//! A website and S3 clients at a site that loses its quorum.
+//! A website and S3 clients at a site that loses its quorum, and serves reads from its own replica
+//! (`docs/use/read-modes.md`).
 
 use std::fs;
 
 use super::access::client::{Caller, Endpoint, Response};
 use super::support::{Running, free_ports, json, ok};
-use super::three::Three;
+use super::three_servers::ThreeServers;
 
 const WEBSITE: &str = "<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument>\
     <ErrorDocument><Key>404.html</Key></ErrorDocument></WebsiteConfiguration>";
@@ -19,18 +20,18 @@ fn outcome(response: &Response) -> (u16, &str) {
 
 #[test]
 fn a_bounded_website_keeps_serving_without_a_quorum() {
-    let (three, website) = (Three::generate(), format!("127.0.0.1:{}", free_ports(1)));
-    let config = three.config(1);
+    let (servers, website) = (ThreeServers::generate(), format!("127.0.0.1:{}", free_ports(1)));
+    let config = servers.config(1);
     let text = fs::read_to_string(&config).unwrap();
     fs::write(&config, format!("{text}\n[website]\nlisten = \"{website}\"\n")).unwrap();
-    let mut nodes: Vec<Running> = (1..=3).map(|number| three.start(number)).collect();
-    for (node, endpoint) in nodes.iter_mut().zip(&three.endpoints) {
+    let mut nodes: Vec<Running> = (1..=3).map(|number| servers.start(number)).collect();
+    for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
         node.wait_until_healthy(endpoint);
     }
     let run = |command: &str| ok(&command.split(' ').chain(["--config", &config]).collect::<Vec<_>>());
     let owner = Caller::of_key(&json(&["key", "create", "owner", "--json", "--config", &config]));
     let (s3, website) = (
-        Endpoint::new(&three.endpoints[0]),
+        Endpoint::new(&servers.endpoints[0]),
         Endpoint::new(&format!("http://{website}")),
     );
     let visit = |path: &str| {
@@ -52,8 +53,8 @@ fn a_bounded_website_keeps_serving_without_a_quorum() {
         assert_eq!(s3.send(&owner, &format!("PUT /blog{target}"), body).status, 200);
     }
     let encrypted = [("x-amz-server-side-encryption", "AES256")];
-    let written = s3.send_with(&owner, "PUT /blog/docs/index.html", &encrypted, "docs");
-    let token = written.header(SESSION).unwrap();
+    let put_response = s3.send_with(&owner, "PUT /blog/docs/index.html", &encrypted, "docs");
+    let token = put_response.header(SESSION).unwrap();
     // Every partition has been compared, including that of the buckets.
     run("wait --timeout 10m");
     for key in ["index.html", "404.html", "docs/index.html"] {
@@ -78,12 +79,12 @@ fn a_bounded_website_keeps_serving_without_a_quorum() {
     assert_eq!(outcome(&page), (200, "home"));
     assert_eq!(page.header("access-control-allow-origin"), Some("*"));
     assert!(page.header("x-trellis-stale-s").is_some());
-    let chosen = anonymous("GET /blog/index.html?x-trellis-consistency=bounded", &[]);
-    assert_eq!(outcome(&chosen), (200, "home"));
+    let explicit_mode = anonymous("GET /blog/index.html?x-trellis-consistency=bounded", &[]);
+    assert_eq!(outcome(&explicit_mode), (200, "home"));
 
     // Each of these waits for its deadline.
     let linearizable = [(MODE, "linearizable")];
-    let refused = [
+    let quorum_requests = [
         ("GET /blog/index.html", &linearizable[..]),
         ("GET /blog/index.html?x-trellis-consistency=linearizable", &[]),
         ("GET /blog/index.html?x-trellis-session=quorum", &[]),
@@ -92,7 +93,7 @@ fn a_bounded_website_keeps_serving_without_a_quorum() {
         ("GET /strict/index.html", &[(MODE, "bounded")]),
     ];
     std::thread::scope(|scope| {
-        for (request, headers) in refused {
+        for (request, headers) in quorum_requests {
             scope.spawn(move || assert_eq!(anonymous(request, headers).status, 503, "{request}"));
         }
     });

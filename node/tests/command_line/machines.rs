@@ -63,8 +63,11 @@ fn join_replaces_a_failed_node_and_never_applies_a_layout_that_keeps_it() {
     run(&["wait", "--timeout", "10m"]);
     run(&["key", "create", "kept"]);
     let config = home.path().join("office").join("trellis.toml");
-    let checked = ok(&["config", "check", text(&config)]);
-    assert!(checked.contains("3 nodes, 3 replicas, 256 partitions"), "{checked}");
+    let check_output = ok(&["config", "check", text(&config)]);
+    assert!(
+        check_output.contains("3 nodes, 3 replicas, 256 partitions"),
+        "{check_output}"
+    );
 
     // The only node of the initial layout fails.
     let old = layout()["roles"][1]["id"].as_str().unwrap()[..16].to_owned();
@@ -73,10 +76,13 @@ fn join_replaces_a_failed_node_and_never_applies_a_layout_that_keeps_it() {
         let status = status(&["--data", text(&data)]);
         status.contains("health   DEGRADED") && status.contains(&format!("node home ({old}) is unreachable"))
     });
-    let lines = run(&["invite", "--machines", "2"]);
-    let (_mistyped, output) = start("mistyped", &["join", invitation(&lines), "--replace", "hoem", "--yes"]);
+    let invite_output = run(&["invite", "--machines", "2"]);
+    let (_mistyped, output) = start(
+        "mistyped",
+        &["join", invitation(&invite_output), "--replace", "hoem", "--yes"],
+    );
     assert!(output.contains("no node of the layout matches \"hoem\""), "{output}");
-    let (_added, output) = start("cellar", &["join", invitation(&lines), "--yes"]);
+    let (_added, output) = start("cellar", &["join", invitation(&invite_output), "--yes"]);
     let expected = ["cannot complete", &format!("trellis node replace {old}")];
     assert!(expected.iter().all(|part| output.contains(part)), "{output}");
     assert_eq!(layout()["version"], 2);
@@ -129,7 +135,7 @@ fn up_and_two_joins_create_a_cluster_of_three_nodes() {
         .collect();
     let error = fails(1, &arguments);
     assert!(error.contains("`trellis invite` prints a new one"), "{error}");
-    let again = fails(
+    let repeated_up_error = fails(
         1,
         &[
             "up",
@@ -139,7 +145,10 @@ fn up_and_two_joins_create_a_cluster_of_three_nodes() {
             text(&home.path().join("home").join("data")),
         ],
     );
-    assert!(again.contains("already exists and was not overwritten"), "{again}");
+    assert!(
+        repeated_up_error.contains("already exists and was not overwritten"),
+        "{repeated_up_error}"
+    );
 }
 
 #[test]

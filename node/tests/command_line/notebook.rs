@@ -18,14 +18,14 @@ const SECRET: &str = "confidential";
 
 /// `cargo test` builds the examples, unless `--test` selects the targets.
 static EXAMPLE: LazyLock<PathBuf> = LazyLock::new(|| {
-    let built = Path::new(env!("CARGO_BIN_EXE_trellis")).with_file_name("examples/notebook");
-    if !built.exists() {
+    let path = Path::new(env!("CARGO_BIN_EXE_trellis")).with_file_name("examples/notebook");
+    if !path.exists() {
         let status = Command::new(env!("CARGO"))
             .args(["build", "--example", "notebook"])
             .status();
         assert!(status.unwrap().success());
     }
-    built
+    path
 });
 
 #[derive(Clone)]
@@ -110,8 +110,8 @@ impl Device {
 
     /// The versions of a note's text, sorted.
     fn versions(&self, note: &str) -> Vec<String> {
-        let shown = self.run(&["show", &title(note)]);
-        let texts = shown.lines().filter_map(|line| line.strip_prefix(SECRET));
+        let output = self.run(&["show", &title(note)]);
+        let texts = output.lines().filter_map(|line| line.strip_prefix(SECRET));
         let mut texts: Vec<String> = texts.map(|text| text.trim().to_owned()).collect();
         texts.sort();
         texts

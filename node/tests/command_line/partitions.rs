@@ -8,11 +8,14 @@ use super::support::{Running, fails, free_ports, json, ok, text};
 fn dev_keeps_its_partition_count_and_warns_if_it_is_too_low() {
     let home = tempfile::tempdir().unwrap();
     let data = text(home.path());
-    let invalid = fails(2, &["dev", "--partitions", "1000", "--data", data]);
-    assert!(invalid.contains("power of two"), "{invalid}");
+    let invalid_error = fails(2, &["dev", "--partitions", "1000", "--data", data]);
+    assert!(invalid_error.contains("power of two"), "{invalid_error}");
     Running::dev(home.path(), &["--nodes", "4", "--partitions", "16"]).kill();
-    let other = fails(1, &["dev", "--partitions", "32", "--data", data]);
-    assert!(other.contains("a cluster with 16 partitions"), "{other}");
+    let mismatch_error = fails(1, &["dev", "--partitions", "32", "--data", data]);
+    assert!(
+        mismatch_error.contains("a cluster with 16 partitions"),
+        "{mismatch_error}"
+    );
     let _dev = Running::dev(home.path(), &[]);
     let status = json(&["status", "--json", "--data", data]);
     assert_eq!(status["layout"]["partitions"], 16);
@@ -36,7 +39,7 @@ fn up_and_generate_write_the_partition_count() {
         text(&generated),
     ]);
     for config in [up.with_file_name("trellis.toml"), generated.join("node-1.toml")] {
-        let written = fs::read_to_string(config).unwrap();
-        assert!(written.contains("\npartitions = 512\n"), "{written}");
+        let content = fs::read_to_string(config).unwrap();
+        assert!(content.contains("\npartitions = 512\n"), "{content}");
     }
 }

@@ -5,15 +5,16 @@ use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, TcpStream};
 
 use super::machines::{invitation, start};
 use super::support::{free_ports, ok, status, text};
-use super::three::Three;
+use super::three_servers::ThreeServers;
 
-impl Three {
-    /// Replaces the listen address for peers. `more` receives the old one, and returns a further line for `[links]`.
-    fn set_links(&self, number: usize, listen: &str, more: impl FnOnce(&str) -> String) {
+impl ThreeServers {
+    /// Replaces the listen address for peers. `extra_line` receives the old one, and returns a further line for
+    /// `[links]`.
+    fn set_links(&self, number: usize, listen: &str, extra_line: impl FnOnce(&str) -> String) {
         let config = fs::read_to_string(self.config(number)).unwrap();
         let (before, rest) = config.split_once("[links]\nlisten = \"").unwrap();
         let (old, after) = rest.split_once('"').unwrap();
-        let config = format!("{before}[links]\nlisten = \"{listen}\"\n{}{after}", more(old));
+        let config = format!("{before}[links]\nlisten = \"{listen}\"\n{}{after}", extra_line(old));
         fs::write(self.config(number), config).unwrap();
     }
 
@@ -31,11 +32,11 @@ fn machine_that_only_dials_out_joins_and_forms_a_majority_with_one_other() {
     let (mut first, output) = start(home.path(), "home", &["up"]);
     let invitation = invitation(&output);
     let (second, _) = start(home.path(), "office", &["join", invitation]);
-    let closed = format!("127.0.0.1:{}", free_ports(1));
+    let closed_address = format!("127.0.0.1:{}", free_ports(1));
     let (_third, output) = start(
         home.path(),
         "garden",
-        &["join", invitation, "--yes", "--address", &closed],
+        &["join", invitation, "--yes", "--address", &closed_address],
     );
     assert!(output.contains("Every object will have 3 replicas"), "{output}");
     run("garden", &["wait", "--timeout", "10m"]);
@@ -53,16 +54,16 @@ fn machine_that_only_dials_out_joins_and_forms_a_majority_with_one_other() {
 
 #[test]
 fn every_status_names_the_missing_connection_between_two_nodes_that_only_dial_out() {
-    let three = Three::generate();
-    three.make_unreachable(2);
-    three.make_unreachable(3);
-    let mut nodes = [1, 2, 3].map(|number| three.start(number));
-    for (node, endpoint) in nodes.iter_mut().zip(&three.endpoints) {
+    let servers = ThreeServers::generate();
+    servers.make_unreachable(2);
+    servers.make_unreachable(3);
+    let mut nodes = [1, 2, 3].map(|number| servers.start(number));
+    for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
         node.wait_until_healthy(endpoint);
     }
     nodes[0].wait_until("the missing connection is named", || {
         (1..=3).all(|number| {
-            let status = status(&["--config", &three.config(number)]);
+            let status = status(&["--config", &servers.config(number)]);
             let parts = ["node zone-2", "node zone-3", "neither can connect to the other", "VPN"];
             status.lines().any(|line| parts.iter().all(|part| line.contains(part)))
         })
@@ -71,21 +72,21 @@ fn every_status_names_the_missing_connection_between_two_nodes_that_only_dial_ou
 
 #[test]
 fn node_with_an_ipv6_address_listens_on_ipv6_and_ipv4() {
-    let three = Three::generate();
+    let servers = ThreeServers::generate();
     let (config, data) = (
-        three.path("up/trellis.toml".to_owned()),
-        three.path("up/data".to_owned()),
+        servers.path("up/trellis.toml".to_owned()),
+        servers.path("up/data".to_owned()),
     );
     let up = ["up", "--zone", "home", "--address", "2001:db8::7", "--prepare"];
     ok(&[&up[..], &["--config", text(&config), "--data", text(&data)]].concat());
-    let written = fs::read_to_string(config).unwrap();
-    assert!(written.contains("listen = \"[::]:3901\""), "{written}");
+    let content = fs::read_to_string(config).unwrap();
+    assert!(content.contains("listen = \"[::]:3901\""), "{content}");
 
     let port = free_ports(1);
-    three.set_links(1, &format!("0.0.0.0:{port}"), |_| {
+    servers.set_links(1, &format!("0.0.0.0:{port}"), |_| {
         format!("advertise = \"[::1]:{port}\"")
     });
-    let mut node = three.start(1);
+    let mut node = servers.start(1);
     node.wait_until("it listens", || TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok());
     let has_ipv6 = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
     assert_eq!(TcpStream::connect((Ipv6Addr::LOCALHOST, port)).is_ok(), has_ipv6);

@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::support::{Running, fails, health, json, ok, status, text, trellis};
-use super::three::Three;
+use super::three_servers::ThreeServers;
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().permissions().mode() & 0o777
@@ -55,14 +55,18 @@ fn dev_keeps_its_data_after_sigkill_and_rejects_another_node_count() {
     let list = ["key", "list", "--json", "--data", text(data)];
     let dev = Running::dev(data, &["--nodes", "3"]);
     ok(&["key", "create", "kept", "--data", text(data)]);
-    let (keys, written) = (json(&list), credentials());
+    let (keys, first_credentials) = (json(&list), credentials());
     dev.kill();
     let other = fails(1, &["dev", "--nodes", "2", "--data", text(data)]);
     assert!(other.contains("a cluster of 3 nodes"), "{other}");
     let dev = Running::dev(data, &[]);
     assert_eq!(json(&list), keys);
     assert_eq!(ids(&keys).len(), 2);
-    assert_eq!(key_line(&credentials()), key_line(&written), "the same key as before");
+    assert_eq!(
+        key_line(&credentials()),
+        key_line(&first_credentials),
+        "the same key as before"
+    );
     assert_eq!(dev.stop_by(Signal::INT).code(), Some(0));
 }
 
@@ -72,13 +76,13 @@ fn bucket_permissions_are_granted_and_revoked() {
     let data = text(home.path());
     let _dev = Running::dev(home.path(), &[]);
     let run = |arguments: &[&str]| json(&[arguments, &["--json", "--data", data]].concat());
-    let refused = |arguments: &[&str]| fails(1, &[arguments, &["--data", data]].concat());
+    let run_failing = |arguments: &[&str]| fails(1, &[arguments, &["--data", data]].concat());
 
     let anna = run(&["key", "create", "anna", "--no-buckets"]);
     let keys = run(&["key", "list"]);
-    let of_anna = |key: &&Value| key["name"] == "anna";
+    let is_anna = |key: &&Value| key["name"] == "anna";
     assert_eq!(
-        keys.as_array().unwrap().iter().find(of_anna).unwrap()["creates_buckets"],
+        keys.as_array().unwrap().iter().find(is_anna).unwrap()["creates_buckets"],
         false
     );
     assert_eq!(
@@ -100,12 +104,12 @@ fn bucket_permissions_are_granted_and_revoked() {
     let list = ok(&["bucket", "list", "--data", data]);
     assert!(list.contains("everyone (public), anna writes"), "{list}");
 
-    let public_write = refused(&["bucket", "allow", "photos", "--everyone", "--write"]);
+    let public_write = run_failing(&["bucket", "allow", "photos", "--everyone", "--write"]);
     assert!(
         public_write.contains("can only be granted read access"),
         "{public_write}"
     );
-    let owner = refused(&["bucket", "deny", "photos", "--key", "dev"]);
+    let owner = run_failing(&["bucket", "deny", "photos", "--key", "dev"]);
     assert!(owner.contains("owns the bucket"), "{owner}");
     assert_eq!(
         run(&["bucket", "allow", "photos", "--key", "anna", "--owner"])["owner_name"],
@@ -125,7 +129,7 @@ fn keys_and_buckets_are_created_listed_and_deleted() {
     let data = text(home.path());
     let _dev = Running::dev(home.path(), &[]);
     let run = |arguments: &[&str]| json(&[arguments, &["--json", "--data", data]].concat());
-    let refused = |arguments: &[&str]| fails(1, &[arguments, &["--data", data]].concat());
+    let run_failing = |arguments: &[&str]| fails(1, &[arguments, &["--data", data]].concat());
 
     let created = run(&["key", "create", "backups"]);
     let (id, secret) = (created["id"].as_str().unwrap(), created["secret"].as_str().unwrap());
@@ -137,24 +141,30 @@ fn keys_and_buckets_are_created_listed_and_deleted() {
     let bucket = run(&["bucket", "create", "photos", "--owner", id]);
     assert_eq!(bucket["owner"], id);
     assert_eq!(run(&["bucket", "list"]).as_array().unwrap().len(), 1);
-    let again = refused(&["bucket", "create", "photos", "--owner", id]);
-    assert!(again.contains("already own this bucket"), "{again}");
-    let nobody = refused(&["bucket", "create", "films", "--owner", "TKNOBODY"]);
-    assert!(nobody.contains("no access key TKNOBODY"), "{nobody}");
-    let name = refused(&["bucket", "create", "Films", "--owner", id]);
+    let duplicate_error = run_failing(&["bucket", "create", "photos", "--owner", id]);
+    assert!(duplicate_error.contains("already own this bucket"), "{duplicate_error}");
+    let unknown_key_error = run_failing(&["bucket", "create", "films", "--owner", "TKNOBODY"]);
+    assert!(
+        unknown_key_error.contains("no access key TKNOBODY"),
+        "{unknown_key_error}"
+    );
+    let name = run_failing(&["bucket", "create", "Films", "--owner", id]);
     assert!(name.contains("a-z"), "{name}");
 
-    let renewed = run(&["key", "rotate", id]);
-    assert_eq!((&renewed["id"], &renewed["name"]), (&created["id"], &created["name"]));
-    let new = renewed["secret"].as_str().unwrap();
+    let rotated = run(&["key", "rotate", id]);
+    assert_eq!((&rotated["id"], &rotated["name"]), (&created["id"], &created["name"]));
+    let new = rotated["secret"].as_str().unwrap();
     assert!(new.len() == 40 && new != secret, "{new}");
-    let for_people = ok(&["key", "renew", id, "--data", data]);
+    let text_output = ok(&["key", "renew", id, "--data", data]);
     assert!(
-        for_people.starts_with(&format!("access key  {id}\nsecret  ")),
-        "{for_people}"
+        text_output.starts_with(&format!("access key  {id}\nsecret  ")),
+        "{text_output}"
     );
-    let nobody = refused(&["key", "renew", "TKNOBODY"]);
-    assert!(nobody.contains("no access key TKNOBODY"), "{nobody}");
+    let unknown_key_error = run_failing(&["key", "renew", "TKNOBODY"]);
+    assert!(
+        unknown_key_error.contains("no access key TKNOBODY"),
+        "{unknown_key_error}"
+    );
 
     let other = run(&["key", "create", "Anna's laptop / 50%41"]);
     assert_eq!(run(&["key", "renew", "Anna's laptop / 50%41"])["id"], other["id"]);
@@ -168,107 +178,120 @@ fn keys_and_buckets_are_created_listed_and_deleted() {
     assert_eq!(run(&["key", "deny", "old", "--create-buckets"])["id"], "minioadmin");
     assert!(!trellis(&import).stdin(file()).status().unwrap().success());
 
-    let owner = refused(&["key", "delete", id]);
+    let owner = run_failing(&["key", "delete", id]);
     assert!(owner.contains("owns buckets (photos)"), "{owner}");
     assert_eq!(run(&["bucket", "delete", "photos"])["deleted"], "photos");
     assert_eq!(run(&["key", "delete", id])["deleted"], id);
     assert!(!ids(&run(&["key", "list"])).contains(&id));
-    let gone = refused(&["key", "delete", id]);
+    let not_found_error = run_failing(&["key", "delete", id]);
     assert!(
-        gone.contains("there is no access key") && gone.contains("trellis key list"),
-        "{gone}"
+        not_found_error.contains("there is no access key") && not_found_error.contains("trellis key list"),
+        "{not_found_error}"
     );
-    let gone = refused(&["bucket", "delete", "photos"]);
-    assert!(gone.contains("there is no bucket photos"), "{gone}");
+    let not_found_error = run_failing(&["bucket", "delete", "photos"]);
+    assert!(
+        not_found_error.contains("there is no bucket photos"),
+        "{not_found_error}"
+    );
 }
 
 #[test]
 fn cluster_of_three_servers_survives_one_failure() {
-    let three = Three::generate();
-    let mut nodes: Vec<Running> = (1..=3).map(|number| three.start(number)).collect();
-    for (node, endpoint) in nodes.iter_mut().zip(&three.endpoints) {
+    let servers = ThreeServers::generate();
+    let mut nodes: Vec<Running> = (1..=3).map(|number| servers.start(number)).collect();
+    for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
         node.wait_until_healthy(endpoint);
     }
     for number in 1..=3 {
-        nodes[0].wait_until("all are connected", || three.connected(number) == 2);
+        nodes[0].wait_until("all are connected", || servers.connected(number) == 2);
     }
     nodes[0].wait_until("all replicas are verified", || {
-        let (code, report) = health_report(&three.endpoints[1]);
-        let copies = &report["redundancy"];
-        assert_eq!(copies["full_until_ms"].is_null(), copies["state"] != "full", "{report}");
-        code == 200 && copies["state"] == "full" && copies["partitions"] == 512
+        let (code, report) = health_report(&servers.endpoints[1]);
+        let redundancy = &report["redundancy"];
+        assert_eq!(
+            redundancy["full_until_ms"].is_null(),
+            redundancy["state"] != "full",
+            "{report}"
+        );
+        code == 200 && redundancy["state"] == "full" && redundancy["partitions"] == 512
     });
-    let waited = json(&["wait", "--json", "--config", &three.config(3)]);
-    assert!(waited["full"] == true && waited["partitions_below"] == 0, "{waited}");
-    let table = status(&["--data", text(three.dir.path())]);
+    let wait_result = json(&["wait", "--json", "--config", &servers.config(3)]);
+    assert!(
+        wait_result["full"] == true && wait_result["partitions_below"] == 0,
+        "{wait_result}"
+    );
+    let table = status(&["--data", text(servers.dir.path())]);
     assert!(
         table.contains("this node") && table.matches("connected").count() == 2,
         "{table}"
     );
     for number in 1..=3 {
-        let reported = three.status(number)["disks"].take();
+        let reported = servers.status(number)["disks"].take();
         let has_disks = |node: &Value| !node["disks"].as_array().unwrap().is_empty();
-        let of_all = reported
+        let nodes_with_disks = reported
             .as_array()
             .unwrap()
             .iter()
             .filter(|node| has_disks(node))
             .count();
-        assert_eq!(of_all, 3, "node {number} reports the disks of all nodes: {reported}");
+        assert_eq!(
+            nodes_with_disks, 3,
+            "node {number} reports the disks of all nodes: {reported}"
+        );
     }
     let exits_with = |code: i32| {
-        let output = trellis(&["status", "--config", &three.config(1)]).output().unwrap();
+        let output = trellis(&["status", "--config", &servers.config(1)]).output().unwrap();
         output.status.code() == Some(code)
     };
-    nodes[0].wait_until("nothing is wrong", || exits_with(0));
-    let credentials = fs::read_to_string(three.path("credentials.env".to_owned())).unwrap();
-    let keys = json(&["key", "list", "--json", "--config", &three.config(2)]);
+    nodes[0].wait_until("the cluster is healthy", || exits_with(0));
+    let credentials = fs::read_to_string(servers.path("credentials.env".to_owned())).unwrap();
+    let keys = json(&["key", "list", "--json", "--config", &servers.config(2)]);
     assert_eq!(ids(&keys).len(), 1, "the first key was created once");
     assert!(credentials.contains(ids(&keys)[0]));
 
     nodes.remove(2).kill();
-    nodes[0].wait_until("the loss is seen", || three.connected(1) == 1);
+    nodes[0].wait_until("the failure is detected", || servers.connected(1) == 1);
     assert!(exits_with(3), "it serves, and a node is missing");
     let first = ids(&keys)[0].to_owned();
-    ok(&["key", "create", "while one is away", "--config", &three.config(1)]);
-    ok(&["key", "delete", &first, "--config", &three.config(2)]);
-    let (code, degraded) = health_report(&three.endpoints[0]);
+    ok(&["key", "create", "while one is away", "--config", &servers.config(1)]);
+    ok(&["key", "delete", &first, "--config", &servers.config(2)]);
+    let (code, degraded) = health_report(&servers.endpoints[0]);
     assert_eq!(
         (code, &degraded["serving"]),
         (200, &Value::Bool(true)),
         "it serves with two replicas"
     );
-    let copies = &degraded["redundancy"];
-    assert_ne!(copies["state"], "full", "{degraded}");
-    assert_eq!(copies["full_until_ms"], Value::Null);
-    let missing = fails(3, &["wait", "--timeout", "0s", "--config", &three.config(1)]);
+    let redundancy = &degraded["redundancy"];
+    assert_ne!(redundancy["state"], "full", "{degraded}");
+    assert_eq!(redundancy["full_until_ms"], Value::Null);
+    let missing = fails(3, &["wait", "--timeout", "0s", "--config", &servers.config(1)]);
     assert!(missing.contains("trellis status"), "{missing}");
     nodes[0].wait_until("the missing data and its cause are reported", || {
-        let (_, report) = health_report(&three.endpoints[0]);
-        let away = |cause: &Value| cause["why"] == "away" && cause["nodes"] == 1 && cause["copies"] == 512;
-        let copies = &report["redundancy"];
-        copies["state"] == "lacking"
-            && copies["seconds_left"].is_null()
-            && copies["causes"].as_array().unwrap().iter().any(away)
+        let (_, report) = health_report(&servers.endpoints[0]);
+        let is_offline = |cause: &Value| cause["why"] == "away" && cause["nodes"] == 1 && cause["copies"] == 512;
+        let redundancy = &report["redundancy"];
+        redundancy["state"] == "lacking"
+            && redundancy["seconds_left"].is_null()
+            && redundancy["causes"].as_array().unwrap().iter().any(is_offline)
     });
 
     nodes.remove(1).kill();
-    let lone = || health(&three.endpoints[0]).unwrap();
-    nodes[0].wait_until("one of three is not enough", || lone().0 == 503);
+    let survivor_health = || health(&servers.endpoints[0]).unwrap();
+    nodes[0].wait_until("one of three is not enough", || survivor_health().0 == 503);
     assert!(
-        lone().1.contains("256 of 256 partitions have no quorum"),
+        survivor_health().1.contains("256 of 256 partitions have no quorum"),
         "{}",
-        lone().1
+        survivor_health().1
     );
     assert!(exits_with(4), "it does not serve");
 
     // A minority cannot commit any layout, not even one that removes the others. The error names the unreachable nodes.
-    let [second, third] = [2, 3].map(|number| three.id(number)[..16].to_owned());
-    let staged = |words: &[&str]| ok(&[&["layout"], words, &["--config", &three.config(1)]].concat());
-    staged(&["config", "--replication-factor", "1"]);
-    staged(&["remove", &second]);
-    staged(&["remove", &third]);
-    let refused = fails(1, &["layout", "apply", "--config", &three.config(1)]);
+    let [second, third] = [2, 3].map(|number| servers.id(number)[..16].to_owned());
+    let run_layout = |arguments: &[&str]| ok(&[&["layout"], arguments, &["--config", &servers.config(1)]].concat());
+    run_layout(&["config", "--replication-factor", "1"]);
+    run_layout(&["remove", &second]);
+    run_layout(&["remove", &third]);
+    let error = fails(1, &["layout", "apply", "--config", &servers.config(1)]);
     for word in [
         "only a minority: 2 of the 3",
         "only 1 can be reached",
@@ -276,13 +299,13 @@ fn cluster_of_three_servers_survives_one_failure() {
         &second,
         &third,
     ] {
-        assert!(refused.contains(word), "no {word:?} in: {refused}");
+        assert!(error.contains(word), "no {word:?} in: {error}");
     }
-    staged(&["revert"]);
+    run_layout(&["revert"]);
 
-    nodes.push(three.start(3));
-    nodes[1].wait_until_healthy(&three.endpoints[2]);
-    let keys = json(&["key", "list", "--json", "--config", &three.config(3)]);
+    nodes.push(servers.start(3));
+    nodes[1].wait_until_healthy(&servers.endpoints[2]);
+    let keys = json(&["key", "list", "--json", "--config", &servers.config(3)]);
     assert_eq!(ids(&keys).len(), 1, "{keys}");
     assert_ne!(ids(&keys)[0], first, "a first key that was deleted does not come back");
     for node in nodes {
@@ -295,96 +318,97 @@ fn health_report(endpoint: &str) -> (u16, Value) {
     (code, serde_json::from_str(&body).unwrap())
 }
 
-/// The commit position of node `of` that node `by` has persisted.
-fn persisted_position(three: &Three, by: usize, of: usize) -> Option<u64> {
-    let id = ok(&["node", "id", "--data", text(&three.path(format!("node-{of}")))]);
+/// The commit position of node `subject` that node `observer` has persisted.
+fn persisted_position(servers: &ThreeServers, observer: usize, subject: usize) -> Option<u64> {
+    let id = ok(&["node", "id", "--data", text(&servers.path(format!("node-{subject}")))]);
     let key = id.split('-').next().unwrap();
-    let peers = fs::read_to_string(three.path(format!("node-{by}/peers"))).ok()?;
+    let peers = fs::read_to_string(servers.path(format!("node-{observer}/peers"))).ok()?;
     let line = peers.lines().find(|line| line.starts_with(key))?;
     line.rsplit(' ').next()?.parse().ok()
 }
 
 #[test]
 fn server_on_an_older_copy_of_its_directory_does_not_serve() {
-    let three = Three::generate();
-    let mut nodes: Vec<Running> = (1..=3).map(|number| three.start(number)).collect();
-    for (node, endpoint) in nodes.iter_mut().zip(&three.endpoints) {
+    let servers = ThreeServers::generate();
+    let mut nodes: Vec<Running> = (1..=3).map(|number| servers.start(number)).collect();
+    for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
         node.wait_until_healthy(endpoint);
     }
     assert!(nodes.remove(2).stop_by(Signal::TERM).success());
-    let (dir, copy) = (three.path("node-3".to_owned()), three.path("copy".to_owned()));
+    let (dir, copy) = (servers.path("node-3".to_owned()), servers.path("copy".to_owned()));
     let copied = Command::new("cp").arg("-a").arg(&dir).arg(&copy).status();
     assert!(copied.unwrap().success());
 
-    nodes.push(three.start(3));
-    nodes[2].wait_until_healthy(&three.endpoints[2]);
+    nodes.push(servers.start(3));
+    nodes[2].wait_until_healthy(&servers.endpoints[2]);
     for name in ["one", "two", "three", "four"] {
-        ok(&["key", "create", name, "--config", &three.config(3)]);
+        ok(&["key", "create", name, "--config", &servers.config(3)]);
     }
     // The copy will start at the same commit position.
-    let opened_at = three.status(3)["storage"]["commit_counter"].as_u64().unwrap();
+    let opened_at = servers.status(3)["storage"]["commit_counter"].as_u64().unwrap();
     nodes[0].wait_until("the peers have persisted a later position", || {
         [1, 2]
             .iter()
-            .all(|by| persisted_position(&three, *by, 3) > Some(opened_at))
+            .all(|observer| persisted_position(&servers, *observer, 3) > Some(opened_at))
     });
     nodes.remove(2).kill();
     fs::remove_dir_all(&dir).unwrap();
     fs::rename(&copy, &dir).unwrap();
-    nodes.push(three.start(3));
-    let refused = || health(&three.endpoints[2]).is_some_and(|(code, why)| code == 503 && why.contains("older copy"));
-    nodes[2].wait_until("it reports an older copy", refused);
+    nodes.push(servers.start(3));
+    let reports_older_copy =
+        || health(&servers.endpoints[2]).is_some_and(|(code, reason)| code == 503 && reason.contains("older copy"));
+    nodes[2].wait_until("it reports an older copy", reports_older_copy);
     assert!(
         nodes[2].log().contains("as a new node with an empty data directory"),
         "{}",
         nodes[2].log()
     );
-    let reported = three.status(3);
+    let reported = servers.status(3);
     assert_eq!(reported["health"]["state"], "unwell", "{reported}");
     nodes[0].wait_until("the peers suggest a replacement", || {
-        let shown = status(&["--config", &three.config(1)]);
-        shown.contains("is an outdated copy") && shown.contains("trellis node replace")
+        let status_output = status(&["--config", &servers.config(1)]);
+        status_output.contains("is an outdated copy") && status_output.contains("trellis node replace")
     });
 
-    ok(&["key", "create", "five", "--config", &three.config(1)]);
-    let keys = json(&["key", "list", "--json", "--config", &three.config(2)]);
+    ok(&["key", "create", "five", "--config", &servers.config(1)]);
+    let keys = json(&["key", "list", "--json", "--config", &servers.config(2)]);
     assert_eq!(ids(&keys).len(), 6, "{keys}");
-    fails(1, &["key", "create", "six", "--config", &three.config(3)]);
+    fails(1, &["key", "create", "six", "--config", &servers.config(3)]);
 }
 
 #[test]
 fn configuration_mistakes_are_reported() {
-    let three = Three::generate();
+    let servers = ThreeServers::generate();
     let (config, check) = (
-        three.config(1),
-        ["config", "check", &three.config(1)].map(str::to_owned),
+        servers.config(1),
+        ["config", "check", &servers.config(1)].map(str::to_owned),
     );
     let check = check.each_ref().map(String::as_str);
-    let good = ok(&check);
+    let check_output = ok(&check);
     assert!(
-        good.contains("3 nodes, 3 replicas") && good.contains("zone-1"),
-        "{good}"
+        check_output.contains("3 nodes, 3 replicas") && check_output.contains("zone-1"),
+        "{check_output}"
     );
     let text_before = fs::read_to_string(&config).unwrap();
-    let with = |from: &str, to: &str| {
+    let error_with = |from: &str, to: &str| {
         assert!(text_before.contains(from), "{text_before}");
         fs::write(&config, text_before.replace(from, to)).unwrap();
         fails(1, &["server", "--config", &config])
     };
 
-    let typo = with("[links]\n", "[links]\nlisten_adress = 1\n");
+    let typo = error_with("[links]\n", "[links]\nlisten_adress = 1\n");
     assert!(typo.contains("node-1.toml") && typo.contains("line 11"), "{typo}");
     assert!(typo.contains("unknown field `listen_adress`"), "{typo}");
-    let missing = with("cluster_secret_file", "#");
+    let missing = error_with("cluster_secret_file", "#");
     assert!(missing.contains("TRELLIS_CLUSTER_SECRET"), "{missing}");
-    let unmounted = with("data_dir = \"node-1\"", "data_dir = \"node-9\"");
+    let unmounted = error_with("data_dir = \"node-1\"", "data_dir = \"node-9\"");
     assert!(unmounted.contains("trellis node init"), "{unmounted}");
-    ok(&["node", "init", "--data", text(&three.path("other".to_owned()))]);
+    ok(&["node", "init", "--data", text(&servers.path("other".to_owned()))]);
     let other = text_before.replace("data_dir = \"node-1\"", "data_dir = \"other\"");
     fs::write(&config, other).unwrap();
     let (newcomer, id) = (
         ok(&check),
-        ok(&["node", "id", "--data", text(&three.path("other".to_owned()))]),
+        ok(&["node", "id", "--data", text(&servers.path("other".to_owned()))]),
     );
     assert!(
         newcomer.contains("does not include this node") && newcomer.contains(id.trim()),
@@ -392,7 +416,7 @@ fn configuration_mistakes_are_reported() {
     );
     fs::write(&config, &text_before).unwrap();
 
-    let secret = three.path("cluster.secret".to_owned());
+    let secret = servers.path("cluster.secret".to_owned());
     fs::set_permissions(&secret, fs::Permissions::from_mode(0o644)).unwrap();
     let exposed = fails(1, &check);
     assert!(
@@ -403,16 +427,16 @@ fn configuration_mistakes_are_reported() {
 
 #[test]
 fn cluster_secret_must_have_exactly_one_source() {
-    let three = Three::generate();
+    let servers = ThreeServers::generate();
     let check = |secret: &str| {
-        let mut command = trellis(&["config", "check", &three.config(1)]);
+        let mut command = trellis(&["config", "check", &servers.config(1)]);
         command.env("TRELLIS_CLUSTER_SECRET", secret).output().unwrap()
     };
     let both = check(&"ab".repeat(32));
     assert_eq!(both.status.code(), Some(1));
     let error = String::from_utf8_lossy(&both.stderr);
     assert!(error.contains("both are set"), "{error}");
-    let config = three.config(1);
+    let config = servers.config(1);
     let without = fs::read_to_string(&config)
         .unwrap()
         .replace("cluster_secret_file", "# cluster_secret_file");
@@ -434,19 +458,19 @@ fn the_log_can_be_json() {
 
 #[test]
 fn a_layout_cannot_be_changed_in_place_once_another_node_has_joined() {
-    let three = Three::generate();
-    let (mut node, other) = (three.start(1), three.start(2));
-    node.wait_until("it knows the other", || persisted_position(&three, 1, 2).is_some());
+    let servers = ThreeServers::generate();
+    let (mut node, other) = (servers.start(1), servers.start(2));
+    node.wait_until("it knows the other", || persisted_position(&servers, 1, 2).is_some());
     node.kill();
     other.kill();
-    let config = three.config(1);
-    let changed = fs::read_to_string(&config).unwrap().replace("zone-2", "zone-3");
-    fs::write(&config, changed).unwrap();
+    let config = servers.config(1);
+    let new_config = fs::read_to_string(&config).unwrap().replace("zone-2", "zone-3");
+    fs::write(&config, new_config).unwrap();
     for command in [&["server", "--config", &config], &["config", "check", &config]] {
-        let refused = fails(1, command);
+        let error = fails(1, command);
         assert!(
-            refused.contains("differs from the one that the node in") && refused.contains("first started with"),
-            "{refused}"
+            error.contains("differs from the one that the node in") && error.contains("first started with"),
+            "{error}"
         );
     }
 }

@@ -1,4 +1,7 @@
 //! Splitting and merging the shards of a bucket on request.
+//!
+//! A *shard* is a range of a bucket's keys whose rows are stored in one partition, and a *move* transfers a range
+//! between shards (`docs/operate/shards.md`).
 
 use std::path::Path;
 
@@ -47,11 +50,11 @@ fn objects_stay_readable_through_splits_and_merges() {
     let s3 = Endpoint::new(endpoints.lines().last().unwrap());
     let assert_intact = || {
         let listing = s3.send(&owner, "GET /photos?list-type=2", "").body;
-        let listed = listing
+        let listed_keys = listing
             .split("<Key>")
             .skip(1)
             .map(|rest| rest.split_once('<').unwrap().0);
-        assert_eq!(listed.collect::<Vec<_>>(), KEYS, "{listing}");
+        assert_eq!(listed_keys.collect::<Vec<_>>(), KEYS, "{listing}");
         for key in KEYS {
             assert_eq!(s3.send(&owner, &format!("GET /photos/{key}"), "").body, key);
         }
@@ -70,8 +73,11 @@ fn objects_stay_readable_through_splits_and_merges() {
         let report = &query("bucket show photos")["sharding"];
         column(report, "objects") == [2, 2] && column(report, "row_bytes").iter().all(|size| size.as_u64() > Some(0))
     });
-    let shown = run("bucket show photos");
-    assert!(shown.contains(r#""m\u{1b}""#) && !shown.contains('\u{1b}'), "{shown:?}");
+    let output = run("bucket show photos");
+    assert!(
+        output.contains(r#""m\u{1b}""#) && !output.contains('\u{1b}'),
+        "{output:?}"
+    );
     assert_intact();
 
     assert_fails("bucket split photos --at m\u{1b}", "a shard already starts at");

@@ -19,8 +19,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) fn trellis(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_trellis"));
     let inherited = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
-    let ours = inherited.filter(|name| name.starts_with("TRELLIS_"));
-    for name in ours.chain(["RUST_LOG", "XDG_DATA_HOME"].map(str::to_owned)) {
+    let own_variables = inherited.filter(|name| name.starts_with("TRELLIS_"));
+    for name in own_variables.chain(["RUST_LOG", "XDG_DATA_HOME"].map(str::to_owned)) {
         command.env_remove(name);
     }
     command.args(arguments);
@@ -90,12 +90,12 @@ impl Running {
     }
 
     /// Starts `trellis dev` on free ports, and waits until all its nodes are healthy.
-    pub(crate) fn dev(data: &Path, more: &[&str]) -> Self {
+    pub(crate) fn dev(data: &Path, options: &[&str]) -> Self {
         // The file from an earlier start must not be mistaken for the new one.
         let endpoints = data.join("endpoints.txt");
         let _ = std::fs::remove_file(&endpoints);
         let mut arguments = vec!["dev", "--s3", "127.0.0.1:0", "--data", text(data)];
-        arguments.extend(more);
+        arguments.extend(options);
         std::fs::create_dir_all(data).unwrap();
         let mut running = Running::start(&arguments, &data.join("dev.log"));
         running.wait_until("dev has written its endpoints", || endpoints.exists());
@@ -113,20 +113,20 @@ impl Running {
     }
 
     /// Polls a condition. Panics if the process exits or the timeout expires first.
-    pub(crate) fn wait_until(&mut self, what: &str, mut reached: impl FnMut() -> bool) {
+    pub(crate) fn wait_until(&mut self, description: &str, mut is_met: impl FnMut() -> bool) {
         for _ in 0..TIMEOUT.as_millis() / POLL_INTERVAL.as_millis() {
-            if reached() {
+            if is_met() {
                 return;
             }
             if let Some(status) = self.child.try_wait().unwrap() {
                 panic!(
-                    "waiting until {what}, the process exited with {status}:\n{}",
+                    "waiting until {description}, the process exited with {status}:\n{}",
                     self.log()
                 );
             }
             sleep(POLL_INTERVAL);
         }
-        panic!("{what}: not within {TIMEOUT:?}:\n{}", self.log());
+        panic!("{description}: not within {TIMEOUT:?}:\n{}", self.log());
     }
 
     /// The process ID.

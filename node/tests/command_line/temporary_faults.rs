@@ -20,7 +20,8 @@ struct Server {
 }
 
 impl Server {
-    /// Appends `settings` to a generated configuration, and runs the node through the command `wrapper`, if there is one.
+    /// Appends `settings` to a generated configuration, and runs the node through the command `wrapper`, if there is
+    /// one.
     fn start(home: &Path, settings: &str, wrapper: &[&str]) -> Self {
         let port = free_ports(3);
         let (s3, metrics) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 2));
@@ -61,15 +62,17 @@ impl Server {
     }
 
     fn wait_for_status(&mut self, verdict: &str, cause: &str) {
-        let what = format!("the status is {verdict}: {cause}");
+        let description = format!("the status is {verdict}: {cause}");
         self.process
-            .wait_until(&what, || has_status(&self.config, verdict, cause));
+            .wait_until(&description, || has_status(&self.config, verdict, cause));
     }
 
     /// The values of all series of a metric.
     fn metric(&self, name: &str) -> Vec<u64> {
-        let (_, all) = get(&self.metrics, "/metrics").unwrap();
-        let series = all.lines().filter(|line| line.split(['{', ' ']).next() == Some(name));
+        let (_, metrics) = get(&self.metrics, "/metrics").unwrap();
+        let series = metrics
+            .lines()
+            .filter(|line| line.split(['{', ' ']).next() == Some(name));
         series
             .map(|line| line.rsplit(' ').next().unwrap().parse().unwrap())
             .collect()
@@ -154,8 +157,8 @@ fn block_disk_that_is_read_only_or_out_of_inodes_is_reported_and_used_again() {
     fs::create_dir(&disk).unwrap();
     let script = r#"mount -t tmpfs -o size=1g,nr_inodes=10000 test "$0" && exec "$@""#;
     let wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", script, text(&disk)];
-    let mounted = Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").output();
-    if !mounted.is_ok_and(|output| output.status.success()) {
+    let probe = Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").output();
+    if !probe.is_ok_and(|output| output.status.success()) {
         eprintln!("not run: this machine does not allow mounts in a user namespace");
         return;
     }

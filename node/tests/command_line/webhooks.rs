@@ -65,27 +65,30 @@ fn operator_lists_and_drops_undeliverable_events() {
         workers.contains("webhook audit, bucket photos: 127.0.0.1") && !workers.contains("password"),
         "{workers}"
     );
-    let shown = status(&["--data", data]);
+    let status_output = status(&["--data", data]);
     assert!(
-        shown.contains("3 events queued") && shown.contains("failing for bucket photos"),
-        "{shown}"
+        status_output.contains("3 events queued") && status_output.contains("failing for bucket photos"),
+        "{status_output}"
     );
-    assert!(!shown.contains("password") && !running.log().contains("password"));
+    assert!(!status_output.contains("password") && !running.log().contains("password"));
 
-    let listed = ok(&["webhook", "events", "audit", "photos", "--data", data]);
-    assert!(listed.contains(r#"s3:ObjectCreated:Put  "a\u{1b}b""#), "{listed}");
+    let event_list = ok(&["webhook", "events", "audit", "photos", "--data", data]);
+    assert!(
+        event_list.contains(r#"s3:ObjectCreated:Put  "a\u{1b}b""#),
+        "{event_list}"
+    );
     let events = run_json(&["webhook", "events", "audit", "photos", "--json", "--data", data]);
     let drop = ["webhook", "drop", "audit", "photos", "--data", data];
-    let one = [&drop[..], &["--event", events[0]["id"].as_str().unwrap()]].concat();
+    let drop_one = [&drop[..], &["--event", events[0]["id"].as_str().unwrap()]].concat();
     assert!(fails(2, &drop).contains("--all"));
-    assert!(ok(&one).contains("dropped 1 event"));
-    assert!(fails(1, &one).contains("is not queued"));
+    assert!(ok(&drop_one).contains("dropped 1 event"));
+    assert!(fails(1, &drop_one).contains("is not queued"));
     assert_eq!(
         run_json(&[&drop[..], &["--all", "--json"]].concat()),
         json!({ "dropped": 2 })
     );
     let queues = run_json(&["webhook", "list", "--json", "--data", data]);
     assert_eq!(queues, json!([{ "name": "audit", "buckets": [] }]));
-    let unknown = fails(1, &["webhook", "events", "typo", "photos", "--data", data]);
-    assert!(unknown.contains("no webhook named \"typo\""), "{unknown}");
+    let error = fails(1, &["webhook", "events", "typo", "photos", "--data", data]);
+    assert!(error.contains("no webhook named \"typo\""), "{error}");
 }

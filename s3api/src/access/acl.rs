@@ -30,6 +30,7 @@ pub(crate) struct AclGrant {
     pub(crate) permission: Permission,
 }
 
+/// The callers that a grant applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Grantee {
     /// The owner of the bucket or object.
@@ -43,6 +44,7 @@ pub(crate) enum Grantee {
     Key(AccessKey),
 }
 
+/// An ACL permission. `Acp` stands for access control policy, which is the ACL itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Permission {
     Read,
@@ -57,7 +59,7 @@ const CANNED: [(&str, &[(Grantee, Permission)]); 8] = [
     ("private", &[]),
     ("bucket-owner-read", &[]),
     ("bucket-owner-full-control", &[]),
-    // For machine images, which AWS itself reads.
+    // AWS uses this ACL to read machine images. It grants nothing here.
     ("aws-exec-read", &[]),
     ("public-read", &[(Grantee::AllUsers, Permission::Read)]),
     (
@@ -93,9 +95,9 @@ impl Acl {
 
     /// The canned ACL with this name. The comparison must be case-sensitive, as it is in policy conditions.
     pub(crate) fn canned(name: &str) -> Option<Acl> {
-        let (name, others) = CANNED.iter().find(|(known, _)| *known == name)?;
-        let others = others.iter().cloned();
-        let mut grants: Vec<AclGrant> = others
+        let (name, other_grants) = CANNED.iter().find(|(canned_name, _)| *canned_name == name)?;
+        let other_grants = other_grants.iter().cloned();
+        let mut grants: Vec<AclGrant> = other_grants
             .map(|(grantee, permission)| AclGrant { grantee, permission })
             .collect();
         grants.append(&mut Acl::private().grants);
@@ -107,7 +109,7 @@ impl Acl {
     }
 
     /// An ACL with these grants. Groups come first, as in canned ACLs; the order has no effect.
-    pub(crate) fn of(mut grants: Vec<AclGrant>) -> Acl {
+    pub(crate) fn from_grants(mut grants: Vec<AclGrant>) -> Acl {
         grants.sort_by_key(|grant| matches!(grant.grantee, Grantee::Owner | Grantee::Key(_)));
         Acl {
             grants,
@@ -138,7 +140,7 @@ impl Acl {
                 permission: Permission::parse(permission)?,
             })
         });
-        grants.collect::<Option<_>>().map(Acl::of)
+        grants.collect::<Option<_>>().map(Acl::from_grants)
     }
 
     /// The stored form of the ACL.
@@ -187,7 +189,7 @@ impl Acl {
         self.canned.is_none_or(|canned| canned == "bucket-owner-full-control") && self.is_private(owner)
     }
 
-    /// Whether it grants a permission to all users, or to all authenticated users.
+    /// Whether the ACL grants a permission to all users, or to all authenticated users.
     pub(crate) fn is_public(&self) -> bool {
         let mut grants = self.grants.iter();
         grants.any(|grant| matches!(grant.grantee, Grantee::AllUsers | Grantee::AuthenticatedUsers))
@@ -287,14 +289,14 @@ mod tests {
             grant(Grantee::AllUsers, Permission::Read),
             grant(Grantee::LogDelivery, Permission::Write),
         ];
-        for acl in [Acl::of(grants), Acl::of(Vec::new()), Acl::private()] {
+        for acl in [Acl::from_grants(grants), Acl::from_grants(Vec::new()), Acl::private()] {
             assert_eq!(Acl::parse(&acl.to_text()), Some(acl));
         }
-        let of_anna = Acl {
+        let owned_by_anna = Acl {
             owner: Some(AccessKey("anna;private".to_owned())),
             ..Acl::private()
         };
-        assert_eq!(Acl::parse(&of_anna.to_text()), Some(of_anna));
+        assert_eq!(Acl::parse(&owned_by_anna.to_text()), Some(owned_by_anna));
         for (name, _) in CANNED {
             assert_eq!(Acl::parse(name).map(|acl| acl.to_text()).as_deref(), Some(name));
         }
@@ -331,15 +333,18 @@ mod tests {
                 .unwrap()
                 .allows(&key, "GetObject", true, true)
         );
-        let of_key = Acl {
+        let owned_by_key = Acl {
             owner: Some(AccessKey("k".to_owned())),
             ..Acl::private()
         };
         let other = Caller::Key(AccessKey("other".to_owned()));
         for action in ["GetObject", "GetObjectAcl", "PutObjectAcl"] {
-            assert!(of_key.allows(&key, action, true, true));
-            assert!(!of_key.allows(&other, action, true, true) && !of_key.allows(&anonymous, action, true, true));
+            assert!(owned_by_key.allows(&key, action, true, true));
+            assert!(
+                !owned_by_key.allows(&other, action, true, true)
+                    && !owned_by_key.allows(&anonymous, action, true, true)
+            );
         }
-        assert!(!of_key.allows(&key, "DeleteObject", true, false));
+        assert!(!owned_by_key.allows(&key, "DeleteObject", true, false));
     }
 }

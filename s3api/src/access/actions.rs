@@ -5,13 +5,13 @@ use super::pattern::{Case, Pattern, Wildcards};
 
 /// The kind of resource that an action applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Subject {
+pub(super) enum ResourceKind {
     Bucket,
     Object,
 }
 
 /// Actions on objects. AWS has a few more, for features that do not exist here.
-const ON_OBJECTS: &[&str] = &[
+const OBJECT_ACTIONS: &[&str] = &[
     "AbortMultipartUpload",
     "BypassGovernanceRetention",
     "DeleteObject",
@@ -58,7 +58,7 @@ const ON_OBJECTS: &[&str] = &[
 ];
 
 /// Actions on buckets.
-const ON_BUCKETS: &[&str] = &[
+const BUCKET_ACTIONS: &[&str] = &[
     "CreateBucket",
     "CreateBucketMetadataConfiguration",
     "CreateBucketMetadataTableConfiguration",
@@ -122,8 +122,8 @@ const ON_BUCKETS: &[&str] = &[
     "UpdateBucketMetadataJournalTableConfiguration",
 ];
 
-/// Actions that MinIO accepts in a bucket policy and AWS does not. The first two also decide the operations of the same name.
-/// The others have no effect here: the operation does not exist, or is not about one bucket.
+/// Actions that MinIO accepts in a bucket policy and AWS does not. The first two also decide the operations of the same
+/// name. The others have no effect here: the operation does not exist, or is not about one bucket.
 const MINIO_ACTIONS: &[&str] = &[
     "DeleteBucketCors",
     "HeadBucket",
@@ -135,8 +135,8 @@ const MINIO_ACTIONS: &[&str] = &[
     "ResetBucketReplicationState",
 ];
 
-/// Operations whose action has another name.
-const RENAMED: &[(&str, &str)] = &[
+/// The operations whose action has a different name, as pairs of an operation and its action.
+const OPERATION_ACTIONS: &[(&str, &str)] = &[
     ("CompleteMultipartUpload", "PutObject"),
     ("CopyObject", "PutObject"),
     ("CreateMultipartUpload", "PutObject"),
@@ -226,9 +226,9 @@ pub(super) const VERSIONED_ANNOTATIONS: &[(&str, &str)] = &[
     ("PutObjectAnnotation", "PutObjectVersionAnnotation"),
 ];
 
-/// The action of an operation.
-pub(crate) fn of_operation(operation: &'static str) -> &'static str {
-    renamed(RENAMED, operation)
+/// The action that an operation requires.
+pub(crate) fn for_operation(operation: &'static str) -> &'static str {
+    translate(OPERATION_ACTIONS, operation)
 }
 
 /// Whether MinIO has an action with the name of this operation.
@@ -236,18 +236,19 @@ pub(crate) fn is_minio_action(operation: &str) -> bool {
     MINIO_ACTIONS.contains(&operation)
 }
 
-/// The action on a version of an object that corresponds to one on the current version.
-pub(crate) fn of_version(action: &'static str) -> &'static str {
-    renamed(VERSIONED_ANNOTATIONS, renamed(VERSIONED, action))
+/// The action that replaces `action` when the request names a version.
+pub(crate) fn for_version(action: &'static str) -> &'static str {
+    translate(VERSIONED_ANNOTATIONS, translate(VERSIONED, action))
 }
 
-fn renamed(names: &[(&'static str, &'static str)], name: &'static str) -> &'static str {
-    let found = names.iter().find(|(known, _)| *known == name);
-    found.map_or(name, |(_, other)| other)
+/// Looks up `name` in a table of pairs. A name without an entry is returned unchanged.
+fn translate(names: &[(&'static str, &'static str)], name: &'static str) -> &'static str {
+    let found = names.iter().find(|(from, _)| *from == name);
+    found.map_or(name, |(_, to)| to)
 }
 
 /// Expands an action in a policy, such as `s3:GetObject`, `s3:Get*` or `*`.
-pub(super) fn expand(text: &str) -> Result<Vec<(&'static str, Subject)>, String> {
+pub(super) fn expand(text: &str) -> Result<Vec<(&'static str, ResourceKind)>, String> {
     let invalid = || format!("\"{text}\" is not an S3 action on buckets or objects");
     let name = match text.split_once(':') {
         Some((service, name)) if service.eq_ignore_ascii_case("s3") => name,
@@ -255,28 +256,33 @@ pub(super) fn expand(text: &str) -> Result<Vec<(&'static str, Subject)>, String>
         Some(_) | None => return Err(invalid()),
     };
     let pattern = Pattern::parse(name, Wildcards::Yes)?;
-    let objects = ON_OBJECTS.iter().map(|name| (*name, Subject::Object));
-    let all = objects.chain(ON_BUCKETS.iter().map(|name| (*name, Subject::Bucket)));
-    let found: Vec<_> = all
+    let objects = OBJECT_ACTIONS.iter().map(|name| (*name, ResourceKind::Object));
+    let all = objects.chain(BUCKET_ACTIONS.iter().map(|name| (*name, ResourceKind::Bucket)));
+    let matching: Vec<_> = all
         .filter(|(name, _)| pattern.matches(name, Case::Ignored, &Anonymous))
         .collect();
-    if found.is_empty() { Err(invalid()) } else { Ok(found) }
+    if matching.is_empty() {
+        Err(invalid())
+    } else {
+        Ok(matching)
+    }
 }
 
-/// The action of MinIO that `text` names. Wildcards never include one, so they keep the meaning that they have on AWS.
-pub(super) fn of_minio(text: &str) -> Option<&'static str> {
+/// The MinIO-only action that `text` names. Wildcards never match such an action, so that they keep the meaning that
+/// they have on AWS.
+pub(super) fn minio_action(text: &str) -> Option<&'static str> {
     let (_, name) = text
         .split_once(':')
         .filter(|(service, _)| service.eq_ignore_ascii_case("s3"))?;
     MINIO_ACTIONS
         .iter()
         .copied()
-        .find(|known| known.eq_ignore_ascii_case(name))
+        .find(|action| action.eq_ignore_ascii_case(name))
 }
 
 /// Every action on buckets and objects, without those of MinIO.
 pub(super) fn all() -> impl Iterator<Item = &'static str> {
-    ON_OBJECTS.iter().chain(ON_BUCKETS).copied()
+    OBJECT_ACTIONS.iter().chain(BUCKET_ACTIONS).copied()
 }
 
 #[cfg(test)]
@@ -287,12 +293,15 @@ mod tests {
     #[test]
     fn every_operation_has_an_action() {
         for row in TABLE.iter().filter(|row| row.name != "ListBuckets") {
-            let action = of_operation(row.name);
-            let known = ON_OBJECTS.contains(&action) || ON_BUCKETS.contains(&action);
-            assert!(known, "{} needs {action}", row.name);
+            let action = for_operation(row.name);
+            let is_known = OBJECT_ACTIONS.contains(&action) || BUCKET_ACTIONS.contains(&action);
+            assert!(is_known, "{} needs {action}", row.name);
         }
-        for (name, other) in VERSIONED.iter().chain(VERSIONED_ANNOTATIONS) {
-            assert!(ON_OBJECTS.contains(name) && ON_OBJECTS.contains(other), "{name}");
+        for (name, version_action) in VERSIONED.iter().chain(VERSIONED_ANNOTATIONS) {
+            assert!(
+                OBJECT_ACTIONS.contains(name) && OBJECT_ACTIONS.contains(version_action),
+                "{name}"
+            );
         }
     }
 
@@ -301,7 +310,10 @@ mod tests {
         let names = |text| expand(text).map(|found| found.into_iter().map(|(name, _)| name).collect::<Vec<_>>());
         assert_eq!(names("S3:getobject"), Ok(vec!["GetObject"]));
         assert_eq!(names("s3:ListBucket?ersions"), Ok(vec!["ListBucketVersions"]));
-        assert_eq!(names("s3:*").unwrap().len(), ON_OBJECTS.len() + ON_BUCKETS.len());
+        assert_eq!(
+            names("s3:*").unwrap().len(),
+            OBJECT_ACTIONS.len() + BUCKET_ACTIONS.len()
+        );
         assert_eq!(names("*"), names("s3:*"));
         for invalid in ["s3:GetObjekt", "GetObject", "ec2:*", "s3:", "", "s3:ListAllMyBuckets"] {
             assert!(names(invalid).is_err(), "{invalid}");

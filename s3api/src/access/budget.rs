@@ -1,7 +1,7 @@
 //! Limits on the CPU time of policy evaluation.
 //!
-//! Work is counted in steps, where one step is about one character comparison. A request that exceeds a limit is denied,
-//! because the statement that was not evaluated could be a `Deny`.
+//! Work is counted in steps, where one step is about one character comparison. A request that exceeds a limit is
+//! denied, because the statement that was not evaluated could be a `Deny`.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -35,12 +35,12 @@ struct Progress {
     results: BTreeMap<ConditionId, bool>,
 }
 
-/// The facts of a request for one decision, which counts the steps that it takes.
+/// Wraps the facts of a request for one decision, and counts the steps that the decision takes.
 pub(super) struct Meter<'f> {
     facts: &'f dyn Facts,
     allowed_steps: usize,
-    /// `None` once a limit was exceeded.
-    left_steps: Cell<Option<usize>>,
+    /// The steps that remain, or `None` once a limit was exceeded.
+    remaining_steps: Cell<Option<usize>>,
     hides_existing_tags: Cell<bool>,
 }
 
@@ -52,19 +52,21 @@ impl Evaluation {
 
 impl<'f> Meter<'f> {
     pub(super) fn new(facts: &'f dyn Facts) -> Meter<'f> {
-        let spent = facts.evaluation().map_or(0, |shared| shared.progress().spent_steps);
-        let allowed_steps = REQUEST_MAX_STEPS.saturating_sub(spent).min(DECISION_MAX_STEPS);
+        let spent_steps = facts
+            .evaluation()
+            .map_or(0, |evaluation| evaluation.progress().spent_steps);
+        let allowed_steps = REQUEST_MAX_STEPS.saturating_sub(spent_steps).min(DECISION_MAX_STEPS);
         Meter {
             facts,
             allowed_steps,
-            left_steps: Cell::new(Some(allowed_steps)),
+            remaining_steps: Cell::new(Some(allowed_steps)),
             hides_existing_tags: Cell::new(false),
         }
     }
 
     /// Whether a limit was exceeded. Every result since then is meaningless.
     pub(super) fn is_exceeded(&self) -> bool {
-        self.left_steps.get().is_none()
+        self.remaining_steps.get().is_none()
     }
 
     /// Sets whether `s3:ExistingObjectTag` is absent for the statement that is evaluated next.
@@ -74,28 +76,29 @@ impl<'f> Meter<'f> {
 
     /// The result of a condition that is the same for every object, evaluated once for the request.
     pub(super) fn cached(&self, id: ConditionId, evaluate: impl FnOnce() -> bool) -> bool {
-        let Some(shared) = self.facts.evaluation() else {
+        let Some(evaluation) = self.facts.evaluation() else {
             return evaluate();
         };
-        if let Some(result) = shared.progress().results.get(&id) {
+        if let Some(result) = evaluation.progress().results.get(&id) {
             return *result;
         }
         let result = evaluate();
         if !self.is_exceeded() {
-            shared.progress().results.insert(id, result);
+            evaluation.progress().results.insert(id, result);
         }
         result
     }
 }
 
-/// Adds the steps to those of the request. After a decision that exceeded a limit, all later ones fail immediately.
+/// Adds the decision's steps to those of the request. After a decision that exceeded a limit, all later ones fail
+/// immediately.
 impl Drop for Meter<'_> {
     fn drop(&mut self) {
-        if let Some(shared) = self.facts.evaluation() {
-            let left = self.left_steps.get();
-            let spent = left.map_or(REQUEST_MAX_STEPS, |left| self.allowed_steps - left);
-            let mut progress = shared.progress();
-            progress.spent_steps = progress.spent_steps.saturating_add(spent);
+        if let Some(evaluation) = self.facts.evaluation() {
+            let remaining = self.remaining_steps.get();
+            let spent_steps = remaining.map_or(REQUEST_MAX_STEPS, |remaining| self.allowed_steps - remaining);
+            let mut progress = evaluation.progress();
+            progress.spent_steps = progress.spent_steps.saturating_add(spent_steps);
         }
     }
 }
@@ -107,7 +110,7 @@ impl Facts for Meter<'_> {
         }
         let values = self.facts.values(key);
         if values.iter().any(|value| value.len() > VALUE_MAX_BYTES) {
-            self.left_steps.set(None);
+            self.remaining_steps.set(None);
         }
         match self.spend(LOOKUP_STEPS + values.iter().map(|value| value.len()).sum::<usize>()) {
             true => values,
@@ -116,8 +119,11 @@ impl Facts for Meter<'_> {
     }
 
     fn spend(&self, steps: usize) -> bool {
-        let left = self.left_steps.get().and_then(|left| left.checked_sub(steps));
-        self.left_steps.set(left);
-        left.is_some()
+        let remaining = self
+            .remaining_steps
+            .get()
+            .and_then(|remaining| remaining.checked_sub(steps));
+        self.remaining_steps.set(remaining);
+        remaining.is_some()
     }
 }

@@ -20,13 +20,15 @@ pub(super) struct Condition {
     /// `…Not…`: the condition holds if no value matches.
     negated: bool,
     comparison: Comparison,
-    /// The encryption keys or source buckets that its values name without wildcards.
+    /// The encryption keys or source buckets that the condition's values name without wildcards.
     names: Vec<String>,
-    /// Whether its result can differ between the objects of one request.
+    /// Whether the condition's result can differ between the objects of one request.
     pub(super) varies_by_object: bool,
-    /// Whether it compares a count with a value that is not written as an integer, such as `1.095` for 1,095 days.
+    /// Whether the condition compares a count with a value that is not written as an integer, such as `1.095` for 1,095
+    /// days.
     pub(super) has_fractional_count: bool,
-    /// An unquoted number that it compares as text, such as `2024.10`, which earlier versions read as `2024.1`.
+    /// An unquoted number that the condition compares as text, such as `2024.10`, which earlier versions read as
+    /// `2024.1`.
     pub(super) ambiguous_number: Option<String>,
 }
 
@@ -34,7 +36,7 @@ pub(super) struct Condition {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SetOperator {
     /// No set operator: the key has at most one value.
-    One,
+    Single,
     /// `ForAnyValue:`
     Any,
     /// `ForAllValues:`, which also holds if there are no values.
@@ -79,14 +81,14 @@ impl Condition {
             .filter(|values| !values.is_empty())
             .ok_or("the value must be a string or a non-empty array of strings")?;
         // Both clients and policies write the source of a copy with or without a leading slash.
-        let is_source = key.source() == Some(Source::Header(COPY_SOURCE));
-        let bare = values
+        let is_copy_source = key.source() == Some(Source::Header(COPY_SOURCE));
+        let without_slash = values
             .iter()
-            .map(|value| value.strip_prefix('/').filter(|_| is_source).unwrap_or(value));
-        let is_caller = key.source() == Some(Source::CallerArn);
-        let values: Vec<String> = bare
+            .map(|value| value.strip_prefix('/').filter(|_| is_copy_source).unwrap_or(value));
+        let is_caller_arn = key.source() == Some(Source::CallerArn);
+        let values: Vec<String> = without_slash
             .map(|value| {
-                if is_caller {
+                if is_caller_arn {
                     without_account(value)
                 } else {
                     value.to_owned()
@@ -95,7 +97,7 @@ impl Condition {
             .collect();
         let values: Vec<&str> = values.iter().map(String::as_str).collect();
         let (set, name) = match operator.split_once(':') {
-            None => (SetOperator::One, operator),
+            None => (SetOperator::Single, operator),
             Some(("ForAnyValue", name)) => (SetOperator::Any, name),
             Some(("ForAllValues", name)) => (SetOperator::All, name),
             Some((other, _)) => {
@@ -104,7 +106,7 @@ impl Condition {
                 ));
             }
         };
-        if key.has_many() && set == SetOperator::One && name != "Null" {
+        if key.is_multivalued() && set == SetOperator::Single && name != "Null" {
             return Err(
                 "the key can have several values, so the operator needs \"ForAnyValue:\" or \"ForAllValues:\"".into(),
             );
@@ -139,24 +141,24 @@ impl Condition {
         Ok(condition)
     }
 
-    /// The key whose values it compares.
+    /// The key whose values the condition compares.
     pub(super) fn key(&self) -> &Key {
         &self.key
     }
 
-    /// The buckets that it names as the source of a copy.
+    /// The buckets that the condition names as the source of a copy.
     pub(super) fn source_buckets(&self) -> impl Iterator<Item = &str> {
         let is_source = self.key.source() == Some(Source::Header(COPY_SOURCE));
         self.names.iter().map(String::as_str).filter(move |_| is_source)
     }
 
-    /// Whether it fails for every anonymous request.
+    /// Whether the condition fails for every anonymous request.
     pub(super) fn excludes_anonymous(&self) -> bool {
-        let is_known = |key: &Key| key.needs_signature() || key.source() == Some(Source::CallerKind);
-        self.keys().all(is_known) && !self.holds(&Anonymous)
+        let is_known_for_anonymous = |key: &Key| key.needs_signature() || key.source() == Some(Source::CallerKind);
+        self.keys().all(is_known_for_anonymous) && !self.holds(&Anonymous)
     }
 
-    /// The condition keys that it depends on, including those in policy variables.
+    /// The condition keys that the condition depends on, including those in policy variables.
     pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
         let patterns: Vec<&Pattern> = match &self.comparison {
             Comparison::Text(patterns, _) => patterns.iter().collect(),
@@ -171,6 +173,7 @@ impl Condition {
         std::iter::once(&self.key).chain(in_values)
     }
 
+    /// Whether the request satisfies the condition.
     pub(super) fn holds(&self, facts: &dyn Facts) -> bool {
         let values = facts.values(&self.key);
         if let Comparison::Null(expected) = &self.comparison {
@@ -179,7 +182,7 @@ impl Condition {
         if values.is_empty() {
             return self.if_exists
                 || match self.set {
-                    SetOperator::One => self.negated,
+                    SetOperator::Single => self.negated,
                     SetOperator::Any => false,
                     SetOperator::All => true,
                 };
@@ -189,7 +192,7 @@ impl Condition {
         }
         let mut results = values.iter().map(|value| self.matches(value, facts) != self.negated);
         match self.set {
-            SetOperator::One | SetOperator::All => results.all(|is_match| is_match),
+            SetOperator::Single | SetOperator::All => results.all(|is_match| is_match),
             SetOperator::Any => results.any(|is_match| is_match),
         }
     }
@@ -201,8 +204,8 @@ impl Condition {
         self.comparison.matches(value, facts) || is_same_key()
     }
 
-    /// Whether it restricts a statement to specific networks or access keys, so that AWS does not consider the
-    /// statement public.
+    /// Whether the condition restricts a statement to specific networks or access keys, so that AWS does not consider
+    /// the statement public.
     pub(super) fn is_narrow(&self) -> bool {
         let Some(source) = self.key.source() else {
             return false;
@@ -224,7 +227,7 @@ impl Condition {
 /// Parses an operator and its values. Returns whether the operator is negated, and its comparison.
 fn parse_comparison(operator: &str, values: &[&str]) -> Result<(bool, Comparison), String> {
     let unknown = || format!("\"{operator}\" is not a condition operator");
-    let texts = |wildcards, case| Ok::<Comparison, String>(Comparison::Text(patterns(values, wildcards)?, case));
+    let texts = |wildcards, case| Ok::<Comparison, String>(Comparison::Text(parse_patterns(values, wildcards)?, case));
     Ok(match operator {
         "StringEquals" => (false, texts(Wildcards::No, Case::Sensitive)?),
         "StringNotEquals" => (true, texts(Wildcards::No, Case::Sensitive)?),
@@ -232,14 +235,17 @@ fn parse_comparison(operator: &str, values: &[&str]) -> Result<(bool, Comparison
         "StringNotEqualsIgnoreCase" => (true, texts(Wildcards::No, Case::Ignored)?),
         "StringLike" => (false, texts(Wildcards::Yes, Case::Sensitive)?),
         "StringNotLike" => (true, texts(Wildcards::Yes, Case::Sensitive)?),
-        "ArnEquals" | "ArnLike" => (false, Comparison::Arn(parsed(values, arn)?)),
-        "ArnNotEquals" | "ArnNotLike" => (true, Comparison::Arn(parsed(values, arn)?)),
-        "Bool" => (false, Comparison::Bool(parsed(values, parse_bool)?)),
-        "Null" => (false, Comparison::Null(parsed(values, parse_bool)?)),
-        "IpAddress" => (false, Comparison::Address(parsed(values, |text| text.parse().ok())?)),
-        "NotIpAddress" => (true, Comparison::Address(parsed(values, |text| text.parse().ok())?)),
+        "ArnEquals" | "ArnLike" => (false, Comparison::Arn(parse_each(values, parse_arn)?)),
+        "ArnNotEquals" | "ArnNotLike" => (true, Comparison::Arn(parse_each(values, parse_arn)?)),
+        "Bool" => (false, Comparison::Bool(parse_each(values, parse_bool)?)),
+        "Null" => (false, Comparison::Null(parse_each(values, parse_bool)?)),
+        "IpAddress" => (
+            false,
+            Comparison::Address(parse_each(values, |text| text.parse().ok())?),
+        ),
+        "NotIpAddress" => (true, Comparison::Address(parse_each(values, |text| text.parse().ok())?)),
         _ => {
-            let (number, order) = match (operator.strip_prefix("Numeric"), operator.strip_prefix("Date")) {
+            let (is_numeric, order) = match (operator.strip_prefix("Numeric"), operator.strip_prefix("Date")) {
                 (Some(order), _) => (true, order),
                 (None, Some(order)) => (false, order),
                 (None, None) => return Err(unknown()),
@@ -253,27 +259,28 @@ fn parse_comparison(operator: &str, values: &[&str]) -> Result<(bool, Comparison
                 "GreaterThanEquals" => (false, Order::GreaterOrEqual),
                 _ => return Err(unknown()),
             };
-            let comparison = match number {
-                true => Comparison::Number(order, parsed(values, parse_number)?),
-                false => Comparison::Date(order, parsed(values, parse_time)?),
+            let comparison = match is_numeric {
+                true => Comparison::Number(order, parse_each(values, parse_number)?),
+                false => Comparison::Date(order, parse_each(values, parse_time)?),
             };
             (negated, comparison)
         }
     })
 }
 
-fn patterns(values: &[&str], wildcards: Wildcards) -> Result<Vec<Pattern>, String> {
+fn parse_patterns(values: &[&str], wildcards: Wildcards) -> Result<Vec<Pattern>, String> {
     values.iter().map(|value| Pattern::parse(value, wildcards)).collect()
 }
 
-fn parsed<T>(values: &[&str], parse: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, String> {
-    let one = |value: &&str| parse(value).ok_or_else(|| format!("\"{value}\" is not a valid value for this operator"));
-    values.iter().map(one).collect()
+fn parse_each<T>(values: &[&str], parse: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, String> {
+    let parse_value =
+        |value: &&str| parse(value).ok_or_else(|| format!("\"{value}\" is not a valid value for this operator"));
+    values.iter().map(parse_value).collect()
 }
 
 fn parse_bool(text: &str) -> Option<bool> {
-    let is = |expected: &str| text.eq_ignore_ascii_case(expected);
-    (is("true") || is("false")).then(|| is("true"))
+    let equals = |expected: &str| text.eq_ignore_ascii_case(expected);
+    (equals("true") || equals("false")).then(|| equals("true"))
 }
 
 fn parse_number(text: &str) -> Option<f64> {
@@ -290,7 +297,7 @@ fn encryption_key_name(id: &str) -> String {
     method.key_name().unwrap_or(id).to_owned()
 }
 
-fn arn(text: &str) -> Option<Vec<Pattern>> {
+fn parse_arn(text: &str) -> Option<Vec<Pattern>> {
     let text = if text == "*" { "arn:*:*:*:*:*" } else { text };
     let parts: Vec<&str> = text.splitn(ARN_PARTS, ':').collect();
     let parts = Some(parts).filter(|parts| parts.len() == ARN_PARTS && parts.first() == Some(&"arn"))?;
@@ -334,14 +341,14 @@ impl Comparison {
 
     fn matches(&self, value: &str, facts: &dyn Facts) -> bool {
         match self {
-            Comparison::Text(patterns, case) => patterns.iter().any(|one| one.matches(value, *case, facts)),
+            Comparison::Text(patterns, case) => patterns.iter().any(|pattern| pattern.matches(value, *case, facts)),
             Comparison::Arn(arns) => arns.iter().any(|parts| {
                 if !facts.spend(value.len()) {
                     return false;
                 }
-                let mut found = value.splitn(ARN_PARTS, ':');
+                let mut value_parts = value.splitn(ARN_PARTS, ':');
                 let is_match = |part: &Pattern| {
-                    let text = found.next();
+                    let text = value_parts.next();
                     text.is_some_and(|text| part.matches(text, Case::Sensitive, facts))
                 };
                 parts.iter().all(is_match)

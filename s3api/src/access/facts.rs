@@ -1,4 +1,5 @@
-//! Condition keys: the properties of a request that a policy can test.
+//! Condition keys: the properties of a request that a policy can test. Their values for one request are called its
+//! *facts*.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -98,7 +99,7 @@ pub(crate) enum Source {
     /// A query parameter.
     Parameter(&'static str),
     /// `REST-HEADER`, `REST-QUERY-STRING` or `POST`.
-    SignaturePlace,
+    AuthType,
     /// `AWS4-HMAC-SHA256` or `AWS`.
     SignatureVersion,
     /// The age of the signature in milliseconds.
@@ -127,7 +128,7 @@ const fn key_for(name: &'static str, kind: Kind, source: Source, actions: Action
     }
 }
 
-/// A key that is named `s3:` and its header.
+/// A key whose name is `s3:` followed by the name of the header that holds its value.
 const fn header(name: &'static str, actions: Actions) -> KnownKey {
     key_for(name, Kind::Text, Source::Header(name.split_at("s3:".len()).1), actions)
 }
@@ -147,7 +148,8 @@ const ACL_WRITES: Actions = &[
 ];
 const TAG_WRITES: Actions = &["PutObject", "PutObjectTagging", "PutObjectVersionTagging"];
 const RETENTION_WRITES: Actions = &["PutObject", "PutObjectRetention"];
-/// It includes the plain actions on annotations, because a `Deny` of those also covers versions.
+/// The actions on versions. The list includes the unversioned actions on annotations, because a `Deny` of those also
+/// covers versions.
 const ON_VERSIONS: Actions = &[
     "DeleteObjectAnnotation",
     "DeleteObjectVersion",
@@ -210,7 +212,7 @@ pub(crate) const KEYS: &[KnownKey] = &[
     key("aws:Referer", Kind::Text, Source::Header("referer")),
     key("aws:UserAgent", Kind::Text, Source::Header("user-agent")),
     key("s3:TlsVersion", Kind::Number, Source::TlsVersion),
-    key("s3:authType", Kind::Text, Source::SignaturePlace),
+    key("s3:authType", Kind::Text, Source::AuthType),
     key("s3:signatureAge", Kind::Number, Source::SignatureAge),
     key("s3:signatureversion", Kind::Text, Source::SignatureVersion),
     header("s3:x-amz-content-sha256", &[]),
@@ -266,9 +268,9 @@ const REQUEST_TAG: &str = "s3:RequestObjectTag/";
 impl Key {
     /// Parses a condition key. Its name is case-insensitive, except for the key of a tag.
     pub(super) fn parse(name: &str) -> Result<Key, String> {
-        let tag = |start: &str| {
-            let (found, tag) = name.split_at_checked(start.len())?;
-            (found.eq_ignore_ascii_case(start) && !tag.is_empty()).then(|| tag.to_owned())
+        let tag = |prefix: &str| {
+            let (actual_prefix, tag) = name.split_at_checked(prefix.len())?;
+            (actual_prefix.eq_ignore_ascii_case(prefix) && !tag.is_empty()).then(|| tag.to_owned())
         };
         if let Some(tag) = tag(EXISTING_TAG) {
             return Ok(Key::ExistingTag(tag));
@@ -276,8 +278,8 @@ impl Key {
         if let Some(tag) = tag(REQUEST_TAG) {
             return Ok(Key::RequestTag(tag));
         }
-        let known = KEYS.iter().find(|key| key.name.eq_ignore_ascii_case(name));
-        known
+        let known_key = KEYS.iter().find(|key| key.name.eq_ignore_ascii_case(name));
+        known_key
             .map(Key::Known)
             .ok_or_else(|| format!("\"{name}\" is not a supported condition key"))
     }
@@ -290,11 +292,11 @@ impl Key {
     }
 
     /// Whether the key can have several values in one request.
-    pub(super) fn has_many(&self) -> bool {
+    pub(super) fn is_multivalued(&self) -> bool {
         self.kind() == Kind::Texts
     }
 
-    /// Where its values come from, unless it is the value of a tag.
+    /// Where the key's values come from, unless it is the value of a tag.
     pub(super) fn source(&self) -> Option<Source> {
         match self {
             Key::Known(key) => Some(key.source),
@@ -316,38 +318,36 @@ impl Key {
         self.actions().is_empty() || self.actions().contains(&action)
     }
 
-    /// Whether its values are different names for one thing, so that a comparison succeeds if it does for any of them.
+    /// Whether the key's values are different names for one thing, so that a comparison succeeds if it does for any of
+    /// them.
     pub(super) fn has_aliases(&self) -> bool {
         self.uses_caller_name() || self.source() == Some(Source::Header(COPY_SOURCE))
     }
 
-    /// Whether its values include the name of the access key.
+    /// Whether the key's values include the name of the access key.
     pub(super) fn uses_caller_name(&self) -> bool {
         matches!(self.source(), Some(Source::CallerName | Source::CallerArn))
     }
 
-    /// Whether it is absent from every anonymous request.
+    /// Whether the key is absent from every anonymous request.
     pub(super) fn needs_signature(&self) -> bool {
-        use Source::{Caller, SignatureAge, SignaturePlace, SignatureVersion};
-        let is_signed = matches!(
-            self.source(),
-            Some(Caller | SignatureAge | SignaturePlace | SignatureVersion)
-        );
+        use Source::{AuthType, Caller, SignatureAge, SignatureVersion};
+        let is_signed = matches!(self.source(), Some(Caller | SignatureAge | AuthType | SignatureVersion));
         is_signed || self.uses_caller_name()
     }
 
-    /// Whether its values can differ between the objects of one request.
+    /// Whether the key's values can differ between the objects of one request.
     pub(super) fn varies_by_object(&self) -> bool {
         let in_entry = matches!(self.source(), Some(Source::Parameter(_) | Source::Header(IF_MATCH)));
         in_entry || matches!(self, Key::ExistingTag(_))
     }
 
-    /// Whether it is about the tags that the request sets.
+    /// Whether the key is about the tags that the request sets.
     pub(crate) fn is_request_tag(&self) -> bool {
         matches!(self, Key::RequestTag(_)) || self.source() == Some(Source::TagNames)
     }
 
-    /// Whether it is about the retention or the legal hold that the request sets.
+    /// Whether the key is about the retention or the legal hold that the request sets.
     pub(super) fn is_request_lock(&self) -> bool {
         matches!(
             self.source(),
@@ -355,7 +355,7 @@ impl Key {
         )
     }
 
-    /// Whether the parts of a multipart upload take its values from the request that created the upload.
+    /// Whether the parts of a multipart upload inherit the key's values from the request that created the upload.
     pub(super) fn is_inherited_by_parts(&self) -> bool {
         self.is_request_tag()
             || self.is_request_lock()
@@ -382,14 +382,14 @@ pub(super) mod tests {
     pub(crate) struct TestFacts(Vec<(String, Vec<String>)>);
 
     impl TestFacts {
-        pub(crate) fn of(facts: &[(&str, &[&str])]) -> TestFacts {
-            let own = |(name, values): &(&str, &[&str])| {
+        pub(crate) fn new(facts: &[(&str, &[&str])]) -> TestFacts {
+            let to_owned = |(name, values): &(&str, &[&str])| {
                 (
                     (*name).to_owned(),
                     values.iter().map(|value| (*value).to_owned()).collect(),
                 )
             };
-            TestFacts(facts.iter().map(own).collect())
+            TestFacts(facts.iter().map(to_owned).collect())
         }
     }
 

@@ -18,7 +18,7 @@ pub(crate) enum Json {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Float {
     /// The spelling in the document, such as `2024.10`. Only [`Json::read`] preserves it.
-    written: String,
+    spelling: String,
     /// The shortest spelling of the value, such as `2024.1`.
     value: String,
 }
@@ -36,7 +36,7 @@ impl Json {
     fn restore_spellings(&mut self, spellings: &mut impl Iterator<Item = String>) {
         match self {
             Json::Text(_) => {}
-            Json::Float(float) => float.written = spellings.next().unwrap_or_else(|| float.value.clone()),
+            Json::Float(float) => float.spelling = spellings.next().unwrap_or_else(|| float.value.clone()),
             Json::List(items) => items.iter_mut().for_each(|item| item.restore_spellings(spellings)),
             Json::Map(members) => members
                 .iter_mut()
@@ -56,7 +56,7 @@ impl Json {
     /// A number in this value or list whose spelling other JSON parsers do not preserve.
     pub(super) fn ambiguous_number(&self) -> Option<&str> {
         match self {
-            Json::Float(float) => (float.written != float.value).then_some(float.written.as_str()),
+            Json::Float(float) => (float.spelling != float.value).then_some(float.spelling.as_str()),
             Json::List(items) => items.iter().find_map(Json::ambiguous_number),
             Json::Text(_) | Json::Map(_) => None,
         }
@@ -65,7 +65,7 @@ impl Json {
     /// The strings in this value, if it is a scalar or a list of scalars.
     pub(super) fn texts(&self) -> Option<Vec<&str>> {
         match self {
-            Json::Text(text) | Json::Float(Float { written: text, .. }) => Some(vec![text]),
+            Json::Text(text) | Json::Float(Float { spelling: text, .. }) => Some(vec![text]),
             Json::List(items) => items.iter().map(Json::text).collect(),
             Json::Map(_) => None,
         }
@@ -83,7 +83,7 @@ impl Json {
     /// The text of this value, if it is a scalar.
     pub(super) fn text(&self) -> Option<&str> {
         match self {
-            Json::Text(text) | Json::Float(Float { written: text, .. }) => Some(text),
+            Json::Text(text) | Json::Float(Float { spelling: text, .. }) => Some(text),
             Json::List(_) | Json::Map(_) => None,
         }
     }
@@ -106,13 +106,13 @@ fn floats_in(text: &str) -> Vec<String> {
 
 impl<'de> Deserialize<'de> for Json {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Json, D::Error> {
-        deserializer.deserialize_any(Reader)
+        deserializer.deserialize_any(JsonVisitor)
     }
 }
 
-struct Reader;
+struct JsonVisitor;
 
-impl<'de> Visitor<'de> for Reader {
+impl<'de> Visitor<'de> for JsonVisitor {
     type Value = Json;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -132,8 +132,8 @@ impl<'de> Visitor<'de> for Reader {
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<Json, E> {
-        let (written, value) = (value.to_string(), value.to_string());
-        Ok(Json::Float(Float { written, value }))
+        let (spelling, value) = (value.to_string(), value.to_string());
+        Ok(Json::Float(Float { spelling, value }))
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<Json, E> {
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn numbers_keep_their_spelling() {
-        let read = Json::read(r#"["1.50", "\" 2.50 \\", 2024.10,true,7,-0, 1E+3, 123456789012345678901234]"#).unwrap();
+        let json = Json::read(r#"["1.50", "\" 2.50 \\", 2024.10,true,7,-0, 1E+3, 123456789012345678901234]"#).unwrap();
         let expected = [
             "1.50",
             r#"" 2.50 \"#,
@@ -178,16 +178,16 @@ mod tests {
             "1E+3",
             "123456789012345678901234",
         ];
-        assert_eq!(read.texts().unwrap(), expected);
-        assert_eq!(read.ambiguous_number(), Some("2024.10"));
+        assert_eq!(json.texts().unwrap(), expected);
+        assert_eq!(json.ambiguous_number(), Some("2024.10"));
     }
 
     #[test]
     fn byte_order_mark_and_crlf_are_accepted_and_invalid_json_is_rejected() {
         let text = |text: &str| Json::Text(text.to_owned());
-        let read = Json::read("\u{feff}{\r\n  \"a\": [true, 7, \"x\"]\r\n}\r\n");
+        let json = Json::read("\u{feff}{\r\n  \"a\": [true, 7, \"x\"]\r\n}\r\n");
         let list = Json::List(vec![text("true"), text("7"), text("x")]);
-        assert_eq!(read, Ok(Json::Map(vec![("a".to_owned(), list)])));
+        assert_eq!(json, Ok(Json::Map(vec![("a".to_owned(), list)])));
         for invalid in [
             "",
             "{",

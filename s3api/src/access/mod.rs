@@ -3,12 +3,15 @@
 //! One pure function, `decide`, authorises every request without accessing the store or HTTP. It applies these rules:
 //!
 //! 1. A `Deny` in the bucket policy overrides everything below.
-//! 2. The bucket *owner* may do everything, and other keys have their *grants* ([`BucketInfo::grants`]).
+//! 2. The bucket *owner*, which is an access key, may do everything. Other keys have their *grants*: per-bucket
+//!    permissions that are set through the admin API ([`BucketInfo::grants`]).
 //! 3. The bucket *policy* can allow more.
 //! 4. The *ACLs* of the bucket and of its objects can allow more, unless the owner has disabled them.
 //! 5. The *public-access block* revokes the public access that 3 and 4 allow.
 //!
 //! The owner cannot be locked out of a bucket, because the owner can always read, replace and delete the policy.
+//!
+//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 pub(crate) mod acl;
 pub(crate) mod actions;
@@ -45,11 +48,12 @@ pub(crate) struct Rules {
     pub(crate) is_versioned: bool,
 }
 
+/// The state of a bucket's policy.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum PolicyRule {
     #[default]
     None,
-    Known {
+    Parsed {
         policy: Policy,
         is_public: bool,
     },
@@ -80,7 +84,7 @@ pub(crate) enum Ownership {
     ObjectWriter,
 }
 
-/// The state of the object that a request addresses.
+/// The state of the object that a request addresses, as far as it has been looked up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Subject<'s> {
     /// The object has not been looked up yet.
@@ -128,7 +132,7 @@ pub(crate) fn decide(request: &AccessRequest<'_>, facts: &dyn Facts) -> Verdict 
         bucket, rules, query, ..
     } = request;
     let denied = |reason| Verdict::Denied(DenialReason::Explicit(reason));
-    let granted = access(query.caller, bucket);
+    let granted_access = access(query.caller, bucket);
     let is_owner = matches!(query.caller, Caller::Key(key) if *key == bucket.owner);
     if is_owner && is_policy_action(query.action) {
         return Verdict::Allowed;
@@ -139,7 +143,7 @@ pub(crate) fn decide(request: &AccessRequest<'_>, facts: &dyn Facts) -> Verdict 
         PolicyRule::Unreadable => {
             return denied("the policy was set by a newer version of Trellis and cannot be read".to_owned());
         }
-        PolicyRule::Known { policy, .. } => {
+        PolicyRule::Parsed { policy, .. } => {
             if request.subject == Subject::Unknown && policy.needs(Some(query.action), |needs| needs.existing_tags) {
                 return Verdict::NeedsObject;
             }
@@ -153,7 +157,7 @@ pub(crate) fn decide(request: &AccessRequest<'_>, facts: &dyn Facts) -> Verdict 
         }
         PolicyDecision::Allowed(_) | PolicyDecision::NotApplicable => {}
     }
-    if granted.allows(request.grant) {
+    if granted_access.allows(request.grant) {
         return Verdict::Allowed;
     }
     let is_restricted = rules.block.restrict_buckets;
@@ -162,7 +166,7 @@ pub(crate) fn decide(request: &AccessRequest<'_>, facts: &dyn Facts) -> Verdict 
         return Verdict::Allowed;
     }
     if matches!(decision, PolicyDecision::Allowed(_))
-        && (granted != Access::None || !is_restricted || !rules.has_public_policy())
+        && (granted_access != Access::None || !is_restricted || !rules.has_public_policy())
     {
         return Verdict::Allowed;
     }
@@ -188,7 +192,8 @@ impl AccessRequest<'_> {
     }
 }
 
-/// The owner of a bucket can always change its policy, as the owner of an account can on AWS.
+/// Whether the action manages the bucket policy. The owner of a bucket can always do that, as the owner of an account
+/// can on AWS.
 fn is_policy_action(action: &str) -> bool {
     matches!(action, "GetBucketPolicy" | "PutBucketPolicy" | "DeleteBucketPolicy")
 }
@@ -206,26 +211,27 @@ impl Rules {
     }
 
     /// The policy, if there is one that this version can read.
-    pub(crate) fn known_policy(&self) -> Option<&Policy> {
+    pub(crate) fn parsed_policy(&self) -> Option<&Policy> {
         match &self.policy {
-            PolicyRule::Known { policy, .. } => Some(policy),
+            PolicyRule::Parsed { policy, .. } => Some(policy),
             PolicyRule::None | PolicyRule::Unreadable => None,
         }
     }
 
-    /// Whether the policy needs the fact that `need` selects: for this action, or for any.
+    /// Whether a statement of the policy needs the fact that `need` selects. With an `action`, only the statements that
+    /// cover it count.
     pub(crate) fn policy_needs(&self, action: Option<&str>, need: fn(Needs) -> bool) -> bool {
-        self.known_policy().is_some_and(|policy| policy.needs(action, need))
+        self.parsed_policy().is_some_and(|policy| policy.needs(action, need))
     }
 
-    /// Whether the policy allows some anonymous request to read some object. The website of such a bucket serves only what
-    /// anonymous users may read through the S3 API.
+    /// Whether the policy allows some anonymous request to read some object. The website of such a bucket serves only
+    /// what anonymous users may read through the S3 API.
     pub(crate) fn policy_grants_anonymous_reads(&self) -> bool {
-        self.known_policy().is_some_and(Policy::grants_anonymous_reads)
+        self.parsed_policy().is_some_and(Policy::grants_anonymous_reads)
     }
 
     fn has_public_policy(&self) -> bool {
-        matches!(self.policy, PolicyRule::Known { is_public: true, .. })
+        matches!(self.policy, PolicyRule::Parsed { is_public: true, .. })
     }
 }
 
@@ -249,8 +255,12 @@ impl PublicAccessBlock {
 
     /// The stored form: the names of the enabled settings.
     pub(crate) fn to_text(self) -> String {
-        let on = self.parts().into_iter().filter(|(_, on)| *on).map(|(name, _)| name);
-        on.collect::<Vec<_>>().join(",")
+        let enabled = self
+            .parts()
+            .into_iter()
+            .filter(|(_, enabled)| *enabled)
+            .map(|(name, _)| name);
+        enabled.collect::<Vec<_>>().join(",")
     }
 
     pub(crate) fn parse(text: &str) -> Option<PublicAccessBlock> {

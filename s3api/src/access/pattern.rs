@@ -21,10 +21,10 @@ pub(super) struct Pattern {
 enum Token {
     Char(char),
     /// `?`: any one character.
-    One,
+    AnyChar,
     /// `*`: any text, including none.
-    Any,
-    /// Boxed, so that the other glyphs stay small.
+    AnyText,
+    /// A policy variable. It is boxed, so that the other tokens stay small.
     Variable(Box<Variable>),
 }
 
@@ -66,8 +66,8 @@ impl Pattern {
                 continue;
             }
             tokens.push(match (char, wildcards) {
-                ('*', Wildcards::Yes) => Token::Any,
-                ('?', Wildcards::Yes) => Token::One,
+                ('*', Wildcards::Yes) => Token::AnyText,
+                ('?', Wildcards::Yes) => Token::AnyChar,
                 (char, Wildcards::Yes | Wildcards::No) => Token::Char(char),
             });
             rest = rest.get(char.len_utf8()..).unwrap_or_default();
@@ -76,7 +76,7 @@ impl Pattern {
         Ok(Pattern { tokens })
     }
 
-    /// Whether it is a literal string, without wildcards or variables.
+    /// Whether the pattern is a literal string, without wildcards or variables.
     pub(super) fn is_fixed(&self) -> bool {
         self.tokens.iter().all(|token| matches!(token, Token::Char(_)))
     }
@@ -84,16 +84,16 @@ impl Pattern {
     fn variables(&self) -> impl Iterator<Item = &Variable> {
         self.tokens.iter().filter_map(|token| match token {
             Token::Variable(variable) => Some(&**variable),
-            Token::Char(_) | Token::One | Token::Any => None,
+            Token::Char(_) | Token::AnyChar | Token::AnyText => None,
         })
     }
 
-    /// The keys of its variables.
+    /// The keys of the pattern's variables.
     pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
         self.variables().map(|variable| &variable.key)
     }
 
-    /// Whether it has a variable that is never defined for an anonymous request.
+    /// Whether the pattern has a variable that is never defined for an anonymous request.
     pub(super) fn needs_signature(&self) -> bool {
         let mut required = self.variables().filter(|variable| variable.default.is_none());
         required.any(|variable| variable.key.needs_signature())
@@ -113,13 +113,14 @@ impl Pattern {
         resolved.any(|tokens| match_tokens(&tokens, text, case, facts))
     }
 
-    /// The pattern with values in place of its variables; `None` if one is undefined, or if it needs more than `max_chars`.
+    /// The pattern with values in place of its variables; `None` if one is undefined, or if the result needs more than
+    /// `max_chars`. If a key has several values, `alias` selects one.
     fn resolve(&self, alias: usize, max_chars: usize, facts: &dyn Facts) -> Option<Vec<Token>> {
         // A pattern can repeat a long value many times.
-        let mut left = max_chars;
+        let mut remaining_chars = max_chars;
         let mut resolved = Vec::with_capacity(self.tokens.len());
         for token in &self.tokens {
-            let before = resolved.len();
+            let previous_len = resolved.len();
             match token {
                 Token::Variable(variable) => {
                     let values = facts.values(&variable.key);
@@ -128,43 +129,44 @@ impl Pattern {
                         |value: &&str| variable.key.source() != Some(Source::CallerName) || !value.contains('/');
                     let usable = values.iter().map(|value| &**value).filter(is_usable);
                     let value = usable.take(alias + 1).last().or(variable.default.as_deref())?;
-                    resolved.extend(value.chars().take(left + 1).map(Token::Char));
+                    resolved.extend(value.chars().take(remaining_chars + 1).map(Token::Char));
                 }
-                Token::Any => {
-                    resolved.push(Token::Any);
+                Token::AnyText => {
+                    resolved.push(Token::AnyText);
                     continue;
                 }
-                Token::Char(_) | Token::One => resolved.push(token.clone()),
+                Token::Char(_) | Token::AnyChar => resolved.push(token.clone()),
             }
-            left = left.checked_sub(resolved.len() - before)?;
+            remaining_chars = remaining_chars.checked_sub(resolved.len() - previous_len)?;
         }
         facts.spend(CALL_STEPS + resolved.len()).then_some(resolved)
     }
 
-    /// Whether it could match `text`, for some values of its variables.
+    /// Whether the pattern could match `text`, for some values of its variables.
     pub(super) fn may_match(&self, text: &str) -> bool {
         self.reachable_positions(text).last().copied().unwrap_or(false)
     }
 
-    /// Whether it could match a text that starts with `start` and is longer, for some values of its variables.
-    pub(super) fn may_match_longer(&self, start: &str) -> bool {
-        let positions = self.reachable_positions(start);
+    /// Whether the pattern could match a text that starts with `prefix` and is longer, for some values of its
+    /// variables.
+    pub(super) fn may_match_longer(&self, prefix: &str) -> bool {
+        let positions = self.reachable_positions(prefix);
         positions.iter().rev().skip(1).any(|reached| *reached)
     }
 
-    /// Whether it is certain to match either all or none of the texts that begin with `start`.
-    pub(super) fn is_uniform_from(&self, start: &str) -> bool {
-        let is_open_ended = self.tokens.last() == Some(&Token::Any) && self.variables().next().is_none();
-        match self.may_match(start) {
+    /// Whether the pattern is certain to match either all or none of the texts that begin with `prefix`.
+    pub(super) fn is_uniform_from(&self, prefix: &str) -> bool {
+        let is_open_ended = self.tokens.last() == Some(&Token::AnyText) && self.variables().next().is_none();
+        match self.may_match(prefix) {
             true => is_open_ended,
-            false => !self.may_match_longer(start),
+            false => !self.may_match_longer(prefix),
         }
     }
 
-    /// Whether it is certain to match every text that `other` matches.
+    /// Whether the pattern is certain to match every text that `other` matches.
     pub(super) fn includes(&self, other: &Pattern) -> bool {
         match self.tokens.split_last() {
-            Some((Token::Any, start)) => other.tokens.starts_with(start),
+            Some((Token::AnyText, prefix)) => other.tokens.starts_with(prefix),
             Some(_) | None => self == other,
         }
     }
@@ -184,8 +186,8 @@ impl Pattern {
                     continue;
                 }
                 let reached = match token {
-                    Token::Any | Token::Variable(..) => position,
-                    Token::One => position + 1,
+                    Token::AnyText | Token::Variable(..) => position,
+                    Token::AnyChar => position + 1,
                     Token::Char(expected) if *expected == char => position + 1,
                     Token::Char(_) => continue,
                 };
@@ -201,8 +203,8 @@ impl Pattern {
 
     fn skip_empty_matches(&self, positions: &mut [bool]) {
         for (position, token) in self.tokens.iter().enumerate() {
-            let is_free = matches!(token, Token::Any | Token::Variable(..));
-            if is_free
+            let can_match_empty = matches!(token, Token::AnyText | Token::Variable(..));
+            if can_match_empty
                 && positions.get(position).copied().unwrap_or(false)
                 && let Some(next) = positions.get_mut(position + 1)
             {
@@ -229,7 +231,7 @@ impl Token {
             }
         };
         let key = Key::parse(name.trim()).map_err(|reason| format!("the variable ${{{inside}}}: {reason}"))?;
-        if key.has_many() {
+        if key.is_multivalued() {
             return Err(format!(
                 "${{{inside}}} has multiple values and cannot be used as a variable"
             ));
@@ -240,8 +242,8 @@ impl Token {
     fn matches_char(&self, char: char, case: Case) -> bool {
         match self {
             Token::Char(expected) => case.fold(*expected) == char,
-            Token::One => true,
-            Token::Any | Token::Variable(..) => false,
+            Token::AnyChar => true,
+            Token::AnyText | Token::Variable(..) => false,
         }
     }
 }
@@ -265,7 +267,7 @@ fn match_tokens(pattern: &[Token], text: &str, case: Case, facts: &dyn Facts) ->
         Case::Ignored if facts.spend(CALL_STEPS * text.len()) => text.chars().map(|char| case.fold(char)).collect(),
         Case::Ignored => return false,
     };
-    let mut segments = pattern.split(|token| *token == Token::Any);
+    let mut segments = pattern.split(|token| *token == Token::AnyText);
     let Some(mut rest) = segments.next().and_then(|first| strip_segment(first, &text, case)) else {
         return false;
     };
@@ -280,7 +282,7 @@ fn match_tokens(pattern: &[Token], text: &str, case: Case, facts: &dyn Facts) ->
     }
     let end = match last.len().checked_sub(1) {
         None => return true,
-        Some(others) => rest.char_indices().rev().nth(others),
+        Some(offset_from_end) => rest.char_indices().rev().nth(offset_from_end),
     };
     let end = end.and_then(|(position, _)| rest.get(position..));
     end.is_some_and(|end| strip_segment(last, end, case).is_some())
@@ -295,17 +297,17 @@ fn strip_segment<'t>(segment: &[Token], text: &'t str, case: Case) -> Option<&'t
 
 /// The rest of `text` after the first match of `segment`.
 fn search<'t>(segment: &[Token], text: &'t str, case: Case, facts: &dyn Facts) -> Option<&'t str> {
-    let plain = segment.iter().map(|token| match token {
+    let literal = segment.iter().map(|token| match token {
         Token::Char(char) => Some(case.fold(*char)),
-        Token::One | Token::Any | Token::Variable(..) => None,
+        Token::AnyChar | Token::AnyText | Token::Variable(..) => None,
     });
-    let Some(plain) = plain.collect::<Option<String>>() else {
+    let Some(literal) = literal.collect::<Option<String>>() else {
         return search_by_bits(segment, text, case, facts);
     };
-    let remainder = text.split_once(&plain).map(|(_, remainder)| remainder);
+    let remainder = text.split_once(&literal).map(|(_, remainder)| remainder);
     let searched = text.len() - remainder.map_or(0, str::len);
-    let is_affordable = facts.spend(CALL_STEPS + plain.len() + searched / SEARCHED_BYTES_PER_STEP);
-    remainder.filter(|_| is_affordable)
+    let is_within_budget = facts.spend(CALL_STEPS + literal.len() + searched / SEARCHED_BYTES_PER_STEP);
+    remainder.filter(|_| is_within_budget)
 }
 
 /// [`search`] for a segment with a `?`, using the Shift-And algorithm. Each bit records whether the text read so far
@@ -328,14 +330,14 @@ fn search_by_bits<'t>(segment: &[Token], text: &'t str, case: Case, facts: &dyn 
             return None;
         }
         // A match can start at any position of the text.
-        let mut carried = 1;
+        let mut carry = 1;
         for (word, mask) in reached
             .iter_mut()
             .zip(masks.entry(char).or_insert_with(|| mask_for(char)))
         {
-            let next = *word >> (WORD_BITS - 1);
-            *word = (*word << 1 | carried) & *mask;
-            carried = next;
+            let next_carry = *word >> (WORD_BITS - 1);
+            *word = (*word << 1 | carry) & *mask;
+            carry = next_carry;
         }
         if reached.last().is_some_and(|word| word & last_bit != 0) {
             return Some(chars.as_str());
@@ -362,7 +364,7 @@ mod tests {
             ([], []) => true,
             (['*', rest @ ..], _) => (0..=text.len()).any(|cut| reference_matches(rest, &text[cut..])),
             (['?', rest @ ..], [_, after @ ..]) => reference_matches(rest, after),
-            ([one, rest @ ..], [other, after @ ..]) => one == other && reference_matches(rest, after),
+            ([expected, rest @ ..], [actual, after @ ..]) => expected == actual && reference_matches(rest, after),
             ([], [_, ..]) | ([_, ..], []) => false,
         }
     }
@@ -395,7 +397,7 @@ mod tests {
     #[test]
     fn a_long_value_is_not_repeated_beyond_the_text() {
         let agent = "a".repeat(100_000);
-        let facts = TestFacts::of(&[("aws:UserAgent", &[agent.as_str()])]);
+        let facts = TestFacts::new(&[("aws:UserAgent", &[agent.as_str()])]);
         let pattern = Pattern::parse(&"${aws:UserAgent}".repeat(100_000), Wildcards::Yes).unwrap();
         assert!(!pattern.matches("aaa", Case::Sensitive, &facts));
         let pattern = Pattern::parse("*${aws:UserAgent}*?", Wildcards::Yes).unwrap();
@@ -406,7 +408,7 @@ mod tests {
     #[test]
     fn variables_are_replaced_by_literal_request_values() {
         let matches = |pattern: &str, text: &str, user: Option<&str>| {
-            let facts = TestFacts::of(&[("aws:username", user.as_slice())]);
+            let facts = TestFacts::new(&[("aws:username", user.as_slice())]);
             let pattern = Pattern::parse(pattern, Wildcards::Yes).unwrap();
             pattern.matches(text, Case::Sensitive, &facts)
         };

@@ -36,16 +36,16 @@ pub(crate) struct PolicyError(String);
 
 #[derive(Debug, Clone, PartialEq)]
 struct Statement {
-    /// Its position and `Sid`, for errors and logs.
+    /// The statement's position and `Sid`, for errors and logs.
     label: String,
     effect: Effect,
     principals: Selection<Principal>,
-    /// In alphabetical order, without `s3:`.
+    /// The actions that the statement covers, in alphabetical order and without `s3:`.
     actions: Vec<&'static str>,
     resources: Selection<Pattern>,
     conditions: Vec<Condition>,
     needs: Needs,
-    /// Whether it allows some anonymous request to read some object.
+    /// Whether the statement allows some anonymous request to read some object.
     grants_anonymous_reads: bool,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct Needs {
     pub(crate) request_lock: bool,
     /// The name of the access key.
     pub(crate) caller_name: bool,
-    /// For a part, the headers and tags of its multipart upload.
+    /// The headers and tags of the multipart upload that a part belongs to.
     pub(crate) upload: bool,
 }
 
@@ -87,7 +87,7 @@ enum Principal {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PolicyQuery<'d> {
     pub(crate) caller: &'d Caller,
-    /// Without `s3:`.
+    /// The action, without `s3:`.
     pub(crate) action: &'static str,
     pub(crate) bucket: &'d BucketName,
     /// The object, if the action is on one.
@@ -115,7 +115,7 @@ impl Policy {
                 "The policy is larger than {POLICY_MAX_BYTES} bytes"
             )));
         }
-        let policy = parse::policy(&Json::read(text).map_err(PolicyError)?, bucket).map_err(PolicyError)?;
+        let policy = parse::parse_policy(&Json::read(text).map_err(PolicyError)?, bucket).map_err(PolicyError)?;
         if text.contains("${") && !text.contains(VARIABLES_SINCE) {
             // Earlier language versions treat a variable as literal text, which is never intended.
             return Err(PolicyError(format!(
@@ -125,8 +125,8 @@ impl Policy {
         Ok(policy)
     }
 
-    /// Rejects a new policy with a condition key that exists for none of the actions of its statement, as AWS does, or with a
-    /// ambiguous number. A stored policy is not checked, and such a key is absent there.
+    /// Rejects a new policy with a condition key that exists for none of the actions of its statement, as AWS does, or
+    /// with an ambiguous number. A stored policy is not checked, and such a key is absent there.
     pub(crate) fn check_conditions(&self) -> Result<(), PolicyError> {
         if let Some(problem) = self.ambiguous_numbers().next() {
             return Err(PolicyError(problem));
@@ -162,23 +162,24 @@ impl Policy {
         decision
     }
 
-    /// Whether a statement needs the fact that `need` selects: for this action, or for any.
+    /// Whether a statement needs the fact that `need` selects. With an `action`, only the statements that cover it
+    /// count.
     pub(crate) fn needs(&self, action: Option<&str>, need: fn(Needs) -> bool) -> bool {
-        let mut needing = self.statements.iter().filter(|statement| need(statement.needs));
-        needing.any(|statement| action.is_none_or(|action| statement.covers(action)))
+        let mut statements = self.statements.iter().filter(|statement| need(statement.needs));
+        statements.any(|statement| action.is_none_or(|action| statement.covers(action)))
     }
 
-    /// Whether the caller is certain to get the same decision for all objects whose `BUCKET/KEY` begins with `start`.
+    /// Whether the caller is certain to get the same decision for all objects whose `BUCKET/KEY` begins with `prefix`.
     /// A caller that `has_grant` is affected only by denials.
-    pub(crate) fn is_uniform(&self, caller: &Caller, action: &str, start: &str, has_grant: bool) -> bool {
+    pub(crate) fn is_uniform(&self, caller: &Caller, action: &str, prefix: &str, has_grant: bool) -> bool {
         let is_relevant = |statement: &&Statement| {
             (statement.effect == Effect::Deny || !has_grant)
                 && statement.covers(action)
-                && statement.principals.has(|principal| principal.is(caller))
+                && statement.principals.selects(|principal| principal.matches(caller))
         };
         self.statements.iter().filter(is_relevant).all(|statement| {
             let mut resources = statement.resources.items.iter();
-            !statement.needs.existing_tags && resources.all(|pattern| pattern.is_uniform_from(start))
+            !statement.needs.existing_tags && resources.all(|pattern| pattern.is_uniform_from(prefix))
         })
     }
 
@@ -192,16 +193,17 @@ impl Policy {
         self.statements.iter().any(|statement| {
             statement.effect == Effect::Allow
                 && statement.covers(action)
-                && statement.principals.has(|principal| principal.is(caller))
+                && statement.principals.selects(|principal| principal.matches(caller))
         })
     }
 
-    /// Whether it allows some anonymous request to read some object.
+    /// Whether the policy allows some anonymous request to read some object.
     pub(crate) fn grants_anonymous_reads(&self) -> bool {
         self.statements.iter().any(|statement| statement.grants_anonymous_reads)
     }
 
-    /// Whether two anonymous reads of the same URL can get different decisions, for example by their address or their time.
+    /// Whether two anonymous reads of the same URL can get different decisions, for example by their address or their
+    /// time.
     pub(crate) fn distinguishes_anonymous_readers(&self) -> bool {
         let is_fixed_by_url = |key: &Key| {
             matches!(key, Key::ExistingTag(_))
@@ -212,19 +214,21 @@ impl Policy {
             let in_resources = statement.resources.items.iter().flat_map(Pattern::keys);
             let mut keys = in_resources.chain(statement.conditions.iter().flat_map(Condition::keys));
             (statement.covers("GetObject") || statement.covers("GetObjectVersion"))
-                && statement.principals.has(|principal| principal.is(&Caller::Anonymous))
+                && statement
+                    .principals
+                    .selects(|principal| principal.matches(&Caller::Anonymous))
                 && !keys.all(is_fixed_by_url)
         })
     }
 
-    /// The buckets that its conditions name as the source of a copy.
+    /// The buckets that the policy's conditions name as the source of a copy.
     pub(crate) fn source_buckets(&self) -> BTreeSet<&str> {
         let conditions = self.statements.iter().flat_map(|statement| &statement.conditions);
         conditions.flat_map(Condition::source_buckets).collect()
     }
 
-    /// Whether it is public by the rules of AWS: it allows an action to all principals, without restricting it to
-    /// specific networks or keys.
+    /// Whether the policy is public by the rules of AWS: it allows an action to all principals, without restricting it
+    /// to specific networks or keys.
     pub(crate) fn is_public(&self) -> bool {
         self.statements.iter().any(|statement| {
             statement.effect == Effect::Allow
@@ -235,7 +239,10 @@ impl Policy {
 
     /// Replaces the names of access keys with their IDs.
     pub(crate) fn resolve(&mut self, names: &Tags) {
-        let principals = self.statements.iter_mut().flat_map(|one| &mut one.principals.items);
+        let principals = self
+            .statements
+            .iter_mut()
+            .flat_map(|statement| &mut statement.principals.items);
         for principal in principals {
             if let Principal::Key(key) = principal
                 && let Some(id) = names.get(key)
@@ -245,7 +252,7 @@ impl Policy {
         }
     }
 
-    /// The access keys that it names.
+    /// The access keys that the policy names.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
         let principals = self.statements.iter().flat_map(|statement| &statement.principals.items);
         principals.filter_map(|principal| match principal {
@@ -261,11 +268,11 @@ impl Statement {
     }
 
     fn applies(&self, index: usize, query: &PolicyQuery<'_>, resource: &str, meter: &Meter<'_>) -> bool {
-        if !self.covers(query.action) || !self.principals.has(|principal| principal.is(query.caller)) {
+        if !self.covers(query.action) || !self.principals.selects(|principal| principal.matches(query.caller)) {
             return false;
         }
-        // AWS defines no existing tags for writes and deletes, so they grant neither. A denial still sees them: policies that
-        // protect tagged objects must not stop doing so.
+        // AWS defines no existing tags for writes and deletes, so they grant neither. A denial still sees them:
+        // policies that protect tagged objects must not stop doing so.
         let is_undefined = || !Key::ExistingTag(String::new()).exists_for(query.action);
         meter.hide_existing_tags(self.needs.existing_tags && self.effect == Effect::Allow && is_undefined());
         let holds = |(position, condition): (usize, &Condition)| match condition.varies_by_object {
@@ -273,13 +280,13 @@ impl Statement {
             false => meter.cached((query.action, index, position), || condition.holds(meter)),
         };
         self.resources
-            .has(|pattern| pattern.matches(resource, Case::Sensitive, meter))
+            .selects(|pattern| pattern.matches(resource, Case::Sensitive, meter))
             && self.conditions.iter().enumerate().all(holds)
     }
 }
 
 impl Needs {
-    fn of<'k>(keys: impl Iterator<Item = &'k Key>) -> Needs {
+    fn for_keys<'k>(keys: impl Iterator<Item = &'k Key>) -> Needs {
         keys.fold(Needs::default(), |needs, key| Needs {
             existing_tags: needs.existing_tags || matches!(key, Key::ExistingTag(_)),
             request_tags: needs.request_tags || key.is_request_tag(),
@@ -291,13 +298,13 @@ impl Needs {
 }
 
 impl<T> Selection<T> {
-    fn has(&self, is: impl Fn(&T) -> bool) -> bool {
-        self.items.iter().any(is) != self.negated
+    fn selects(&self, is_match: impl Fn(&T) -> bool) -> bool {
+        self.items.iter().any(is_match) != self.negated
     }
 }
 
 impl Principal {
-    fn is(&self, caller: &Caller) -> bool {
+    fn matches(&self, caller: &Caller) -> bool {
         match (self, caller) {
             (Principal::AllUsers, _) => true,
             (Principal::Key(key), Caller::Key(caller)) => key == caller.as_str(),
@@ -307,7 +314,7 @@ impl Principal {
 }
 
 impl PolicyQuery<'_> {
-    /// `BUCKET` or `BUCKET/KEY`.
+    /// The resource as policies name it: `BUCKET` or `BUCKET/KEY`.
     fn resource(&self) -> String {
         match self.key {
             None => self.bucket.as_str().to_owned(),

@@ -1,7 +1,7 @@
 //! Rate limits of access keys, in requests and in bytes per second.
 //!
-//! Each server counts separately. A key may use one second's worth at once. Beyond that, its requests are delayed and its
-//! bodies are paced. A request is rejected with `SlowDown` only if it would wait longer than [`DELAY_MAX`].
+//! Each server counts separately. A key may use one second's worth at once. Beyond that, its requests are delayed and
+//! its bodies are paced. A request is rejected with `SlowDown` only if it would wait longer than [`DELAY_MAX`].
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,23 +27,24 @@ pub use crate::bucket::Rate;
 pub const DELAY_MAX: Duration = Duration::from_secs(10);
 /// A body up to this size is counted at once instead of being paced.
 const UNPACED_MAX_BYTES: u64 = 64 << 10;
-/// An upload is delayed by at most this time in total, plus the time that it takes at [`UPLOAD_MIN_BYTES_PER_S`], so that it
-/// stays within the default upload timeout of a store. Later requests of the key wait for the excess.
+/// An upload is delayed by at most this time in total, plus the time that it takes at [`UPLOAD_MIN_BYTES_PER_S`], so
+/// that it stays within the default upload timeout of a store. Later requests of the key wait for the excess.
 const UPLOAD_DELAY_GRACE: Duration = Duration::from_secs(120);
 const UPLOAD_MIN_BYTES_PER_S: u64 = 64 << 10;
-/// A download is sent in chunks of this fraction of a second, so that concurrent downloads take turns often.
+/// A download is sent in chunks of this fraction of a second, so that concurrent downloads interleave.
 const CHUNKS_PER_S: u64 = 50;
 const CHUNK_MIN_BYTES: u64 = 1 << 10;
 /// The number of tracked keys beyond which idle keys are evicted.
 const KEYS_MAX: usize = 10_000;
-const IDLE: Duration = Duration::from_secs(60);
-/// Requests and bytes are counted in billionths, because time is counted in nanoseconds.
-const ONE: u128 = 1_000_000_000;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// One request, byte or second in the fixed-point unit of this module. Requests and bytes are counted in billionths,
+/// because time is counted in nanoseconds.
+const UNIT: u128 = 1_000_000_000;
 
 /// The rate limits of this server, and the recent usage of each access key.
 #[derive(Debug, Default)]
 pub struct Rates {
-    /// For keys without their own limits.
+    /// The limits of keys that have no limits of their own.
     default: Rate,
     usage: Mutex<BTreeMap<AccessKey, Usage>>,
 }
@@ -56,17 +57,17 @@ pub(crate) struct Metered {
     rate: Rate,
 }
 
-/// The usage of a key that elapsed time has not yet paid off.
+/// The recent usage of a key, as a leaky bucket that drains at the key's rate.
 #[derive(Debug)]
 struct Usage {
     requests: u128,
     bytes: u128,
-    at: Instant,
+    updated_at: Instant,
     rejected: u64,
 }
 
 impl Rates {
-    /// Keys without their own limits get `default`.
+    /// Creates the rate limiter. Keys that have no limits of their own get `default`.
     pub fn new(default: Rate) -> Rates {
         Rates {
             default,
@@ -75,10 +76,15 @@ impl Rates {
     }
 
     /// How many requests of each key were rejected.
-    pub fn refused(&self) -> Vec<(AccessKey, u64)> {
+    pub fn rejections(&self) -> Vec<(AccessKey, u64)> {
         let usage = self.usage();
         let rejected = usage.iter().filter(|(_, usage)| usage.rejected > 0);
         rejected.map(|(key, usage)| (key.clone(), usage.rejected)).collect()
+    }
+
+    #[doc(hidden)]
+    pub fn refused(&self) -> Vec<(AccessKey, u64)> {
+        self.rejections()
     }
 
     /// Waits until a request is within the limits of its key, and paces its body. Rejects it if the wait would be long.
@@ -100,7 +106,7 @@ impl Rates {
         let declared = declared.and_then(|length| length.parse().ok());
         let unpaced = declared.filter(|bytes| *bytes <= UNPACED_MAX_BYTES);
         let delay = self.reserve(key, rate, unpaced.unwrap_or(0), now()).map_err(|wait| {
-            let wait_s = wait.as_nanos().div_ceil(ONE);
+            let wait_s = wait.as_nanos().div_ceil(UNIT);
             S3Error::new(Code::SlowDown).header("retry-after", wait_s.to_string())
         })?;
         if !delay.is_zero() {
@@ -120,26 +126,27 @@ impl Rates {
     /// Counts a request and returns its delay. If the wait is too long, returns it as an error and counts nothing.
     fn reserve(&self, key: &AccessKey, rate: Rate, bytes: u64, now: Instant) -> Result<Duration, Duration> {
         self.update(key, rate, now, |usage| {
-            let wait = excess(usage.requests + ONE, rate.requests).max(excess(usage.bytes, rate.bytes));
+            let wait = time_until_within_burst(usage.requests + UNIT, rate.requests)
+                .max(time_until_within_burst(usage.bytes, rate.bytes));
             if wait > DELAY_MAX {
                 usage.rejected += 1;
                 return Err(wait);
             }
-            usage.requests += ONE;
-            usage.bytes += u128::from(bytes) * ONE;
+            usage.requests += UNIT;
+            usage.bytes += u128::from(bytes) * UNIT;
             Ok(wait)
         })
     }
 
     fn update<T>(&self, key: &AccessKey, rate: Rate, now: Instant, change: impl FnOnce(&mut Usage) -> T) -> T {
-        let mut all = self.usage();
-        if all.len() >= KEYS_MAX && !all.contains_key(key) {
-            all.retain(|_, usage| now.saturating_duration_since(usage.at) < IDLE);
+        let mut usage_by_key = self.usage();
+        if usage_by_key.len() >= KEYS_MAX && !usage_by_key.contains_key(key) {
+            usage_by_key.retain(|_, usage| now.saturating_duration_since(usage.updated_at) < IDLE_TIMEOUT);
         }
-        let usage = all.entry(key.clone()).or_insert(Usage {
+        let usage = usage_by_key.entry(key.clone()).or_insert(Usage {
             requests: 0,
             bytes: 0,
-            at: now,
+            updated_at: now,
             rejected: 0,
         });
         usage.decay(rate, now);
@@ -169,8 +176,8 @@ impl Metered {
     /// Counts bytes, and returns how long the key must wait before it transfers more.
     fn charge(&self, bytes: u64) -> Duration {
         self.rates.update(&self.key, self.rate, now(), |usage| {
-            usage.bytes += u128::from(bytes) * ONE;
-            excess(usage.bytes, self.rate.bytes)
+            usage.bytes += u128::from(bytes) * UNIT;
+            time_until_within_burst(usage.bytes, self.rate.bytes)
         })
     }
 
@@ -205,20 +212,21 @@ impl Metered {
 }
 
 impl Usage {
-    /// Subtracts what the elapsed time has paid off. Usage without a limit is not counted.
+    /// Drains the usage for the time that has elapsed. Usage without a limit is not counted.
     fn decay(&mut self, rate: Rate, now: Instant) {
-        let passed = now.saturating_duration_since(self.at).as_nanos();
-        let left =
-            |usage: u128, limit: Option<u64>| limit.map_or(0, |limit| usage.saturating_sub(passed * u128::from(limit)));
-        self.requests = left(self.requests, rate.requests);
-        self.bytes = left(self.bytes, rate.bytes);
-        self.at = self.at.max(now);
+        let elapsed_ns = now.saturating_duration_since(self.updated_at).as_nanos();
+        let drained = |usage: u128, limit: Option<u64>| {
+            limit.map_or(0, |limit| usage.saturating_sub(elapsed_ns * u128::from(limit)))
+        };
+        self.requests = drained(self.requests, rate.requests);
+        self.bytes = drained(self.bytes, rate.bytes);
+        self.updated_at = self.updated_at.max(now);
     }
 }
 
 /// How long it takes until the usage is down to one second's worth.
-fn excess(usage: u128, limit: Option<u64>) -> Duration {
-    let nanos = limit.map_or(0, |limit| usage.div_ceil(u128::from(limit)).saturating_sub(ONE));
+fn time_until_within_burst(usage: u128, limit: Option<u64>) -> Duration {
+    let nanos = limit.map_or(0, |limit| usage.div_ceil(u128::from(limit)).saturating_sub(UNIT));
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
@@ -254,12 +262,12 @@ mod tests {
 
     #[test]
     fn limits_of_a_key_override_the_defaults() {
-        let own = Rate {
+        let key_rate = Rate {
             requests: Some(0),
             bytes: None,
         };
-        let both = own.or(rate(5, 7));
-        assert_eq!((both.requests, both.bytes), (None, Some(7)));
+        let effective = key_rate.or(rate(5, 7));
+        assert_eq!((effective.requests, effective.bytes), (None, Some(7)));
         assert_eq!(Rate::default().or(rate(0, 0)), Rate::default());
     }
 
@@ -283,7 +291,7 @@ mod tests {
         now += Duration::from_secs(3600);
         let immediate = (0..100).filter(|_| rates.reserve(&anna, limit, 0, now) == Ok(Duration::ZERO));
         assert_eq!(immediate.count(), 10);
-        assert_eq!(rates.refused().len(), 1);
+        assert_eq!(rates.rejections().len(), 1);
     }
 
     #[test]
@@ -311,7 +319,7 @@ mod tests {
                 .await;
             let expected: Vec<u8> = (0..4).flat_map(|byte| vec![byte; 256 << 10]).collect();
             assert!(chunks.concat() == expected);
-            // Transfers in progress leave room for further requests.
+            // Transfers in progress must not use up the capacity for further requests.
             assert!(metered.charge(0) < Duration::from_secs(1));
         };
         let uploads = join_all((0..10).map(|_| upload(&metered, 16)));

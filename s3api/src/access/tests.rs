@@ -73,7 +73,7 @@ fn is_allowed(
         },
         subject: key.map_or(Subject::None, |_| Subject::Unknown),
     };
-    let facts = TestFacts::of(facts);
+    let facts = TestFacts::new(facts);
     let verdict = match decide(&request, &facts) {
         Verdict::NeedsObject => {
             let subject = Subject::Object(acl);
@@ -88,7 +88,7 @@ fn is_allowed(
 fn policy_allows(policy: &Value, caller_name: &str, operation: &str, facts: Facts<'_>) -> bool {
     let settings = settings(&[(Setting::Policy, &policy.to_string())]);
     assert!(
-        matches!(settings.rules(&bucket(&[])).policy, PolicyRule::Known { .. }),
+        matches!(settings.rules(&bucket(&[])).policy, PolicyRule::Parsed { .. }),
         "{policy}"
     );
     is_allowed(
@@ -155,36 +155,36 @@ fn example_policies_behave_as_aws_documents() {
         statement("Deny", json!("s3:*"), json!(ALL), network),
         statement("Deny", json!("s3:*"), json!(ALL), insecure)
     ]));
-    let inside: Facts<'_> = &[("aws:SourceIp", &["192.0.2.7"]), ("aws:SecureTransport", &["true"])];
-    let plain: Facts<'_> = &[("aws:SourceIp", &["192.0.2.7"]), ("aws:SecureTransport", &["false"])];
+    let over_tls: Facts<'_> = &[("aws:SourceIp", &["192.0.2.7"]), ("aws:SecureTransport", &["true"])];
+    let over_http: Facts<'_> = &[("aws:SourceIp", &["192.0.2.7"]), ("aws:SecureTransport", &["false"])];
     for caller_name in ["owner", "writer"] {
-        assert!(policy_allows(&restricted, caller_name, "GetObject a", inside));
+        assert!(policy_allows(&restricted, caller_name, "GetObject a", over_tls));
         assert!(
-            !policy_allows(&restricted, caller_name, "GetObject a", plain)
+            !policy_allows(&restricted, caller_name, "GetObject a", over_http)
                 && !policy_allows(&restricted, caller_name, "GetObject a", &[])
         );
     }
-    assert!(!policy_allows(&restricted, "anna", "GetObject a", inside));
+    assert!(!policy_allows(&restricted, "anna", "GetObject a", over_tls));
     assert!(
         policy_allows(&restricted, "owner", "PutBucketPolicy", &[])
-            && !policy_allows(&restricted, "writer", "PutBucketPolicy", inside)
+            && !policy_allows(&restricted, "writer", "PutBucketPolicy", over_tls)
     );
 
     // Only with certain referrers.
-    let pages = json!({"StringLike": {"aws:Referer": ["http://www.example.com/*", "http://example.com/*"]}});
-    let pages = policy_of(json!([statement(
+    let referrers = json!({"StringLike": {"aws:Referer": ["http://www.example.com/*", "http://example.com/*"]}});
+    let referrers = policy_of(json!([statement(
         "Allow",
         json!("s3:GetObject"),
         json!(objects),
-        pages
+        referrers
     )]));
     assert!(policy_allows(
-        &pages,
+        &referrers,
         "",
         "GetObject a",
         &[("aws:Referer", &["http://example.com/x"])]
     ));
-    assert!(!policy_allows(&pages, "", "GetObject a", &[]));
+    assert!(!policy_allows(&referrers, "", "GetObject a", &[]));
 
     // A home prefix for each key.
     let home = json!([
@@ -202,30 +202,40 @@ fn example_policies_behave_as_aws_documents() {
     );
 
     // A limit on the page size.
-    let pages = json!({"NumericLessThanEquals": {"s3:max-keys": "10"}});
-    let pages = policy_of(json!([statement(
+    let page_limit = json!({"NumericLessThanEquals": {"s3:max-keys": "10"}});
+    let page_limit = policy_of(json!([statement(
         "Allow",
         json!("s3:ListBucket"),
         json!(ALL[0]),
-        pages
+        page_limit
     )]));
-    assert!(policy_allows(&pages, "", "ListBucket", &[("s3:max-keys", &["10"])]));
+    assert!(policy_allows(
+        &page_limit,
+        "",
+        "ListBucket",
+        &[("s3:max-keys", &["10"])]
+    ));
     assert!(
-        !policy_allows(&pages, "", "ListBucket", &[("s3:max-keys", &["11"])])
-            && !policy_allows(&pages, "", "ListBucket", &[])
+        !policy_allows(&page_limit, "", "ListBucket", &[("s3:max-keys", &["11"])])
+            && !policy_allows(&page_limit, "", "ListBucket", &[])
     );
 
     // Conditions on existing tags and on request tags.
-    let done = json!({"StringEquals": {"s3:ExistingObjectTag/status": "done"}});
-    let done = policy_of(json!([statement("Allow", json!("s3:GetObject"), json!(objects), done)]));
+    let tagged_done = json!({"StringEquals": {"s3:ExistingObjectTag/status": "done"}});
+    let tagged_done = policy_of(json!([statement(
+        "Allow",
+        json!("s3:GetObject"),
+        json!(objects),
+        tagged_done
+    )]));
     assert!(policy_allows(
-        &done,
+        &tagged_done,
         "",
         "GetObject a",
         &[("s3:ExistingObjectTag/status", &["done"])]
     ));
     assert!(!policy_allows(
-        &done,
+        &tagged_done,
         "",
         "GetObject a",
         &[("s3:ExistingObjectTag/status", &["new"])]
@@ -274,57 +284,66 @@ fn example_policies_behave_as_aws_documents() {
     ));
 
     // `NotPrincipal`, `NotAction` and `NotResource`: only one key, which may write only under one prefix.
-    let one = json!([{"Effect": "Deny", "NotPrincipal": {"AWS": ["arn:aws:iam::444455556666:user/writer", "owner"]},
+    let single_writer = json!([{"Effect": "Deny", "NotPrincipal": {"AWS": ["arn:aws:iam::444455556666:user/writer", "owner"]},
         "Action": "s3:*", "Resource": ALL}, {"Effect": "Deny", "Principal": "*", "NotAction": "s3:Get*", "NotResource": "arn:aws:s3:::bucket/in/*"}]);
-    let one = policy_of(one);
-    assert!(policy_allows(&one, "writer", "PutObject in/a", &[]) && policy_allows(&one, "writer", "GetObject a", &[]));
-    assert!(!policy_allows(&one, "writer", "PutObject a", &[]) && !policy_allows(&one, "anna", "GetObject in/a", &[]));
+    let single_writer = policy_of(single_writer);
+    assert!(
+        policy_allows(&single_writer, "writer", "PutObject in/a", &[])
+            && policy_allows(&single_writer, "writer", "GetObject a", &[])
+    );
+    assert!(
+        !policy_allows(&single_writer, "writer", "PutObject a", &[])
+            && !policy_allows(&single_writer, "anna", "GetObject in/a", &[])
+    );
 }
 
 #[test]
 fn invalid_policy_is_rejected_with_location_and_reason() {
     let name = BucketName::parse("bucket").unwrap();
-    let with = |member: &str, value: Value| {
+    let policy_with = |member: &str, value: Value| {
         let mut statement = json!({"Sid": "Mine", "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
             "Resource": "arn:aws:s3:::bucket/*"});
         statement[member] = value;
         policy_of(json!([statement])).to_string()
     };
-    assert!(Policy::parse(&with("Sid", json!("x")), &name).is_ok());
+    assert!(Policy::parse(&policy_with("Sid", json!("x")), &name).is_ok());
     let cases = [
-        (with("Effect", json!("allow")), "Statement 1 (\"Mine\"): Effect"),
-        (with("Efect", json!("Allow")), "\"Efect\""),
-        (with("Principal", json!("anna")), "Principal"),
+        (policy_with("Effect", json!("allow")), "Statement 1 (\"Mine\"): Effect"),
+        (policy_with("Efect", json!("Allow")), "\"Efect\""),
+        (policy_with("Principal", json!("anna")), "Principal"),
         (
-            with("Principal", json!({"Service": "logging.s3.amazonaws.com"})),
+            policy_with("Principal", json!({"Service": "logging.s3.amazonaws.com"})),
             "\"Service\"",
         ),
         (
-            with("Principal", json!({"AWS": "arn:aws:iam::1:user/*"})),
+            policy_with("Principal", json!({"AWS": "arn:aws:iam::1:user/*"})),
             "not an access key",
         ),
-        (with("NotPrincipal", json!("*")), "same statement"),
+        (policy_with("NotPrincipal", json!("*")), "same statement"),
         (
-            with("Sid", json!("x")).replace("\"Principal\"", "\"NotPrincipal\""),
+            policy_with("Sid", json!("x")).replace("\"Principal\"", "\"NotPrincipal\""),
             "NotPrincipal",
         ),
         (
-            with("Action", json!(["s3:GetObject", "s3:GetObjekt"])),
+            policy_with("Action", json!(["s3:GetObject", "s3:GetObjekt"])),
             "\"s3:GetObjekt\"",
         ),
-        (with("Action", json!("s3:ListBucket")), "does not apply"),
-        (with("Action", json!([])), "Action"),
-        (with("Resource", json!("arn:aws:s3:::other/*")), "not in the bucket"),
-        (with("Resource", json!("bucket/*")), "arn:aws:s3:::"),
+        (policy_with("Action", json!("s3:ListBucket")), "does not apply"),
+        (policy_with("Action", json!([])), "Action"),
         (
-            with("Condition", json!({"StringLik": {"s3:prefix": "a"}})),
+            policy_with("Resource", json!("arn:aws:s3:::other/*")),
+            "not in the bucket",
+        ),
+        (policy_with("Resource", json!("bucket/*")), "arn:aws:s3:::"),
+        (
+            policy_with("Condition", json!({"StringLik": {"s3:prefix": "a"}})),
             "Condition: StringLik: s3:prefix",
         ),
         (
-            with("Condition", json!({"StringLike": {"aws:SourceVpc": "a"}})),
+            policy_with("Condition", json!({"StringLike": {"aws:SourceVpc": "a"}})),
             "\"aws:SourceVpc\"",
         ),
-        (with("Condition", json!({"StringLike": "a"})), "StringLike"),
+        (policy_with("Condition", json!({"StringLike": "a"})), "StringLike"),
         (policy_of(json!([])).to_string(), "Statement"),
         (
             json!({"Version": "2026-01-01", "Statement": []}).to_string(),
@@ -332,12 +351,12 @@ fn invalid_policy_is_rejected_with_location_and_reason() {
         ),
         (json!({"Version": "2012-10-17", "Statment": []}).to_string(), "Statment"),
         (
-            with("Sid", json!("x"))
+            policy_with("Sid", json!("x"))
                 .replace("2012-10-17", "2008-10-17")
                 .replace("bucket/*", "bucket/${aws:username}"),
             "variables",
         ),
-        (with("Sid", json!("x")).replace("\"Id\"", "\"Version\""), "twice"),
+        (policy_with("Sid", json!("x")).replace("\"Id\"", "\"Version\""), "twice"),
         ("x".repeat(20_481), "20480"),
         ("[]".to_owned(), "object"),
     ];
@@ -348,7 +367,7 @@ fn invalid_policy_is_rejected_with_location_and_reason() {
     // A pattern may also match resources outside the bucket.
     for resource in ["arn:aws:s3:::*", "arn:aws:s3:::b*/*", "arn:aws-cn:s3:::bucket/*", "*"] {
         assert!(
-            Policy::parse(&with("Resource", json!(resource)), &name).is_ok(),
+            Policy::parse(&policy_with("Resource", json!(resource)), &name).is_ok(),
             "{resource}"
         );
     }
@@ -364,14 +383,15 @@ fn policy_is_public_by_the_rules_of_aws() {
     assert!(is_public(json!("*"), json!({})));
     assert!(is_public(json!({"AWS": ["anna", "*"]}), json!({})));
     assert!(!is_public(json!({"AWS": "anna"}), json!({})));
-    let with = |operator: &str, key: &str, value: &str| is_public(json!("*"), json!({operator: {key: value}}));
-    assert!(!with("IpAddress", "aws:SourceIp", "10.0.0.0/8"));
-    assert!(with("IpAddress", "aws:SourceIp", "0.0.0.0/1"));
-    assert!(with("IpAddressIfExists", "aws:SourceIp", "10.0.0.0/8"));
-    assert!(with("NotIpAddress", "aws:SourceIp", "10.0.0.0/8"));
-    assert!(!with("StringEquals", "aws:userid", "anna"));
-    assert!(with("StringLike", "aws:userid", "a*"));
-    assert!(with("StringLike", "aws:Referer", "http://example.com/"));
+    let is_public_with =
+        |operator: &str, key: &str, value: &str| is_public(json!("*"), json!({operator: {key: value}}));
+    assert!(!is_public_with("IpAddress", "aws:SourceIp", "10.0.0.0/8"));
+    assert!(is_public_with("IpAddress", "aws:SourceIp", "0.0.0.0/1"));
+    assert!(is_public_with("IpAddressIfExists", "aws:SourceIp", "10.0.0.0/8"));
+    assert!(is_public_with("NotIpAddress", "aws:SourceIp", "10.0.0.0/8"));
+    assert!(!is_public_with("StringEquals", "aws:userid", "anna"));
+    assert!(is_public_with("StringLike", "aws:userid", "a*"));
+    assert!(is_public_with("StringLike", "aws:Referer", "http://example.com/"));
 }
 
 #[test]
@@ -382,55 +402,55 @@ fn public_access_block_revokes_public_access() {
     let read = read.to_string();
     let (policy, acl) = ((Setting::Policy, read.as_str()), (Setting::Acl, "public-read"));
     let block = |name| (Setting::PublicAccessBlock, name);
-    let open = bucket(&[(EVERYONE, Access::Read), ("guest", Access::Write)]);
-    let closed = bucket(&[("guest", Access::Write)]);
+    let public_bucket = bucket(&[(EVERYONE, Access::Read), ("guest", Access::Write)]);
+    let private_bucket = bucket(&[("guest", Access::Write)]);
     let cases = [
         // The bucket; its settings; whether an anonymous caller, a key without a grant and a key with a write grant can
         // read the object; whether the bucket is public.
-        (&closed, settings(&[]), [false, false, false], false),
-        (&closed, settings(&[policy]), [true, true, true], true),
+        (&private_bucket, settings(&[]), [false, false, false], false),
+        (&private_bucket, settings(&[policy]), [true, true, true], true),
         (
-            &closed,
+            &private_bucket,
             settings(&[policy, block("RestrictPublicBuckets")]),
             [false, false, true],
             false,
         ),
         (
-            &closed,
+            &private_bucket,
             settings(&[policy, block("BlockPublicPolicy,IgnorePublicAcls")]),
             [true, true, true],
             true,
         ),
-        (&open, settings(&[]), [true, true, true], true),
+        (&public_bucket, settings(&[]), [true, true, true], true),
         (
-            &open,
+            &public_bucket,
             settings(&[block("RestrictPublicBuckets")]),
             [false, false, false],
             false,
         ),
         (
-            &closed,
+            &private_bucket,
             settings(&[policy, block("NewerSetting")]),
             [false, false, true],
             false,
         ),
     ];
     for (bucket, settings, expected, public) in &cases {
-        let found = ["", "other", "guest"]
+        let actual = ["", "other", "guest"]
             .map(|caller_name| is_allowed(bucket, settings, caller_name, "GetObject a", None, &[]));
         assert_eq!(
-            (&found, is_public(bucket, settings)),
+            (&actual, is_public(bucket, settings)),
             (expected, *public),
             "{settings:?}"
         );
     }
     let with_acls = |documents: &[(Setting, &str)]| {
         let settings = settings(documents);
-        let gets = is_allowed(&closed, &settings, "", "GetObject a", Some("public-read"), &[]);
+        let can_get = is_allowed(&private_bucket, &settings, "", "GetObject a", Some("public-read"), &[]);
         (
-            gets,
-            is_allowed(&closed, &settings, "", "ListBucket", None, &[]),
-            is_public(&closed, &settings),
+            can_get,
+            is_allowed(&private_bucket, &settings, "", "ListBucket", None, &[]),
+            is_public(&private_bucket, &settings),
         )
     };
     assert_eq!(with_acls(&[acl]), (true, true, true));

@@ -38,11 +38,11 @@ type TrailerList = Vec<(String, String)>;
 /// that copy those objects send it with unframed bodies.
 pub(super) fn is_framed(headers: &HeaderMap) -> bool {
     let length = |name: &str| headers.get(name)?.to_str().ok()?.trim().parse::<u64>().ok();
-    let sent = length(CONTENT_LENGTH.as_str());
-    let decoded = length("x-amz-decoded-content-length");
-    match (sent, decoded) {
+    let content_length = length(CONTENT_LENGTH.as_str());
+    let decoded_length = length("x-amz-decoded-content-length");
+    match (content_length, decoded_length) {
         (Some(0), _) => false,
-        (Some(sent), Some(decoded)) => sent != decoded,
+        (Some(content_length), Some(decoded_length)) => content_length != decoded_length,
         (_, Some(_)) => true,
         (_, None) => false,
     }
@@ -58,7 +58,7 @@ pub(crate) fn decode(source: ByteSource, signer: Option<ChunkSigner>, trailer: T
     let trailers = Trailers::default();
     let decoder = Decoder::new(signer, trailer, Arc::clone(&trailers));
     (
-        Box::pin(Decoded {
+        Box::pin(DecodedStream {
             source,
             decoder: Some(decoder),
             ready: VecDeque::new(),
@@ -67,14 +67,14 @@ pub(crate) fn decode(source: ByteSource, signer: Option<ChunkSigner>, trailer: T
     )
 }
 
-struct Decoded {
+struct DecodedStream {
     source: ByteSource,
     /// `None` once the body has ended or failed.
     decoder: Option<Decoder>,
     ready: VecDeque<Bytes>,
 }
 
-impl Stream for Decoded {
+impl Stream for DecodedStream {
     type Item = Result<Bytes, BodyError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -118,7 +118,11 @@ enum State {
     /// Reading a chunk header.
     Header,
     /// Reading the data of a chunk.
-    Data { left: u64, signature: String, hash: Sha256 },
+    Data {
+        remaining: u64,
+        signature: String,
+        hash: Sha256,
+    },
     /// Reading the CRLF after the data of a chunk.
     LineEnd,
     /// Reading the trailers after the last chunk.
@@ -145,13 +149,13 @@ impl Decoder {
                         self.start_chunk(&line)?;
                     }
                 }
-                State::Data { left, hash, .. } => {
-                    let len = usize::try_from(*left).unwrap_or(usize::MAX).min(bytes.len());
+                State::Data { remaining, hash, .. } => {
+                    let len = usize::try_from(*remaining).unwrap_or(usize::MAX).min(bytes.len());
                     let data = bytes.split_to(len);
                     if self.signer.is_some() {
                         hash.update(&data);
                     }
-                    *left -= len as u64;
+                    *remaining -= len as u64;
                     out.push_back(data);
                     self.end_data()?;
                 }
@@ -178,12 +182,12 @@ impl Decoder {
     /// Consumes input up to the end of the current line. Once the line is complete, returns it without its CRLF.
     fn take_line(&mut self, bytes: &mut Bytes) -> Result<Option<Vec<u8>>, BodyError> {
         let end = bytes.iter().position(|&byte| byte == b'\n');
-        let taken = end.map_or(bytes.len(), |end| end + 1);
-        if self.line.len() + taken > CHUNK_LINE_MAX_BYTES {
+        let consumed = end.map_or(bytes.len(), |end| end + 1);
+        if self.line.len() + consumed > CHUNK_LINE_MAX_BYTES {
             return Err(malformed("a chunk header is too long"));
         }
-        self.line.extend_from_slice(bytes.get(..taken).unwrap_or_default());
-        bytes.advance(taken);
+        self.line.extend_from_slice(bytes.get(..consumed).unwrap_or_default());
+        bytes.advance(consumed);
         if end.is_none() {
             return Ok(None);
         }
@@ -194,11 +198,14 @@ impl Decoder {
     }
 
     fn start_chunk(&mut self, line: &[u8]) -> Result<(), BodyError> {
-        let wrong = || malformed("a chunk header is invalid");
-        let line = std::str::from_utf8(line).map_err(|_| wrong())?;
+        let invalid = || malformed("a chunk header is invalid");
+        let line = std::str::from_utf8(line).map_err(|_| invalid())?;
         let (len, extension) = line.split_once(';').unwrap_or((line, ""));
-        let digits = !len.is_empty() && len.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let left = u64::from_str_radix(len, 16).ok().filter(|_| digits).ok_or_else(wrong)?;
+        let is_hex = !len.is_empty() && len.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let remaining = u64::from_str_radix(len, 16)
+            .ok()
+            .filter(|_| is_hex)
+            .ok_or_else(invalid)?;
         let signature = extension
             .strip_prefix("chunk-signature=")
             .unwrap_or_default()
@@ -207,31 +214,31 @@ impl Decoder {
             return Err(malformed("a chunk has no signature"));
         }
         self.state = State::Data {
-            left,
+            remaining,
             signature,
             hash: Sha256::new(),
         };
-        if left == 0 {
-            self.check()?;
+        if remaining == 0 {
+            self.check_chunk_signature()?;
             self.state = State::Trailers;
         }
         Ok(())
     }
 
     fn end_data(&mut self) -> Result<(), BodyError> {
-        if matches!(self.state, State::Data { left: 0, .. }) {
-            self.check()?;
+        if matches!(self.state, State::Data { remaining: 0, .. }) {
+            self.check_chunk_signature()?;
             self.state = State::LineEnd;
         }
         Ok(())
     }
 
     /// Checks the signature of the chunk that has just ended.
-    fn check(&mut self) -> Result<(), BodyError> {
+    fn check_chunk_signature(&mut self) -> Result<(), BodyError> {
         match (&mut self.signer, &self.state) {
             (Some(signer), State::Data { signature, hash, .. }) => {
-                let good = signer.check_chunk(hash.clone().finalize().into(), signature);
-                if good {
+                let is_valid = signer.check_chunk(hash.clone().finalize().into(), signature);
+                if is_valid {
                     Ok(())
                 } else {
                     Err(BodyError::ChunkSignatureMismatch)
@@ -247,7 +254,7 @@ impl Decoder {
             return Err(BodyError::Incomplete);
         }
         let text = std::str::from_utf8(&self.line).map_err(|_| malformed("the trailers are not valid UTF-8"))?;
-        let mut found = Vec::new();
+        let mut trailers = Vec::new();
         for line in text
             .split('\n')
             .map(|line| line.trim_end_matches('\r'))
@@ -256,25 +263,28 @@ impl Decoder {
             let (name, value) = line
                 .split_once(':')
                 .ok_or_else(|| malformed("a trailer has no value"))?;
-            found.push((name.trim().to_ascii_lowercase(), value.trim().to_owned()));
+            trailers.push((name.trim().to_ascii_lowercase(), value.trim().to_owned()));
         }
-        if self.trailer == Trailer::Absent && !found.is_empty() {
+        if self.trailer == Trailer::Absent && !trailers.is_empty() {
             return Err(malformed("the request has trailers that it did not declare"));
         }
-        self.check_trailers(&mut found)?;
-        *self.trailers.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = found;
+        self.check_trailers(&mut trailers)?;
+        *self.trailers.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = trailers;
         Ok(())
     }
 
-    fn check_trailers(&mut self, found: &mut TrailerList) -> Result<(), BodyError> {
+    fn check_trailers(&mut self, trailers: &mut TrailerList) -> Result<(), BodyError> {
         let Some(signer) = self.signer.as_mut().filter(|_| self.trailer == Trailer::Present) else {
             return Ok(());
         };
-        let place = found.iter().position(|(name, _)| name == "x-amz-trailer-signature");
-        let (_, signature) = place
-            .map(|place| found.remove(place))
+        let index = trailers.iter().position(|(name, _)| name == "x-amz-trailer-signature");
+        let (_, signature) = index
+            .map(|index| trailers.remove(index))
             .ok_or_else(|| malformed("the trailers are not signed"))?;
-        let canonical: String = found.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
+        let canonical: String = trailers
+            .iter()
+            .map(|(name, value)| format!("{name}:{value}\n"))
+            .collect();
         if signer.check_trailer(&canonical, &signature) {
             Ok(())
         } else {
@@ -289,17 +299,18 @@ fn malformed(text: &str) -> BodyError {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::collection::vec as vectors;
     use proptest::prelude::{any, prop_assert_eq, proptest};
+
+    use super::*;
 
     /// Decodes `wire`, fed in slices of `step` bytes.
     fn decode_in_steps(wire: &[u8], step: usize, trailer: Trailer) -> Result<(Vec<u8>, TrailerList), BodyError> {
         let trailers = Trailers::default();
         let mut decoder = Decoder::new(None, trailer, Arc::clone(&trailers));
         let mut out = VecDeque::new();
-        for piece in wire.chunks(step) {
-            decoder.feed(Bytes::copy_from_slice(piece), &mut out)?;
+        for slice in wire.chunks(step) {
+            decoder.feed(Bytes::copy_from_slice(slice), &mut out)?;
         }
         decoder.finish()?;
         let trailers = trailers.lock().unwrap().clone();
@@ -330,8 +341,8 @@ mod tests {
         ) {
             let framed = chunks.iter().map(|chunk| [format!("{:x}\r\n", chunk.len()).as_bytes(), chunk, b"\r\n"].concat());
             let wire = [framed.collect::<Vec<_>>().concat(), b"0\r\n".to_vec()].concat();
-            let torn = decode_in_steps(&wire[..cut % wire.len()], step, Trailer::Present);
-            prop_assert_eq!(torn, Err(BodyError::Incomplete));
+            let truncated = decode_in_steps(&wire[..cut % wire.len()], step, Trailer::Present);
+            prop_assert_eq!(truncated, Err(BodyError::Incomplete));
             let wire = [wire, format!("X-Trailer:{trailer}\r\n\r\n").into_bytes()].concat();
             let trailers = vec![("x-trailer".to_owned(), trailer)];
             prop_assert_eq!(decode_in_steps(&wire, step, Trailer::Present), Ok((chunks.concat(), trailers)));

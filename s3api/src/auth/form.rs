@@ -38,44 +38,46 @@ pub(crate) fn missing(name: &'static str) -> S3Error {
     S3Error::argument(name, "", text)
 }
 
-/// Verifies the signature and the policy of a form. `fields` must include the bucket. `find` looks up the access key.
+/// Verifies the signature and the policy of a form. `fields` must include the bucket. `find_credential` looks up the
+/// access key.
 pub(crate) async fn authenticate<F: Future<Output = Result<Option<Credential>, S3Error>>>(
     fields: &Fields,
     region: &str,
     now: WallTime,
-    find: impl FnOnce(AccessKey) -> F,
+    find_credential: impl FnOnce(AccessKey) -> F,
 ) -> Result<SignedForm, S3Error> {
     if fields.contains_key("x-amz-security-token") {
         return Err(Code::InvalidToken.into());
     }
-    let (key, scope, signature, policy) = match (all(fields, VERSION_4)?, all(fields, VERSION_2)?) {
-        (Some([algorithm, credential, date, signature, policy]), _) => {
-            if algorithm != ALGORITHM {
-                let text = format!("X-Amz-Algorithm only supports \"{ALGORITHM}\"");
-                return Err(S3Error::argument("X-Amz-Algorithm", algorithm, text));
+    let (key, scope, signature, policy) =
+        match (required_fields(fields, VERSION_4)?, required_fields(fields, VERSION_2)?) {
+            (Some([algorithm, credential, date, signature, policy]), _) => {
+                if algorithm != ALGORITHM {
+                    let text = format!("X-Amz-Algorithm only supports \"{ALGORITHM}\"");
+                    return Err(S3Error::argument("X-Amz-Algorithm", algorithm, text));
+                }
+                let invalid_credential = |text: String| S3Error::argument("X-Amz-Credential", credential, text);
+                let malformed = "the Credential is mal-formed; expecting \"KEY/YYYYMMDD/REGION/s3/aws4_request\".";
+                // Older versions of the AWS SDK for .NET end the credential with a slash.
+                let trimmed = credential.strip_suffix('/').unwrap_or(credential);
+                let (key, scope) = split_credential(trimmed).ok_or_else(|| invalid_credential(malformed.to_owned()))?;
+                if let Some(text) = scope_problem(&scope, date, super::Service::S3, region) {
+                    return Err(invalid_credential(text));
+                }
+                (key, Some(scope), signature, policy)
             }
-            let wrong = |text: String| S3Error::argument("X-Amz-Credential", credential, text);
-            let malformed = "the Credential is mal-formed; expecting \"KEY/YYYYMMDD/REGION/s3/aws4_request\".";
-            // Older versions of the AWS SDK for .NET end the credential with a slash.
-            let trimmed = credential.strip_suffix('/').unwrap_or(credential);
-            let (key, scope) = split_credential(trimmed).ok_or_else(|| wrong(malformed.to_owned()))?;
-            if let Some(text) = scope_problem(&scope, date, super::Service::S3, region) {
-                return Err(wrong(text));
+            (None, Some([key, signature, policy])) => (key.to_owned(), None, signature, policy),
+            (None, None) => {
+                return Ok(SignedForm {
+                    caller: Caller::Anonymous,
+                    credential: None,
+                    sizes: 0..=PUT_MAX_BYTES,
+                });
             }
-            (key, Some(scope), signature, policy)
-        }
-        (None, Some([key, signature, policy])) => (key.to_owned(), None, signature, policy),
-        (None, None) => {
-            return Ok(SignedForm {
-                caller: Caller::Anonymous,
-                credential: None,
-                sizes: 0..=PUT_MAX_BYTES,
-            });
-        }
-    };
+        };
     let key = AccessKey(key);
-    let unknown = || S3Error::new(Code::InvalidAccessKeyId).field("AWSAccessKeyId", key.as_str());
-    let credential = find(key.clone()).await?.ok_or_else(unknown)?;
+    let unknown_key = || S3Error::new(Code::InvalidAccessKeyId).field("AWSAccessKeyId", key.as_str());
+    let credential = find_credential(key.clone()).await?.ok_or_else(unknown_key)?;
     let is_valid = match scope {
         Some(scope) => SigningKey::derive(&credential.secret, &scope).matches(policy.as_bytes(), signature),
         None => version_2::is_valid_signature(signature, policy, &credential.secret),
@@ -86,7 +88,7 @@ pub(crate) async fn authenticate<F: Future<Output = Result<Option<Credential>, S
             .field("StringToSign", policy)
             .field("SignatureProvided", signature));
     }
-    let sizes = Policy::read(policy)?.check(fields, now)?;
+    let sizes = Policy::parse(policy)?.check(fields, now)?;
     Ok(SignedForm {
         caller: Caller::Key(key),
         credential: Some(credential),
@@ -96,7 +98,10 @@ pub(crate) async fn authenticate<F: Future<Output = Result<Option<Credential>, S
 
 /// Returns the values of all the named fields, of which the last is the policy. Returns `None` if the form has none of
 /// the other fields, and an error if it has only some.
-fn all<'f, const N: usize>(fields: &'f Fields, names: [&'static str; N]) -> Result<Option<[&'f str; N]>, S3Error> {
+fn required_fields<'f, const N: usize>(
+    fields: &'f Fields,
+    names: [&'static str; N],
+) -> Result<Option<[&'f str; N]>, S3Error> {
     let field = |name: &str| fields.get(&name.to_lowercase()).map(String::as_str);
     if names.iter().take(N - 1).all(|name| field(name).is_none()) {
         return Ok(None);

@@ -65,8 +65,8 @@ pub(super) struct Authenticated {
     pub(super) payload: Payload,
 }
 
-/// Authenticates a request. `path` starts with the bucket, even in a virtual-hosted request. `find` looks up the access
-/// key.
+/// Authenticates a request. `path` starts with the bucket, even in a virtual-hosted request. `find_credential` looks up
+/// the access key.
 pub(super) async fn authenticate<F: Future<Output = Result<Option<Credential>, S3Error>>>(
     parts: &Parts,
     query: &Query,
@@ -74,7 +74,7 @@ pub(super) async fn authenticate<F: Future<Output = Result<Option<Credential>, S
     service: Service,
     region: &str,
     now: WallTime,
-    find: impl FnOnce(AccessKey) -> F,
+    find_credential: impl FnOnce(AccessKey) -> F,
 ) -> Result<Authenticated, S3Error> {
     let Some(params) = scheme::parse(parts, query)? else {
         let hash = header(parts, HASH_HEADER).unwrap_or(UNSIGNED);
@@ -86,8 +86,8 @@ pub(super) async fn authenticate<F: Future<Output = Result<Option<Credential>, S
     };
     check_params(&params, parts, query, service, region, now)?;
     let key = AccessKey(params.access_key().to_owned());
-    let unknown = || S3Error::new(Code::InvalidAccessKeyId).field("AWSAccessKeyId", key.as_str());
-    let credential = find(key.clone()).await?.ok_or_else(unknown)?;
+    let unknown_key = || S3Error::new(Code::InvalidAccessKeyId).field("AWSAccessKeyId", key.as_str());
+    let credential = find_credential(key.clone()).await?.ok_or_else(unknown_key)?;
     let payload = check_signature(&params, parts, query, path, service, &credential.secret)?;
     Ok(Authenticated {
         caller: Caller::Key(key),
@@ -155,11 +155,14 @@ fn check_signature(
         }
         AnyAuthParams::Version4(params) => {
             let hashes = payload_hashes(params, parts, query)?;
-            let (signed, key) = find_signed(params, parts, service, secret, &hashes)?;
+            let (signed_hash, key) = find_signed_hash(params, parts, service, secret, &hashes)?;
             // The user of a presigned URL may request stricter verification of the body than its signer did, but not
             // weaker.
-            let demands = std::iter::once(signed).chain(hashes.iter().copied());
-            let hash = demands.into_iter().find(|hash| *hash != UNSIGNED).unwrap_or(UNSIGNED);
+            let candidates = std::iter::once(signed_hash).chain(hashes.iter().copied());
+            let hash = candidates
+                .into_iter()
+                .find(|hash| *hash != UNSIGNED)
+                .unwrap_or(UNSIGNED);
             let signer = || Some(ChunkSigner::new(key, &params.date, &params.scope, &params.signature));
             Payload::read(hash, &parts.headers, signer)
         }
@@ -190,7 +193,7 @@ fn check_scope(params: &AuthParams, service: Service, region: &str) -> Result<()
 fn scope_problem(scope: &Scope, date: &str, expected: Service, region: &str) -> Option<String> {
     let Scope {
         service,
-        region: signed,
+        region: signed_region,
         date: day,
     } = scope;
     let expected = expected.name();
@@ -198,8 +201,8 @@ fn scope_problem(scope: &Scope, date: &str, expected: Service, region: &str) -> 
         Some(format!(
             "incorrect service \"{service}\". This endpoint belongs to \"{expected}\"."
         ))
-    } else if signed != region {
-        Some(format!("the region '{signed}' is wrong; expecting '{region}'"))
+    } else if signed_region != region {
+        Some(format!("the region '{signed_region}' is wrong; expecting '{region}'"))
     } else if !date.starts_with(day) {
         Some(format!("Invalid credential date \"{day}\"."))
     } else {
@@ -211,13 +214,13 @@ fn check_time(params: &AuthParams, now: WallTime) -> Result<(), S3Error> {
     if params.location == Location::Header {
         return scheme::check_skew(clock::parse_compact(&params.date), &params.date, now);
     }
-    let signed = clock::parse_compact(&params.date).ok_or_else(|| {
+    let signed_at = clock::parse_compact(&params.date).ok_or_else(|| {
         S3Error::with(
             Code::AccessDenied,
             "AWS authentication requires a valid Date or x-amz-date header",
         )
     })?;
-    let age = now.seconds() - signed.seconds();
+    let age = now.seconds() - signed_at.seconds();
     let server_time = clock::iso(now);
     match params.location {
         Location::Query { .. } if -age > MAX_SKEW_SECONDS => {
@@ -229,7 +232,7 @@ fn check_time(params: &AuthParams, now: WallTime) -> Result<(), S3Error> {
                 .field("X-Amz-Expires", expires_seconds.to_string())
                 .field(
                     "Expires",
-                    clock::iso(WallTime::from_seconds(signed.seconds() + expires_seconds)),
+                    clock::iso(WallTime::from_seconds(signed_at.seconds() + expires_seconds)),
                 )
                 .field("ServerTime", server_time))
         }
@@ -239,8 +242,8 @@ fn check_time(params: &AuthParams, now: WallTime) -> Result<(), S3Error> {
 
 /// Checks that every header that can change the meaning of the request is signed.
 fn check_signed_headers(params: &AuthParams, parts: &Parts) -> Result<(), S3Error> {
-    let signed = |name: &str| params.signed_headers.split(';').any(|signed| signed == name);
-    let amz = parts
+    let is_signed = |name: &str| params.signed_headers.split(';').any(|signed| signed == name);
+    let must_be_signed = parts
         .headers
         .keys()
         .map(hyper::header::HeaderName::as_str)
@@ -248,8 +251,8 @@ fn check_signed_headers(params: &AuthParams, parts: &Parts) -> Result<(), S3Erro
             (name.starts_with("x-amz-") && !UNSIGNED_HEADERS.contains(name)) || search::HEADERS.contains(name)
         });
     let missing: Vec<&str> = std::iter::once("host")
-        .chain(amz)
-        .filter(|name| !signed(name))
+        .chain(must_be_signed)
+        .filter(|name| !is_signed(name))
         .collect();
     if missing.is_empty() {
         return Ok(());
@@ -260,21 +263,21 @@ fn check_signed_headers(params: &AuthParams, parts: &Parts) -> Result<(), S3Erro
 
 /// The payload hashes that the signature may cover. For a presigned URL, the hash in its query comes first.
 fn payload_hashes<'r>(params: &AuthParams, parts: &'r Parts, query: &'r Query) -> Result<Vec<&'r str>, S3Error> {
-    let sent = header(parts, HASH_HEADER);
+    let header_hash = header(parts, HASH_HEADER);
     match params.location {
-        Location::Header => sent.map(|hash| vec![hash]).ok_or_else(|| {
+        Location::Header => header_hash.map(|hash| vec![hash]).ok_or_else(|| {
             let text = "Missing required header for this request: x-amz-content-sha256";
             S3Error::with(Code::InvalidRequest, text)
         }),
         Location::Query { .. } => {
-            let hashes = [query.text("X-Amz-Content-Sha256"), sent, Some(UNSIGNED)];
+            let hashes = [query.text("X-Amz-Content-Sha256"), header_hash, Some(UNSIGNED)];
             Ok(hashes.into_iter().flatten().collect())
         }
     }
 }
 
 /// Returns the entry of `hashes` for which the signature is valid, and the signing key.
-fn find_signed<'h>(
+fn find_signed_hash<'h>(
     params: &AuthParams,
     parts: &Parts,
     service: Service,

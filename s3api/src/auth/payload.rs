@@ -16,11 +16,11 @@ pub(super) const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 
 /// How the body is protected.
 pub(in super::super) enum Payload {
-    /// Only by its checksums, if any.
+    /// The body is verified only by its checksums, if it has any.
     Unsigned,
-    /// By its SHA-256.
+    /// The body must have this SHA-256.
     Hash([u8; 32]),
-    /// It is `aws-chunked`. Each chunk is signed if there is a signer.
+    /// The body is `aws-chunked`. Each chunk is signed if there is a signer.
     Chunks(Option<ChunkSigner>, Trailer),
     /// The body is the file of a POST form, whose length is unknown. The mutex only makes the stream `Sync`, which a
     /// request must be while it waits for the store.
@@ -42,7 +42,7 @@ impl Payload {
         headers: &HeaderMap,
         signer: impl FnOnce() -> Option<ChunkSigner>,
     ) -> Result<Payload, S3Error> {
-        let payload = Payload::mode(text, signer)?;
+        let payload = Payload::parse_mode(text, signer)?;
         match payload {
             Payload::Unsigned if chunked::is_framed(headers) => {
                 let trailer = if headers.contains_key("x-amz-trailer") {
@@ -63,7 +63,7 @@ impl Payload {
         }
     }
 
-    fn mode(text: &str, signer: impl FnOnce() -> Option<ChunkSigner>) -> Result<Payload, S3Error> {
+    fn parse_mode(text: &str, signer: impl FnOnce() -> Option<ChunkSigner>) -> Result<Payload, S3Error> {
         match text {
             UNSIGNED => Ok(Payload::Unsigned),
             "STREAMING-UNSIGNED-PAYLOAD-TRAILER" => Ok(Payload::Chunks(None, Trailer::Present)),

@@ -25,7 +25,7 @@ pub(crate) struct Policy {
 
 #[derive(Debug, PartialEq, Eq)]
 struct Condition {
-    test: Predicate,
+    predicate: Predicate,
     /// The condition as error messages show it.
     text: String,
 }
@@ -33,13 +33,13 @@ struct Condition {
 /// The predicate of a condition. Field names are in lower case.
 #[derive(Debug, PartialEq, Eq)]
 enum Predicate {
-    Is {
+    Equals {
         name: String,
         value: String,
     },
     StartsWith {
         name: String,
-        start: String,
+        prefix: String,
     },
     Length(RangeInclusive<u64>),
     /// A condition that no form can satisfy.
@@ -50,8 +50,8 @@ fn invalid(text: impl std::fmt::Display) -> S3Error {
     S3Error::with(Code::InvalidPolicyDocument, format!("Invalid Policy: {text}"))
 }
 
-/// Converts the JSON dialect of POST policies to standard JSON. The AWS documentation defines the escapes `\$` and `\v`, and
-/// its examples have a comma after the last condition.
+/// Converts the JSON dialect of POST policies to standard JSON. The AWS documentation defines the escapes `\$` and
+/// `\v`, and its examples have a comma after the last condition.
 fn standard_json(policy: &[u8]) -> Vec<u8> {
     let policy = policy.strip_prefix("\u{feff}".as_bytes()).unwrap_or(policy);
     let mut json = Vec::with_capacity(policy.len());
@@ -78,7 +78,7 @@ fn is_trailing_comma(before: &[u8], after: &[u8]) -> bool {
 
 impl Policy {
     /// Parses the `policy` field, which is Base64-encoded JSON.
-    pub(crate) fn read(text: &str) -> Result<Policy, S3Error> {
+    pub(crate) fn parse(text: &str) -> Result<Policy, S3Error> {
         // MIME encoders break Base64 into lines.
         let json =
             base64_simd::forgiving_decode_to_vec(text.as_bytes()).map_err(|_| invalid("invalid Base64 encoding."))?;
@@ -103,9 +103,9 @@ impl Policy {
         Ok(Policy {
             expiration: expiration
                 .as_str()
-                .and_then(time)
+                .and_then(parse_time)
                 .ok_or_else(|| invalid(format!("Invalid 'expiration' value: {expiration}")))?,
-            conditions: conditions.iter().map(Condition::read).collect::<Result<_, _>>()?,
+            conditions: conditions.iter().map(Condition::parse).collect::<Result<_, _>>()?,
         })
     }
 
@@ -115,28 +115,35 @@ impl Policy {
         if now > self.expiration {
             return Err(denied("Policy expired.".to_owned()));
         }
-        if let Some(condition) = self.conditions.iter().find(|condition| !condition.test.holds(fields)) {
+        if let Some(condition) = self
+            .conditions
+            .iter()
+            .find(|condition| !condition.predicate.holds(fields))
+        {
             return Err(denied(format!("Policy Condition failed: {}", condition.text)));
         }
         let is_exempt =
-            |name: &str| EXEMPT_FIELDS.contains(&name) || EXEMPT_PREFIXES.iter().any(|start| name.starts_with(start));
+            |name: &str| EXEMPT_FIELDS.contains(&name) || EXEMPT_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
         let is_named = |name: &str| {
             self.conditions
                 .iter()
-                .any(|condition| condition.test.name() == Some(name))
+                .any(|condition| condition.predicate.name() == Some(name))
         };
         if let Some(name) = fields.keys().find(|name| !is_exempt(name) && !is_named(name)) {
             return Err(denied(format!("Extra input fields: {name}")));
         }
-        let lengths = self.conditions.iter().filter_map(|condition| condition.test.length());
-        Ok(lengths.fold(0..=u64::MAX, |all, next| {
-            *all.start().max(next.start())..=*all.end().min(next.end())
+        let lengths = self
+            .conditions
+            .iter()
+            .filter_map(|condition| condition.predicate.length());
+        Ok(lengths.fold(0..=u64::MAX, |allowed, next| {
+            *allowed.start().max(next.start())..=*allowed.end().min(next.end())
         }))
     }
 }
 
 /// Parses `YYYY-MM-DD'T'HH:MM:SS'Z'`, with an optional fraction of a second.
-fn time(text: &str) -> Option<WallTime> {
+fn parse_time(text: &str) -> Option<WallTime> {
     let text = text.strip_suffix('Z')?;
     let (seconds, _) = text.split_once('.').unwrap_or((text, ""));
     let time = clock::parse_compact(&format!("{}Z", seconds.replace(['-', ':'], "")))?;
@@ -146,7 +153,7 @@ fn time(text: &str) -> Option<WallTime> {
 impl Condition {
     /// Parses `{"name": "value"}`, `["eq", "$name", "value"]`, `["starts-with", "$name", "prefix"]` or
     /// `["content-length-range", min, max]`.
-    fn read(value: &Value) -> Result<Condition, S3Error> {
+    fn parse(value: &Value) -> Result<Condition, S3Error> {
         match value {
             Value::Object(members) => {
                 let mut members = members.iter();
@@ -158,16 +165,16 @@ impl Condition {
                     .as_str()
                     .ok_or_else(|| invalid("Invalid Simple-Condition: value must be a string."))?;
                 Ok(Condition {
-                    test: Predicate::Is {
+                    predicate: Predicate::Equals {
                         name: name.to_lowercase(),
                         value: value.to_owned(),
                     },
-                    text: list(&["eq".into(), format!("${name}").into(), value.into()]),
+                    text: format_list(&["eq".into(), format!("${name}").into(), value.into()]),
                 })
             }
             Value::Array(items) => Ok(Condition {
-                test: Predicate::read(items)?,
-                text: list(items),
+                predicate: Predicate::parse(items)?,
+                text: format_list(items),
             }),
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
                 Err(invalid("Invalid condition test: must be a List or Object."))
@@ -176,13 +183,13 @@ impl Condition {
     }
 }
 
-fn list(items: &[Value]) -> String {
+fn format_list(items: &[Value]) -> String {
     let items: Vec<String> = items.iter().map(Value::to_string).collect();
     format!("[{}]", items.join(", "))
 }
 
 impl Predicate {
-    fn read(items: &[Value]) -> Result<Predicate, S3Error> {
+    fn parse(items: &[Value]) -> Result<Predicate, S3Error> {
         let Some(Value::String(operation)) = items.first() else {
             return Err(invalid("Invalid Condition: missing operation identifier."));
         };
@@ -191,8 +198,8 @@ impl Predicate {
             return Err(invalid(format!("Invalid {operation}: wrong number of arguments.")));
         };
         if operation == "content-length-range" {
-            return Ok(match (size(first)?, size(second)?) {
-                (Some(least), Some(most)) => Predicate::Length(least..=most),
+            return Ok(match (parse_size(first)?, parse_size(second)?) {
+                (Some(min), Some(max)) => Predicate::Length(min..=max),
                 (_, _) => Predicate::Never,
             });
         }
@@ -204,20 +211,20 @@ impl Predicate {
         };
         let value = value.to_owned();
         match operation.as_str() {
-            "eq" => Ok(Predicate::Is { name, value }),
-            "starts-with" => Ok(Predicate::StartsWith { name, start: value }),
+            "eq" => Ok(Predicate::Equals { name, value }),
+            "starts-with" => Ok(Predicate::StartsWith { name, prefix: value }),
             _ => Err(invalid(format!("Invalid Condition: unknown operation '{operation}'."))),
         }
     }
 
     fn holds(&self, fields: &Fields) -> bool {
         match self {
-            Predicate::Is { name, value } => fields.get(name) == Some(value),
+            Predicate::Equals { name, value } => fields.get(name) == Some(value),
             // The content type can be a comma-separated list, in which every item must match.
-            Predicate::StartsWith { name, start } if name == "content-type" => fields
+            Predicate::StartsWith { name, prefix } if name == "content-type" => fields
                 .get(name)
-                .is_some_and(|types| types.split(',').all(|item| item.trim_start().starts_with(start))),
-            Predicate::StartsWith { name, start } => fields.get(name).is_some_and(|value| value.starts_with(start)),
+                .is_some_and(|types| types.split(',').all(|item| item.trim_start().starts_with(prefix))),
+            Predicate::StartsWith { name, prefix } => fields.get(name).is_some_and(|value| value.starts_with(prefix)),
             Predicate::Length(_) => true,
             Predicate::Never => false,
         }
@@ -225,7 +232,7 @@ impl Predicate {
 
     fn name(&self) -> Option<&str> {
         match self {
-            Predicate::Is { name, .. } | Predicate::StartsWith { name, .. } => Some(name),
+            Predicate::Equals { name, .. } | Predicate::StartsWith { name, .. } => Some(name),
             Predicate::Length(_) | Predicate::Never => None,
         }
     }
@@ -233,13 +240,13 @@ impl Predicate {
     fn length(&self) -> Option<&RangeInclusive<u64>> {
         match self {
             Predicate::Length(range) => Some(range),
-            Predicate::Is { .. } | Predicate::StartsWith { .. } | Predicate::Never => None,
+            Predicate::Equals { .. } | Predicate::StartsWith { .. } | Predicate::Never => None,
         }
     }
 }
 
 /// Parses a size from a JSON number or string; `None` for a string that is not a number.
-fn size(value: &Value) -> Result<Option<u64>, S3Error> {
+fn parse_size(value: &Value) -> Result<Option<u64>, S3Error> {
     match (value.as_u64(), value.as_str()) {
         (Some(size), _) => Ok(Some(size)),
         (None, Some(text)) => Ok(text.parse().ok()),
@@ -253,15 +260,15 @@ mod tests {
 
     const NOW: WallTime = WallTime::from_seconds(1_369_353_600);
 
-    fn read(json: &str) -> Result<Policy, S3Error> {
-        Policy::read(&base64_simd::STANDARD.encode_to_string(json))
+    fn parse(json: &str) -> Result<Policy, S3Error> {
+        Policy::parse(&base64_simd::STANDARD.encode_to_string(json))
     }
 
     fn check(conditions: &str, fields: &[(&str, &str)]) -> Result<RangeInclusive<u64>, (Code, String)> {
         let fields = fields
             .iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let policy = read(&format!(
+        let policy = parse(&format!(
             "{{\"expiration\":\"2013-05-24T00:00:00.000Z\",\"conditions\":{conditions}}}"
         ));
         let checked = policy.and_then(|policy| policy.check(&fields.collect(), NOW));
@@ -281,19 +288,19 @@ mod tests {
             ("x-amz-checksum-sha1", "c"),
         ];
         assert_eq!(check(conditions, &form), Ok(5..=7));
-        let denied = |fields: &[(&str, &str)], words: &str| {
+        let denied = |fields: &[(&str, &str)], reason: &str| {
             let (code, message) = check(conditions, fields).unwrap_err();
             assert_eq!(
                 (code, message),
-                (Code::AccessDenied, format!("Invalid according to Policy: {words}"))
+                (Code::AccessDenied, format!("Invalid according to Policy: {reason}"))
             );
         };
         denied(&[&form[..], &[("expires", "")]].concat(), "Extra input fields: expires");
         denied(&form[..2], "Policy Condition failed: [\"eq\", \"$acl\", \"private\"]");
         denied(&form[1..], "Policy Condition failed: [\"eq\", \"$bUcket\", \"b\"]");
-        let elsewhere = [form[0], ("key", "User/a"), form[2]];
+        let wrong_prefix = [form[0], ("key", "User/a"), form[2]];
         denied(
-            &elsewhere,
+            &wrong_prefix,
             "Policy Condition failed: [\"StArts-with\", \"$Key\", \"user/\"]",
         );
     }
@@ -318,7 +325,7 @@ mod tests {
         let json = "\u{feff}{\"expiration\": \"2013-05-24T00:00:00Z\", \"conditions\": []}";
         let mut lines = base64_simd::STANDARD.encode_to_string(json) + "\n";
         lines.insert_str(60, "\r\n");
-        assert!(Policy::read(&lines).is_ok());
+        assert!(Policy::parse(&lines).is_ok());
     }
 
     #[test]
@@ -364,13 +371,13 @@ mod tests {
             r#"{"expiration": "2013-05-24 00:00:00+00:00", "conditions": []}"#,
             r#"{"expiration": "20130524T000000Z", "conditions": []}"#,
         ] {
-            assert_eq!(read(json).unwrap_err().code, Code::InvalidPolicyDocument, "{json}");
+            assert_eq!(parse(json).unwrap_err().code, Code::InvalidPolicyDocument, "{json}");
         }
     }
 
     #[test]
     fn policy_is_denied_after_its_expiration() {
-        let policy = read(r#"{"expiration": "2013-05-24T00:00:00Z", "conditions": []}"#).unwrap();
+        let policy = parse(r#"{"expiration": "2013-05-24T00:00:00Z", "conditions": []}"#).unwrap();
         assert!(policy.check(&Fields::new(), NOW).is_ok());
         let later = WallTime::from_seconds(NOW.seconds() + 1);
         assert!(

@@ -32,7 +32,7 @@ impl AnyAuthParams {
 pub(super) struct AuthParams {
     pub(super) access_key: String,
     pub(crate) scope: Scope,
-    /// `YYYYMMDD'T'HHMMSS'Z'`.
+    /// The signing time, as `YYYYMMDD'T'HHMMSS'Z'`.
     pub(crate) date: String,
     /// The names of the signed headers, in lower case and in signing order, separated by `;`.
     pub(super) signed_headers: String,
@@ -55,10 +55,10 @@ pub(super) enum Location {
 /// Parses the authentication parameters; `None` if the request is anonymous.
 pub(super) fn parse(parts: &Parts, query: &Query) -> Result<Option<AnyAuthParams>, S3Error> {
     let header = parts.headers.get(AUTHORIZATION);
-    let version_4 = query.has("X-Amz-Signature") || query.has("X-Amz-Algorithm") || query.has("X-Amz-Credential");
-    let version_2 = query.has("Signature") && query.has("AWSAccessKeyId");
-    match (header, version_4) {
-        (Some(_), _) if version_4 || version_2 => Err(S3Error::with(
+    let has_version_4 = query.has("X-Amz-Signature") || query.has("X-Amz-Algorithm") || query.has("X-Amz-Credential");
+    let has_version_2 = query.has("Signature") && query.has("AWSAccessKeyId");
+    match (header, has_version_4) {
+        (Some(_), _) if has_version_4 || has_version_2 => Err(S3Error::with(
             Code::InvalidArgument,
             "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature query string parameter \
              or the Authorization header should be specified",
@@ -66,24 +66,24 @@ pub(super) fn parse(parts: &Parts, query: &Query) -> Result<Option<AnyAuthParams
         (Some(value), _) => {
             let text = value.to_str().map_err(|_| Code::AuthorizationHeaderMalformed)?;
             match text.trim().split_once(char::is_whitespace) {
-                Some(("AWS", rest)) => version_2::AuthParams::in_header(rest, parts)
+                Some(("AWS", rest)) => version_2::AuthParams::from_header(rest, parts)
                     .map(AnyAuthParams::Version2)
                     .map(Some),
-                Some(_) | None => in_header(text, parts).map(AnyAuthParams::Version4).map(Some),
+                Some(_) | None => from_header(text, parts).map(AnyAuthParams::Version4).map(Some),
             }
         }
-        (None, true) => in_query(query).map(AnyAuthParams::Version4).map(Some),
-        (None, false) => Ok(version_2::AuthParams::read(query)?.map(AnyAuthParams::Version2)),
+        (None, true) => from_query(query).map(AnyAuthParams::Version4).map(Some),
+        (None, false) => Ok(version_2::AuthParams::from_query(query)?.map(AnyAuthParams::Version2)),
     }
 }
 
 /// Checks that the date of a header-signed request is within the allowed clock skew.
-pub(super) fn check_skew(signed: Option<WallTime>, text: &str, now: WallTime) -> Result<(), S3Error> {
-    let signed = signed.ok_or_else(|| {
+pub(super) fn check_skew(signed_at: Option<WallTime>, text: &str, now: WallTime) -> Result<(), S3Error> {
+    let signed_at = signed_at.ok_or_else(|| {
         let text = "AWS authentication requires a valid Date or x-amz-date header";
         S3Error::with(Code::AccessDenied, text)
     })?;
-    if (now.seconds() - signed.seconds()).abs() <= MAX_SKEW_SECONDS {
+    if (now.seconds() - signed_at.seconds()).abs() <= MAX_SKEW_SECONDS {
         return Ok(());
     }
     Err(S3Error::new(Code::RequestTimeTooSkewed)
@@ -97,7 +97,7 @@ pub(super) fn unsupported() -> S3Error {
     S3Error::with(Code::InvalidRequest, text)
 }
 
-fn in_header(text: &str, parts: &Parts) -> Result<AuthParams, S3Error> {
+fn from_header(text: &str, parts: &Parts) -> Result<AuthParams, S3Error> {
     let (algorithm, fields) = text.trim().split_once(char::is_whitespace).unwrap_or((text, ""));
     if algorithm != ALGORITHM {
         return Err(unsupported());
@@ -105,12 +105,15 @@ fn in_header(text: &str, parts: &Parts) -> Result<AuthParams, S3Error> {
     let malformed = |text: &'static str| S3Error::with(Code::AuthorizationHeaderMalformed, text);
     let field = |name: &str| {
         let mut fields = fields.split(',').filter_map(|field| field.trim().split_once('='));
-        fields.find(|(found, _)| *found == name).map(|(_, value)| value)
+        fields
+            .find(|(field_name, _)| *field_name == name)
+            .map(|(_, value)| value)
     };
     let credential = field("Credential").ok_or_else(|| malformed("The authorization header has no Credential"))?;
     let (access_key, scope) = split_credential(credential)
         .ok_or_else(|| malformed("The authorization header is malformed; the Credential is mal-formed"))?;
-    let signed = field("SignedHeaders").ok_or_else(|| malformed("The authorization header has no SignedHeaders"))?;
+    let signed_headers =
+        field("SignedHeaders").ok_or_else(|| malformed("The authorization header has no SignedHeaders"))?;
     let signature = field("Signature").ok_or_else(|| malformed("The authorization header has no Signature"))?;
     let date = super::header(parts, "x-amz-date").or_else(|| super::header(parts, "date"));
     let date = date.unwrap_or_default();
@@ -120,35 +123,35 @@ fn in_header(text: &str, parts: &Parts) -> Result<AuthParams, S3Error> {
         access_key,
         scope,
         date,
-        signed_headers: signed.to_ascii_lowercase(),
+        signed_headers: signed_headers.to_ascii_lowercase(),
         signature: signature.to_owned(),
         location: Location::Header,
     })
 }
 
-fn in_query(query: &Query) -> Result<AuthParams, S3Error> {
-    let wrong = |text: &'static str| S3Error::with(Code::AuthorizationQueryParametersError, text);
+fn from_query(query: &Query) -> Result<AuthParams, S3Error> {
+    let invalid = |text: &'static str| S3Error::with(Code::AuthorizationQueryParametersError, text);
     let field = |name: &str| {
         query.text(name).ok_or_else(|| {
-            wrong(
+            invalid(
                 "Query-string authentication version 4 requires the X-Amz-Algorithm, X-Amz-Credential, \
                  X-Amz-Signature, X-Amz-Date, X-Amz-SignedHeaders, and X-Amz-Expires parameters.",
             )
         })
     };
     if field("X-Amz-Algorithm")? != ALGORITHM {
-        return Err(wrong("X-Amz-Algorithm only supports \"AWS4-HMAC-SHA256\""));
+        return Err(invalid("X-Amz-Algorithm only supports \"AWS4-HMAC-SHA256\""));
     }
     let (access_key, scope) = split_credential(field("X-Amz-Credential")?)
-        .ok_or_else(|| wrong("Error parsing the X-Amz-Credential parameter; the Credential is mal-formed"))?;
+        .ok_or_else(|| invalid("Error parsing the X-Amz-Credential parameter; the Credential is mal-formed"))?;
     let expires: i64 = field("X-Amz-Expires")?
         .parse()
-        .map_err(|_| wrong("X-Amz-Expires should be a number"))?;
+        .map_err(|_| invalid("X-Amz-Expires should be a number"))?;
     match expires {
-        ..0 => return Err(wrong("X-Amz-Expires must be non-negative")),
+        ..0 => return Err(invalid("X-Amz-Expires must be non-negative")),
         0..=PRESIGNED_MAX_SECONDS => {}
         _ => {
-            return Err(wrong(
+            return Err(invalid(
                 "X-Amz-Expires must be less than a week (in seconds); that is, the given X-Amz-Expires must be less \
                  than 604800 seconds",
             ));

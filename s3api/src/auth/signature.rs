@@ -8,14 +8,13 @@ use hyper::http::request::Parts;
 use sha2::{Digest as _, Sha256};
 
 use crate::bucket::Secret;
-use crate::http::uri::decode_bytes;
-use crate::http::uri::encode;
+use crate::http::uri::{decode_bytes, encode};
 use crate::object::{hex, unhex};
 
 /// The credential scope: the day, region and service for which a signing key is valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Scope {
-    /// `YYYYMMDD`.
+    /// The day, as `YYYYMMDD`.
     pub(crate) date: String,
     pub(crate) region: String,
     pub(crate) service: String,
@@ -48,7 +47,9 @@ impl SigningKey {
             static LAST: RefCell<Option<(Secret, Scope, SigningKey)>> = const { RefCell::new(None) };
         }
         LAST.with_borrow_mut(|last| {
-            last.take_if(|(of, within, _)| !is_same(of, secret) || within != scope);
+            last.take_if(|(cached_secret, cached_scope, _)| {
+                !secrets_equal(cached_secret, secret) || cached_scope != scope
+            });
             let (.., key) = last.get_or_insert_with(|| (secret.clone(), scope.clone(), Self::compute(secret, scope)));
             key.clone()
         })
@@ -58,7 +59,7 @@ impl SigningKey {
         let date = hmac(format!("AWS4{}", secret.0).as_bytes(), scope.date.as_bytes());
         let region = hmac(&date, scope.region.as_bytes());
         let service = hmac(&region, scope.service.as_bytes());
-        SigningKey(Arc::new(keyed(&hmac(&service, b"aws4_request"))))
+        SigningKey(Arc::new(keyed_hmac(&hmac(&service, b"aws4_request"))))
     }
 
     /// Whether `signature` is valid for `text`. The comparison takes constant time.
@@ -106,9 +107,9 @@ impl ChunkSigner {
     }
 
     fn advance(&mut self, text: &str, signature: &str) -> bool {
-        let good = self.key.matches(text.as_bytes(), signature);
+        let is_valid = self.key.matches(text.as_bytes(), signature);
         signature.clone_into(&mut self.previous);
-        good
+        is_valid
     }
 }
 
@@ -119,20 +120,20 @@ pub(super) fn string_to_sign(date: &str, scope: &Scope, canonical_request: &str)
 }
 
 /// The canonical paths that an S3 client may have signed: encoded as specified, or exactly as sent.
-pub(super) fn s3_paths(sent: &str) -> Vec<String> {
-    let mut paths = vec![encode(&decode_bytes(sent), b"/")];
-    if paths[0] != sent {
-        paths.push(sent.to_owned());
+pub(super) fn s3_paths(raw_path: &str) -> Vec<String> {
+    let mut paths = vec![encode(&decode_bytes(raw_path), b"/")];
+    if paths[0] != raw_path {
+        paths.push(raw_path.to_owned());
     }
     paths
 }
 
-/// The canonical paths that a K2V client may have signed. As for all services but S3, the path is encoded a second time. SDKs
-/// also remove its dot segments before they sign it, although they send them.
-pub(super) fn k2v_paths(sent: &str, may_be_normalized: bool) -> Vec<String> {
-    let mut paths = vec![encode(sent.as_bytes(), b"/")];
-    if may_be_normalized && sent.split('/').any(is_dot_segment) {
-        paths.push(encode(without_dot_segments(sent).as_bytes(), b"/"));
+/// The canonical paths that a K2V client may have signed. As for all services but S3, the path is encoded a second
+/// time. SDKs also remove its dot segments before they sign it, although they send them.
+pub(super) fn k2v_paths(raw_path: &str, may_be_normalized: bool) -> Vec<String> {
+    let mut paths = vec![encode(raw_path.as_bytes(), b"/")];
+    if may_be_normalized && raw_path.split('/').any(is_dot_segment) {
+        paths.push(encode(without_dot_segments(raw_path).as_bytes(), b"/"));
     }
     paths
 }
@@ -141,29 +142,29 @@ fn is_dot_segment(segment: &str) -> bool {
     matches!(segment, "." | "..")
 }
 
-/// RFC 3986, section 5.2.4.
+/// Removes the `.` and `..` segments from a path, as in RFC 3986, section 5.2.4.
 fn without_dot_segments(path: &str) -> String {
-    let mut kept = Vec::new();
+    let mut segments = Vec::new();
     for segment in path.split('/').skip(1) {
         match segment {
             "." => {}
-            ".." => _ = kept.pop(),
-            _ => kept.push(segment),
+            ".." => _ = segments.pop(),
+            _ => segments.push(segment),
         }
     }
     if path.rsplit('/').next().is_some_and(is_dot_segment) {
-        kept.push("");
+        segments.push("");
     }
-    format!("/{}", kept.join("/"))
+    format!("/{}", segments.join("/"))
 }
 
-/// The canonical forms of a request that a client may have signed: with each of `paths`, and with tabs as white space or as they
-/// are.
+/// The canonical forms of a request that a client may have signed: with each of `paths`, and with tabs as white space
+/// or as they are.
 pub(super) fn canonical_requests(parts: &Parts, paths: &[String], signed_headers: &str, payload: &str) -> Vec<String> {
     const BLANKS: [&[char]; 2] = [&[' ', '\t'], &[' ']];
     let query = parts.uri.query().map(canonical_query).unwrap_or_default();
-    // Most SDKs collapse all white space, but that for Go only spaces.
-    let tabs = parts.headers.values().any(|value| value.as_bytes().contains(&b'\t'));
+    // Most SDKs collapse all white space, but the SDK for Go collapses only spaces.
+    let has_tabs = parts.headers.values().any(|value| value.as_bytes().contains(&b'\t'));
     let request = |path: &str, blanks: &[char]| {
         let mut text = String::with_capacity(512);
         text.extend([parts.method.as_str(), "\n", path, "\n", &query, "\n"]);
@@ -175,7 +176,7 @@ pub(super) fn canonical_requests(parts: &Parts, paths: &[String], signed_headers
         text.extend(["\n", signed_headers, "\n", payload]);
         text
     };
-    BLANKS[..if tabs { 2 } else { 1 }]
+    BLANKS[..if has_tabs { 2 } else { 1 }]
         .iter()
         .flat_map(|blanks| paths.iter().map(|path| request(path, blanks)))
         .collect()
@@ -207,8 +208,8 @@ fn push_header(lines: &mut String, parts: &Parts, name: &str, blanks: &[char]) {
         ("expect", None) => lines.push_str("100-continue"),
         (_, _) => {}
     }
-    for (place, value) in values.iter().enumerate() {
-        lines.extend((place > 0).then_some(','));
+    for (index, value) in values.iter().enumerate() {
+        lines.extend((index > 0).then_some(','));
         match value.to_str() {
             Ok(word) if !word.contains(' ') && !word.contains('\t') => lines.push_str(word),
             Ok(_) | Err(_) => {
@@ -221,23 +222,24 @@ fn push_header(lines: &mut String, parts: &Parts, name: &str, blanks: &[char]) {
 }
 
 /// Compares secrets in a time that does not depend on where they differ.
-fn is_same(one: &Secret, other: &Secret) -> bool {
-    let pairs = one.0.bytes().zip(other.0.bytes());
-    one.0.len() == other.0.len() && pairs.fold(0, |differs, (one, other)| differs | (one ^ other)) == 0
+fn secrets_equal(left: &Secret, right: &Secret) -> bool {
+    let pairs = left.0.bytes().zip(right.0.bytes());
+    left.0.len() == right.0.len() && pairs.fold(0, |differs, (left, right)| differs | (left ^ right)) == 0
 }
 
-fn keyed(key: &[u8]) -> Hmac<Sha256> {
+fn keyed_hmac(key: &[u8]) -> Hmac<Sha256> {
     Hmac::new_from_slice(key).expect("HMAC accepts keys of any length")
 }
 
 fn hmac(key: &[u8], text: &[u8]) -> [u8; 32] {
-    keyed(key).chain_update(text).finalize().into_bytes().into()
+    keyed_hmac(key).chain_update(text).finalize().into_bytes().into()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use hyper::Request;
+
+    use super::*;
 
     const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
 
@@ -266,8 +268,8 @@ mod tests {
             .header("x-amz-content-sha256", empty)
             .header("x-amz-date", "20130524T000000Z");
         let (parts, ()) = request.body(()).unwrap().into_parts();
-        let signed = "host;range;x-amz-content-sha256;x-amz-date";
-        let requests = canonical_requests(&parts, &s3_paths(parts.uri.path()), signed, empty);
+        let signed_headers = "host;range;x-amz-content-sha256;x-amz-date";
+        let requests = canonical_requests(&parts, &s3_paths(parts.uri.path()), signed_headers, empty);
         let to_sign = string_to_sign("20130524T000000Z", &scope(), &requests[0]);
         let key = SigningKey::derive(&Secret(SECRET.to_owned()), &scope());
         let signature = "f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41";
@@ -284,8 +286,8 @@ mod tests {
             .header("x-amz-content-sha256", empty)
             .header("x-amz-date", "20130524T000000Z");
         let (parts, ()) = request.body(()).unwrap().into_parts();
-        let signed = "host;x-amz-content-sha256;x-amz-date";
-        let requests = canonical_requests(&parts, &s3_paths(parts.uri.path()), signed, empty);
+        let signed_headers = "host;x-amz-content-sha256;x-amz-date";
+        let requests = canonical_requests(&parts, &s3_paths(parts.uri.path()), signed_headers, empty);
         let to_sign = string_to_sign("20130524T000000Z", &scope(), &requests[0]);
         let key = SigningKey::derive(&Secret(SECRET.to_owned()), &scope());
         let signature = "34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7";

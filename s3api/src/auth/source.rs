@@ -28,15 +28,15 @@ pub(crate) struct UnreadBody {
     pub(crate) raw_body: RawBody,
     pub(crate) payload: Payload,
     /// The maximum time for which the client may send nothing.
-    pub(crate) idle: Duration,
+    pub(crate) idle_timeout: Duration,
 }
 
 impl UnreadBody {
     /// Returns the body of an object or part. Its length must be declared, unless it is the file of a form.
-    pub(crate) fn sized(self, headers: &HeaderMap) -> Result<Body, S3Error> {
+    pub(crate) fn into_sized_body(self, headers: &HeaderMap) -> Result<Body, S3Error> {
         let is_file = matches!(self.payload, Payload::File(_));
         let body = self.body(headers)?;
-        match body.announced_size() {
+        match body.declared_size() {
             None if is_file => Ok(body),
             None => Err(Code::MissingContentLength.into()),
             Some(size) if size > PUT_MAX_BYTES => {
@@ -54,7 +54,7 @@ impl UnreadBody {
         let too_large =
             || S3Error::new(Code::MaxMessageLengthExceeded).field("MaxMessageLengthBytes", limit_bytes.to_string());
         let mut body = self.body(headers)?;
-        let size_max = body.announced_size().unwrap_or(limit_bytes);
+        let size_max = body.declared_size().unwrap_or(limit_bytes);
         if size_max > limit_bytes {
             return Err(too_large());
         }
@@ -74,7 +74,7 @@ impl UnreadBody {
     pub(crate) async fn form(self, headers: &HeaderMap) -> Result<Form, S3Error> {
         let boundary = form::boundary(headers)?;
         match self.payload {
-            Payload::Unsigned => Form::read(&boundary, wire(self.raw_body, self.idle)).await,
+            Payload::Unsigned => Form::read(&boundary, with_idle_timeout(self.raw_body, self.idle_timeout)).await,
             Payload::File(_) | Payload::Hash(_) | Payload::Chunks(..) => Err(S3Error::not_implemented(
                 "A POST form with a payload hash or aws-chunked encoding",
             )),
@@ -83,22 +83,22 @@ impl UnreadBody {
 
     fn body(self, headers: &HeaderMap) -> Result<Body, S3Error> {
         let mut expected = Expected {
-            size: number(headers, CONTENT_LENGTH.as_str())?,
+            size: integer_header(headers, CONTENT_LENGTH.as_str())?,
             md5: headers::content_md5(headers)?,
             ..Expected::default()
         };
-        let wire = wire(self.raw_body, self.idle);
+        let raw_source = with_idle_timeout(self.raw_body, self.idle_timeout);
         let (source, trailers) = match self.payload {
             Payload::File(file) => (file.into_inner().unwrap_or_else(PoisonError::into_inner), None),
-            Payload::Unsigned => (wire, None),
+            Payload::Unsigned => (raw_source, None),
             Payload::Hash(hash) => {
                 expected.sha256 = Some(hash);
-                (wire, None)
+                (raw_source, None)
             }
             Payload::Chunks(signer, trailer) => {
-                let size = number(headers, "x-amz-decoded-content-length")?;
+                let size = integer_header(headers, "x-amz-decoded-content-length")?;
                 expected.size = Some(size.ok_or(Code::MissingContentLength)?);
-                let (source, trailers) = chunked::decode(wire, signer, trailer);
+                let (source, trailers) = chunked::decode(raw_source, signer, trailer);
                 (source, (trailer == Trailer::Present).then_some(trailers))
             }
         };
@@ -107,11 +107,11 @@ impl UnreadBody {
     }
 }
 
-fn wire(raw_body: RawBody, idle: Duration) -> ByteSource {
-    Box::pin(Wire {
+fn with_idle_timeout(raw_body: RawBody, idle_timeout: Duration) -> ByteSource {
+    Box::pin(TimedBody {
         raw_body,
-        idle,
-        waiting: None,
+        idle_timeout,
+        idle_timer: None,
     })
 }
 
@@ -123,8 +123,8 @@ fn declared_checksum(
     if let Some(checksum) = headers::checksum(headers)? {
         return Ok(Some((checksum.algorithm(), DeclaredChecksum::Value(checksum))));
     }
-    let named = headers::text(headers, "x-amz-trailer")?;
-    let Some(name) = named else {
+    let trailer_name = headers::text(headers, "x-amz-trailer")?;
+    let Some(name) = trailer_name else {
         return match headers::algorithm(headers, "x-amz-sdk-checksum-algorithm")? {
             Some(_) => Err(S3Error::with(
                 Code::InvalidRequest,
@@ -137,14 +137,14 @@ fn declared_checksum(
     let algorithm = Algorithm::ALL
         .into_iter()
         .find(|algorithm| algorithm.header().eq_ignore_ascii_case(name.trim()));
-    let unknown = || {
+    let unsupported = || {
         S3Error::with(
             Code::InvalidRequest,
             "The value specified in the x-amz-trailer header is not supported",
         )
     };
-    let algorithm = algorithm.ok_or_else(unknown)?;
-    let read = move || {
+    let algorithm = algorithm.ok_or_else(unsupported)?;
+    let read_trailer = move || {
         let trailers = trailers?;
         let trailers = trailers.lock().unwrap_or_else(PoisonError::into_inner);
         trailers
@@ -152,37 +152,37 @@ fn declared_checksum(
             .find(|(name, _)| name == algorithm.header())
             .map(|(_, value)| value.clone())
     };
-    Ok(Some((algorithm, DeclaredChecksum::Trailer(Box::new(read)))))
+    Ok(Some((algorithm, DeclaredChecksum::Trailer(Box::new(read_trailer)))))
 }
 
-fn number(headers: &HeaderMap, name: &str) -> Result<Option<u64>, S3Error> {
+fn integer_header(headers: &HeaderMap, name: &str) -> Result<Option<u64>, S3Error> {
     let Some(text) = headers::text(headers, name)? else {
         return Ok(None);
     };
-    let wrong = || S3Error::argument(name, text, format!("The {name} header must be a non-negative integer."));
-    text.parse().map(Some).map_err(|_| wrong())
+    let invalid = || S3Error::argument(name, text, format!("The {name} header must be a non-negative integer."));
+    text.parse().map(Some).map_err(|_| invalid())
 }
 
 /// The raw bytes of a request body, with an idle timeout.
-struct Wire {
+struct TimedBody {
     raw_body: RawBody,
-    idle: Duration,
-    waiting: Option<Pin<Box<Sleep>>>,
+    idle_timeout: Duration,
+    idle_timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl Stream for Wire {
+impl Stream for TimedBody {
     type Item = Result<Bytes, BodyError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         match self.raw_body.poll_chunk(cx) {
             Poll::Ready(chunk) => {
-                self.waiting = None;
+                self.idle_timer = None;
                 Poll::Ready(chunk.map(|chunk| chunk.map_err(|error| body_error(&error))))
             }
             Poll::Pending => {
-                let idle = self.idle;
-                let waiting = self.waiting.get_or_insert_with(|| Box::pin(sleep(idle)));
-                waiting.as_mut().poll(cx).map(|()| Some(Err(BodyError::TimedOut)))
+                let idle_timeout = self.idle_timeout;
+                let idle_timer = self.idle_timer.get_or_insert_with(|| Box::pin(sleep(idle_timeout)));
+                idle_timer.as_mut().poll(cx).map(|()| Some(Err(BodyError::TimedOut)))
             }
         }
     }

@@ -67,13 +67,13 @@ const LIST_TYPE: &str = "list-type";
 /// The unverified Signature Version 2 parameters of a request.
 pub(super) struct AuthParams {
     pub(super) access_key: String,
-    /// Base64 of an HMAC-SHA1.
+    /// The signature, which is an HMAC-SHA1 in Base64.
     signature: String,
-    time: Time,
+    validity: Validity,
 }
 
 /// When the signature is valid.
-enum Time {
+enum Validity {
     /// A presigned URL is valid until this time, in seconds since the epoch. The text is kept as it was signed.
     Until(String),
     /// A header-signed request is valid near this date, from `x-amz-date` or `Date`.
@@ -82,13 +82,13 @@ enum Time {
 
 impl AuthParams {
     /// Parses the parameters of a presigned URL; `None` if the query has none.
-    pub(crate) fn read(query: &Query) -> Result<Option<AuthParams>, S3Error> {
+    pub(crate) fn from_query(query: &Query) -> Result<Option<AuthParams>, S3Error> {
         let text = |name: &str| query.text(name).map(str::to_owned);
         match (text("AWSAccessKeyId"), text("Signature"), text("Expires")) {
             (Some(access_key), Some(signature), Some(expires)) => Ok(Some(AuthParams {
                 access_key,
                 signature,
-                time: Time::Until(expires),
+                validity: Validity::Until(expires),
             })),
             (None, None, _) => Ok(None),
             (_, _, _) => Err(S3Error::with(
@@ -99,7 +99,7 @@ impl AuthParams {
     }
 
     /// Parses `KEY:SIGNATURE`, which follows `AWS ` in the `Authorization` header.
-    pub(super) fn in_header(text: &str, parts: &Parts) -> Result<AuthParams, S3Error> {
+    pub(super) fn from_header(text: &str, parts: &Parts) -> Result<AuthParams, S3Error> {
         let malformed = || {
             let message = "AWS authorization header is invalid. Expected AwsAccessKeyId:signature";
             S3Error::argument("Authorization", text, message)
@@ -109,17 +109,17 @@ impl AuthParams {
         Ok(AuthParams {
             access_key: access_key.to_owned(),
             signature: signature.to_owned(),
-            time: Time::Around(date.unwrap_or_default().to_owned()),
+            validity: Validity::Around(date.unwrap_or_default().to_owned()),
         })
     }
 
     /// Checks that a URL has not expired, or that a header was signed within the allowed clock skew. As on AWS, a URL
     /// has no maximum lifetime.
     pub(super) fn check_time(&self, now: WallTime) -> Result<(), S3Error> {
-        let expires = match &self.time {
-            Time::Until(expires) => expires,
+        let expires = match &self.validity {
+            Validity::Until(expires) => expires,
             // Some clients write the time zone as `+0000`.
-            Time::Around(date) => return check_skew(clock::parse_any(&date.replace("+0000", "GMT")), date, now),
+            Validity::Around(date) => return check_skew(clock::parse_any(&date.replace("+0000", "GMT")), date, now),
         };
         let expires = expires.parse().map(WallTime::from_seconds).map_err(|_| {
             let text = format!("Invalid date (should be seconds since epoch): {expires}");
@@ -138,12 +138,12 @@ impl AuthParams {
     pub(super) fn check_parameters(query: &Query) -> Result<(), S3Error> {
         // Only the first selector of a route matters. The others select nothing without it, and may belong to the
         // application.
-        let selects = |name: &str| {
+        let selects_operation = |name: &str| {
             let mut selectors = TABLE.iter().filter_map(|row| row.selectors.first());
             service_model::is_selector(name) || selectors.any(|selector| selector.split('=').next() == Some(name))
         };
-        let free = |name: &str| name == LIST_TYPE || COVERED.contains(&name) || !selects(name);
-        match query.iter().find(|(name, _)| !free(name)) {
+        let is_allowed = |name: &str| name == LIST_TYPE || COVERED.contains(&name) || !selects_operation(name);
+        match query.iter().find(|(name, _)| !is_allowed(name)) {
             None => Ok(()),
             Some((name, value)) => Err(S3Error::argument(
                 name,
@@ -156,10 +156,10 @@ impl AuthParams {
     /// Rejects a search. The signature does not cover its query, so a client that holds the URL of a listing could add
     /// one and probe tags and metadata.
     pub(super) fn check_search(parts: &Parts, query: &Query) -> Result<(), S3Error> {
-        let added = query
+        let search_query = query
             .get(LIST_TYPE)
             .and_then(|_| search::queries(query, &parts.headers).next());
-        added.map_or(Ok(()), |(name, value)| {
+        search_query.map_or(Ok(()), |(name, value)| {
             let message = format!("Signature Version 2 does not cover {name}. Please use AWS4-HMAC-SHA256.");
             Err(S3Error::argument(name, &String::from_utf8_lossy(value), message))
         })
@@ -190,27 +190,27 @@ impl AuthParams {
     /// bucket name, and with or without the headers that need no signature.
     fn strings_to_sign(&self, parts: &Parts, query: &Query, path: &str) -> Vec<String> {
         let mut paths = vec![path.to_owned()];
-        let coded = encode(&decode_bytes(path), b"/");
-        if coded != path {
-            paths.push(coded);
+        let encoded = encode(&decode_bytes(path), b"/");
+        if encoded != path {
+            paths.push(encoded);
         }
         if path.rfind('/') == Some(0) && path.len() > 1 {
             paths.push(format!("{path}/"));
         }
-        let all = amz_headers(parts, query, &[]);
-        let fewer = amz_headers(parts, query, &UNSIGNED_HEADERS);
-        let mut headers = vec![all];
-        if !headers.contains(&fewer) {
-            headers.push(fewer);
+        let all_headers = amz_headers(parts, query, &[]);
+        let required_headers = amz_headers(parts, query, &UNSIGNED_HEADERS);
+        let mut headers = vec![all_headers];
+        if !headers.contains(&required_headers) {
+            headers.push(required_headers);
         }
-        let entity = |name: &str| header(parts, name).unwrap_or_default();
-        let (md5, kind) = (entity("content-md5"), entity("content-type"));
-        let dates = match &self.time {
-            Time::Until(expires) => vec![expires.as_str()],
+        let header_text = |name: &str| header(parts, name).unwrap_or_default();
+        let (md5, content_type) = (header_text("content-md5"), header_text("content-type"));
+        let dates = match &self.validity {
+            Validity::Until(expires) => vec![expires.as_str()],
             // `x-amz-date` is signed with the other headers, so this line should be empty. Some clients (boto3) sign
             // `Date` too.
-            Time::Around(_) if parts.headers.contains_key("x-amz-date") => vec!["", entity("date")],
-            Time::Around(date) => vec![date.as_str()],
+            Validity::Around(_) if parts.headers.contains_key("x-amz-date") => vec!["", header_text("date")],
+            Validity::Around(date) => vec![date.as_str()],
         };
         let parameters = covered_parameters(query);
         let mut texts = Vec::new();
@@ -218,7 +218,7 @@ impl AuthParams {
             .iter()
             .flat_map(|date| headers.iter().map(move |headers| (date, headers)))
         {
-            let start = format!("{}\n{md5}\n{kind}\n{date}\n{headers}", parts.method);
+            let start = format!("{}\n{md5}\n{content_type}\n{date}\n{headers}", parts.method);
             texts.extend(paths.iter().map(|path| format!("{start}{path}{parameters}")));
         }
         texts
@@ -236,10 +236,10 @@ pub(super) fn is_valid_signature(signature: &str, text: &str, secret: &Secret) -
 }
 
 /// The canonical lines of all `x-amz-` headers, and of `x-amz-` query parameters, which count as headers.
-fn amz_headers(parts: &Parts, query: &Query, left_out: &[&str]) -> String {
+fn amz_headers(parts: &Parts, query: &Query, excluded: &[&str]) -> String {
     let mut lines: BTreeMap<String, String> = BTreeMap::new();
-    let sent = parts.headers.keys().map(hyper::header::HeaderName::as_str);
-    for name in sent.filter(|name| name.starts_with("x-amz-") && !left_out.contains(name)) {
+    let names = parts.headers.keys().map(hyper::header::HeaderName::as_str);
+    for name in names.filter(|name| name.starts_with("x-amz-") && !excluded.contains(name)) {
         let values = parts.headers.get_all(name).iter();
         let values: Vec<String> = values
             .map(|value| String::from_utf8_lossy(value.as_bytes()).trim().to_owned())
@@ -263,27 +263,28 @@ fn amz_headers(parts: &Parts, query: &Query, left_out: &[&str]) -> String {
 fn covered_parameters(query: &Query) -> String {
     let mut pairs: Vec<(&str, &str)> = query.iter().filter(|(name, _)| COVERED.contains(name)).collect();
     pairs.sort_by_key(|(name, _)| *name);
-    let texts = pairs.iter().enumerate().map(|(place, (name, value))| {
-        let (before, equals) = (
-            if place == 0 { '?' } else { '&' },
+    let texts = pairs.iter().enumerate().map(|(index, (name, value))| {
+        let (separator, equals) = (
+            if index == 0 { '?' } else { '&' },
             if value.is_empty() { "" } else { "=" },
         );
-        format!("{before}{name}{equals}{value}")
+        format!("{separator}{name}{equals}{value}")
     });
     texts.collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use hyper::Request;
+
+    use super::*;
 
     const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
 
     fn check(request: hyper::http::request::Builder, path: &str) -> Result<(), S3Error> {
         let (parts, ()) = request.body(()).unwrap().into_parts();
         let query = Query::parse(parts.uri.query().unwrap()).unwrap();
-        let params = AuthParams::read(&query)?.unwrap();
+        let params = AuthParams::from_query(&query)?.unwrap();
         params.check_signature(&parts, &query, path, &Secret(SECRET.to_owned()))
     }
 
@@ -306,8 +307,8 @@ mod tests {
                    &Expires=1175139620";
         let path = "/johnsmith/photos/puppy.jpg";
         assert_eq!(check(Request::get(url), path), Ok(()));
-        let uncoded = url.replace("%2B", "+");
-        assert_eq!(check(Request::get(uncoded), path), Ok(()));
+        let unencoded = url.replace("%2B", "+");
+        assert_eq!(check(Request::get(unencoded), path), Ok(()));
         let later = url.replace("1175139620", "1175139621");
         assert!(check(Request::get(later), path).is_err());
         assert!(check(Request::get(url), "/johnsmiths/photos/puppy.jpg").is_err());
@@ -320,7 +321,7 @@ mod tests {
         let check = |path: &str, signature: &str, date: &str| {
             let request = Request::get("/photos/puppy.jpg").header("date", date).body(()).unwrap();
             let (parts, ()) = request.into_parts();
-            let params = AuthParams::in_header(&format!("AKIAIOSFODNN7EXAMPLE:{signature}"), &parts)?;
+            let params = AuthParams::from_header(&format!("AKIAIOSFODNN7EXAMPLE:{signature}"), &parts)?;
             params.check_time(WallTime::from_seconds(1_175_024_202))?;
             params.check_signature(&parts, &Query::default(), path, &Secret(SECRET.to_owned()))
         };

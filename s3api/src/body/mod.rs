@@ -4,8 +4,11 @@
 //! the socket until the store needs it.
 //!
 //! The length, MD5, checksums, payload hash and chunk signatures are verified *before* the end is reported. A truncated
-//! or altered body yields an error instead of [`BodyItem::End`] or the result of [`Body::end`]. These are the only sources
-//! of the [`Digests`] that a commit needs, so a store cannot commit data that the client did not send.
+//! or altered body yields an error instead of [`BodyItem::End`] or the result of [`Body::end`]. These are the only
+//! sources of the [`Digests`] that a commit needs, so a store cannot commit data that the client did not send.
+//!
+//! The key of an encrypted body, and the *stream ID* that makes its nonces unique, are described in
+//! [`crate::encryption`].
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -30,7 +33,7 @@ pub type ByteSource = Pin<Box<dyn Stream<Item = Result<Bytes, BodyError>> + Send
 /// The bytes of an object that is being read. An error means that the rest is unavailable, and aborts the response.
 pub type ByteStream = Pin<Box<dyn Stream<Item = Result<Bytes, StoreError>> + Send>>;
 
-/// Blocks up to this size are hashed inline, because waking a hashing thread would take longer.
+/// [`Body::block`] hashes blocks up to this size inline, because waking a hashing thread would take longer.
 const INLINE_HASH_MAX_BYTES: usize = 64 << 10;
 
 /// The incoming body of a write.
@@ -38,14 +41,14 @@ pub struct Body {
     source: ByteSource,
     expected: Expected,
     /// The SHA-256 that the key of a content-addressed object ends in.
-    address: Option<[u8; 32]>,
+    content_address: Option<[u8; 32]>,
     received: u64,
     /// One hasher for each algorithm that is needed for any purpose.
     hashers: Vec<Hasher>,
     /// Hashes large blocks in batches with those of other bodies.
     batch_hasher: Option<BatchHasher>,
     /// Bytes that were received but not yet consumed.
-    rest: Bytes,
+    unconsumed: Bytes,
     /// Whether the source has ended.
     is_ended: bool,
     /// The checksum algorithms that the client or the store requested, the client's first.
@@ -69,7 +72,7 @@ pub struct Expected {
     pub checksum: Option<(Algorithm, DeclaredChecksum)>,
 }
 
-/// Where the value of the announced checksum is found.
+/// Where the value of the declared checksum is found.
 pub enum DeclaredChecksum {
     /// There is no value: the client names only the algorithm, and the server computes the checksum.
     Nothing,
@@ -111,11 +114,11 @@ impl Body {
         let mut body = Body {
             source,
             expected,
-            address: None,
+            content_address: None,
             received: 0,
             hashers,
             batch_hasher: None,
-            rest: Bytes::new(),
+            unconsumed: Bytes::new(),
             is_ended: false,
             requested: Vec::new(),
             encryption: None,
@@ -138,12 +141,12 @@ impl Body {
             size: Some(size),
             ..Expected::default()
         };
-        Body::new(Box::pin(FromStore(stream)), expected)
+        Body::new(Box::pin(StoredSource(stream)), expected)
     }
 
     /// Replaces the declared checksum with one that is only computed, not verified. Call it before reading the body.
     #[must_use]
-    pub fn asking_for(self, algorithm: Option<Algorithm>) -> Body {
+    pub fn with_checksum_algorithm(self, algorithm: Option<Algorithm>) -> Body {
         let checksum = algorithm.map(|algorithm| (algorithm, DeclaredChecksum::Nothing));
         let expected = Expected {
             checksum,
@@ -153,17 +156,26 @@ impl Body {
             batch_hasher: self.batch_hasher,
             encryption: self.encryption,
             customer_key: self.customer_key,
-            ..Body::new(self.source, expected).addressed(self.address)
+            ..Body::new(self.source, expected).with_content_address(self.content_address)
         }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn asking_for(self, algorithm: Option<Algorithm>) -> Body {
+        self.with_checksum_algorithm(algorithm)
     }
 
     /// Makes the body end with an error unless its plaintext has this SHA-256.
     #[must_use]
-    pub(crate) fn addressed(mut self, address: Option<[u8; 32]>) -> Body {
-        if address.is_some() {
+    pub(crate) fn with_content_address(mut self, content_address: Option<[u8; 32]>) -> Body {
+        if content_address.is_some() {
             self.add_hasher(Algorithm::Sha256);
         }
-        Body { address, ..self }
+        Body {
+            content_address,
+            ..self
+        }
     }
 
     /// Moves the hashing of large blocks to dedicated threads, which batch them with those of other bodies.
@@ -176,7 +188,7 @@ impl Body {
     /// Encrypts the body if `key` is given. Its length and digests remain those of the plaintext.
     #[must_use]
     pub fn encrypted(self, key: Option<&BodyKey>) -> Body {
-        let encryption = key.map(Encryption::whole).map(Box::new);
+        let encryption = key.map(Encryption::for_object).map(Box::new);
         Body { encryption, ..self }
     }
 
@@ -199,13 +211,23 @@ impl Body {
 
     /// The length that the client declared. A store may use it to reject a write early. It is verified at the end of
     /// the body.
-    pub fn announced_size(&self) -> Option<u64> {
+    pub fn declared_size(&self) -> Option<u64> {
         self.expected.size
     }
 
+    #[doc(hidden)]
+    pub fn announced_size(&self) -> Option<u64> {
+        self.declared_size()
+    }
+
     /// The checksum algorithm that the client specified, if any.
-    pub fn announced_algorithm(&self) -> Option<Algorithm> {
+    pub fn declared_algorithm(&self) -> Option<Algorithm> {
         self.expected.checksum.as_ref().map(|(algorithm, _)| *algorithm)
+    }
+
+    #[doc(hidden)]
+    pub fn announced_algorithm(&self) -> Option<Algorithm> {
+        self.declared_algorithm()
     }
 
     /// Requests an additional checksum. Call it before reading the body.
@@ -224,27 +246,29 @@ impl Body {
 
     /// Reads the next bytes, or the end. The body must not be read again after [`BodyItem::End`] or an error.
     pub async fn next(&mut self) -> Result<BodyItem, BodyError> {
-        let (bytes, wanted) = match self.encryptor() {
+        let (bytes, requested_bytes) = match self.encryptor() {
             Some(encryptor) if !encryptor.is_drained() => {
-                let wanted = encryptor.wanted(1);
-                (self.fill(wanted).await?, wanted)
+                let requested_bytes = encryptor.plaintext_needed(1);
+                (self.fill(requested_bytes).await?, requested_bytes)
             }
             Some(_) | None => {
                 if !self.has_more().await? {
                     return self.finish().map(BodyItem::End);
                 }
-                (std::mem::take(&mut self.rest), 0)
+                (std::mem::take(&mut self.unconsumed), 0)
             }
         };
         self.hashers.iter_mut().for_each(|hasher| hasher.update(&bytes));
-        Ok(BodyItem::Data(self.encrypt(bytes, wanted, usize::MAX)))
+        Ok(BodyItem::Data(self.encrypt(bytes, requested_bytes, usize::MAX)))
     }
 
     /// Reads the next `bytes` bytes as one block. A shorter block is the last, after which the caller must call
     /// [`Body::end`]. Large blocks are hashed in the background, so calls must not be mixed with [`Body::next`].
     pub async fn block(&mut self, bytes: usize) -> Result<Bytes, BodyError> {
-        let wanted = self.encryptor().map_or(bytes, |encryptor| encryptor.wanted(bytes));
-        let block = self.fill(wanted).await?;
+        let requested_bytes = self
+            .encryptor()
+            .map_or(bytes, |encryptor| encryptor.plaintext_needed(bytes));
+        let block = self.fill(requested_bytes).await?;
         match &mut self.batch_hasher {
             _ if block.is_empty() => {}
             Some(batch_hasher) if block.len() > INLINE_HASH_MAX_BYTES || batch_hasher.is_started() => {
@@ -252,23 +276,29 @@ impl Body {
             }
             Some(_) | None => self.hashers.iter_mut().for_each(|hasher| hasher.update(&block)),
         }
-        Ok(self.encrypt(block, wanted, bytes))
+        Ok(self.encrypt(block, requested_bytes, bytes))
     }
 
     /// Whether all bytes have been returned, according to the declared length or the end of the source.
+    pub fn is_exhausted(&self) -> bool {
+        self.encryptor()
+            .map_or(self.is_source_exhausted(), Encryptor::is_drained)
+    }
+
+    #[doc(hidden)]
     pub fn is_taken(&self) -> bool {
-        self.encryptor().map_or(self.is_read(), Encryptor::is_drained)
+        self.is_exhausted()
     }
 
     /// Whether all plaintext has been read, according to the declared length or the end of the source.
-    fn is_read(&self) -> bool {
-        self.is_ended || (self.rest.is_empty() && self.expected.size == Some(self.received))
+    fn is_source_exhausted(&self) -> bool {
+        self.is_ended || (self.unconsumed.is_empty() && self.expected.size == Some(self.received))
     }
 
     /// Finishes a body that was read in blocks: verifies the declared length and digests, and returns the computed
     /// ones.
     pub async fn end(mut self) -> Result<Digests, BodyError> {
-        if self.has_more().await? || !self.is_taken() {
+        if self.has_more().await? || !self.is_exhausted() {
             return Err(BodyError::Incomplete);
         }
         if let Some(batch_hasher) = &mut self.batch_hasher {
@@ -277,46 +307,48 @@ impl Body {
         self.finish()
     }
 
+    /// Reads `bytes` bytes, or fewer at the end. A result that is one small chunk is not copied.
     async fn fill(&mut self, bytes: usize) -> Result<Bytes, BodyError> {
-        let (mut only, mut block) = (Bytes::new(), BytesMut::new());
-        while only.len() + block.len() < bytes && self.has_more().await? {
-            let room = bytes - only.len() - block.len();
-            let piece = self.rest.split_to(room.min(self.rest.len()));
-            if only.is_empty() && block.is_empty() && piece.len() <= INLINE_HASH_MAX_BYTES {
-                only = piece;
+        let (mut single_chunk, mut block) = (Bytes::new(), BytesMut::new());
+        while single_chunk.len() + block.len() < bytes && self.has_more().await? {
+            let missing = bytes - single_chunk.len() - block.len();
+            let chunk = self.unconsumed.split_to(missing.min(self.unconsumed.len()));
+            if single_chunk.is_empty() && block.is_empty() && chunk.len() <= INLINE_HASH_MAX_BYTES {
+                single_chunk = chunk;
                 continue;
             }
             if block.is_empty() {
-                let announced = self
+                let declared = self
                     .expected
                     .size
                     .map_or(0, |size| usize::try_from(size).unwrap_or(bytes));
-                block.reserve(announced.min(bytes));
-                block.extend_from_slice(&std::mem::take(&mut only));
+                block.reserve(declared.min(bytes));
+                block.extend_from_slice(&std::mem::take(&mut single_chunk));
             }
-            block.extend_from_slice(&piece);
+            block.extend_from_slice(&chunk);
         }
-        Ok(if block.is_empty() { only } else { block.freeze() })
+        Ok(if block.is_empty() { single_chunk } else { block.freeze() })
     }
 
-    /// Refills `rest` if it is empty, and returns whether any bytes are left.
+    /// Refills `unconsumed` if it is empty, and returns whether any bytes are left.
     async fn has_more(&mut self) -> Result<bool, BodyError> {
-        while self.rest.is_empty() && !self.is_ended {
+        while self.unconsumed.is_empty() && !self.is_ended {
             match poll_fn(|cx| self.source.as_mut().poll_next(cx)).await {
-                Some(bytes) => self.rest = bytes?,
+                Some(bytes) => self.unconsumed = bytes?,
                 None => self.is_ended = true,
             }
-            self.received += self.rest.len() as u64;
+            self.received += self.unconsumed.len() as u64;
             if self.expected.size.is_some_and(|size| self.received > size) {
                 return Err(BodyError::TooLong);
             }
         }
-        Ok(!self.rest.is_empty())
+        Ok(!self.unconsumed.is_empty())
     }
 
-    /// The next bytes for the store, at most `limit`. `plaintext` is the result of reading `wanted` bytes.
-    fn encrypt(&mut self, plaintext: Bytes, wanted: usize, limit: usize) -> Bytes {
-        let is_last = plaintext.len() < wanted || self.is_read();
+    /// Returns at most `limit` bytes for the store, encrypted if necessary. `plaintext` is the result of a read of
+    /// `requested_bytes` bytes.
+    fn encrypt(&mut self, plaintext: Bytes, requested_bytes: usize, limit: usize) -> Bytes {
+        let is_last = plaintext.len() < requested_bytes || self.is_source_exhausted();
         match &mut self.encryption {
             Some(encryption) => encryption.apply(plaintext, is_last, limit),
             None => plaintext,
@@ -329,12 +361,12 @@ impl Body {
 
     /// Reads the whole body into memory, at most `limit_bytes`.
     pub async fn collect(mut self, limit_bytes: u64) -> Result<(Bytes, Digests), BodyError> {
-        let mut pieces = Vec::new();
+        let mut chunks = Vec::new();
         loop {
             match self.next().await? {
                 BodyItem::Data(_) if self.received > limit_bytes => return Err(BodyError::TooLarge),
-                BodyItem::Data(bytes) => pieces.push(bytes),
-                BodyItem::End(digests) => return Ok((concat(pieces), digests)),
+                BodyItem::Data(bytes) => chunks.push(bytes),
+                BodyItem::End(digests) => return Ok((concat(chunks), digests)),
             }
         }
     }
@@ -348,17 +380,24 @@ impl Body {
             .into_iter()
             .map(Hasher::finish)
             .collect();
-        let of = |algorithm| computed.iter().copied().find(|sum| sum.algorithm() == algorithm);
+        let checksum_for = |algorithm| {
+            computed
+                .iter()
+                .copied()
+                .find(|checksum| checksum.algorithm() == algorithm)
+        };
         let signed = self.expected.sha256.map(Checksum::Sha256);
-        if signed.is_some() && signed != of(Algorithm::Sha256) {
+        if signed.is_some() && signed != checksum_for(Algorithm::Sha256) {
             return Err(BodyError::PayloadHashMismatch);
         }
         // The MD5 is missing only if the body was already finished.
-        let Some(Checksum::Md5(md5)) = of(Algorithm::Md5) else {
+        let Some(Checksum::Md5(md5)) = checksum_for(Algorithm::Md5) else {
             return Err(BodyError::Incomplete);
         };
-        if self.address.is_some() && self.address.map(Checksum::Sha256) != of(Algorithm::Sha256) {
-            let Some(Checksum::Sha256(actual)) = of(Algorithm::Sha256) else {
+        if self.content_address.is_some()
+            && self.content_address.map(Checksum::Sha256) != checksum_for(Algorithm::Sha256)
+        {
+            let Some(Checksum::Sha256(actual)) = checksum_for(Algorithm::Sha256) else {
                 return Err(BodyError::Incomplete);
             };
             return Err(BodyError::AddressMismatch(hex(&actual)));
@@ -366,11 +405,17 @@ impl Body {
         if self.expected.md5.is_some_and(|expected| expected != md5) {
             return Err(BodyError::Md5Mismatch);
         }
-        let checksums = self.requested.iter().filter_map(|algorithm| of(*algorithm)).collect();
+        let checksums = self
+            .requested
+            .iter()
+            .filter_map(|algorithm| checksum_for(*algorithm))
+            .collect();
         let encryption = self.encryption.take();
         let digests = Digests {
             size,
-            md5: encryption.as_ref().map_or(md5, |encryption| encryption.tag(md5)),
+            md5: encryption
+                .as_ref()
+                .map_or(md5, |encryption| encryption.etag_digest(md5)),
             checksums,
             encryption: encryption
                 .map(|encryption| encryption.response_headers)
@@ -381,10 +426,10 @@ impl Body {
     }
 
     fn verify_checksum(&mut self, digests: &Digests) -> Result<(), BodyError> {
-        let Some((algorithm, announced)) = self.expected.checksum.take() else {
+        let Some((algorithm, declared)) = self.expected.checksum.take() else {
             return Ok(());
         };
-        let expected = match announced {
+        let expected = match declared {
             DeclaredChecksum::Nothing => return Ok(()),
             DeclaredChecksum::Value(value) => value,
             DeclaredChecksum::Trailer(read) => read_trailer(algorithm, read)?,
@@ -403,21 +448,21 @@ fn read_trailer(algorithm: Algorithm, read: TrailerReader) -> Result<Checksum, B
         .ok_or_else(|| BodyError::Malformed(format!("the trailer {} is not a checksum", algorithm.header())))
 }
 
-fn concat(pieces: Vec<Bytes>) -> Bytes {
-    match <[Bytes; 1]>::try_from(pieces) {
-        Ok([only]) => only,
-        Err(pieces) => pieces.concat().into(),
+fn concat(chunks: Vec<Bytes>) -> Bytes {
+    match <[Bytes; 1]>::try_from(chunks) {
+        Ok([single_chunk]) => single_chunk,
+        Err(chunks) => chunks.concat().into(),
     }
 }
 
 /// Creates a stream from chunks in memory.
-pub fn stream_of(pieces: impl IntoIterator<Item = Bytes>) -> ByteStream {
-    Box::pin(Pieces(pieces.into_iter().collect()))
+pub fn stream_of(chunks: impl IntoIterator<Item = Bytes>) -> ByteStream {
+    Box::pin(ChunkStream(chunks.into_iter().collect()))
 }
 
-struct Pieces(VecDeque<Bytes>);
+struct ChunkStream(VecDeque<Bytes>);
 
-impl Stream for Pieces {
+impl Stream for ChunkStream {
     type Item = Result<Bytes, StoreError>;
 
     fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -425,9 +470,9 @@ impl Stream for Pieces {
     }
 }
 
-struct FromStore(ByteStream);
+struct StoredSource(ByteStream);
 
-impl Stream for FromStore {
+impl Stream for StoredSource {
     type Item = Result<Bytes, BodyError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -5,13 +5,13 @@ use crate::encryption::{ClusterKey, Method, Scheme, Seal, SecretKey, StreamRange
 use crate::store::memory::MemoryStore;
 
 async fn drain(expected: Expected, bytes: &'static [u8]) -> Result<Digests, BodyError> {
-    let source = Box::pin(FromStore(stream_of([Bytes::from_static(bytes)])));
+    let source = Box::pin(StoredSource(stream_of([Bytes::from_static(bytes)])));
     let body = Body::new(source, expected);
     body.collect(1 << 20).await.map(|(_, digests)| digests)
 }
 
 #[tokio::test]
-async fn a_clean_end_gives_digests() {
+async fn complete_body_yields_its_digests() {
     let digests = drain(Expected::default(), b"hello").await.unwrap();
     assert_eq!(digests.size, 5);
     assert_eq!(digests.etag().as_str(), "5d41402abc4b2a76b9719d911017c592");
@@ -21,23 +21,23 @@ async fn a_clean_end_gives_digests() {
 
 #[tokio::test]
 async fn reading_in_blocks_yields_the_same_bytes_and_digests() {
-    let bytes: Bytes = (0..300_000_u32).map(|place| (place >> 3) as u8).collect();
-    let whole = Body::from_bytes(bytes.clone()).collect(1 << 20).await.unwrap();
-    for (piece, block) in [(7_000, 100_000), (300_000, 100_000), (70_000, 65_000), (100, 400_000)] {
+    let bytes: Bytes = (0..300_000_u32).map(|offset| (offset >> 3) as u8).collect();
+    let expected = Body::from_bytes(bytes.clone()).collect(1 << 20).await.unwrap();
+    for (chunk_bytes, block_bytes) in [(7_000, 100_000), (300_000, 100_000), (70_000, 65_000), (100, 400_000)] {
         let body = |size| {
-            let pieces: Vec<Bytes> = bytes.chunks(piece).map(Bytes::copy_from_slice).collect();
-            Body::from_stream(stream_of(pieces), size).with_batch_hashing()
+            let chunks: Vec<Bytes> = bytes.chunks(chunk_bytes).map(Bytes::copy_from_slice).collect();
+            Body::from_stream(stream_of(chunks), size).with_batch_hashing()
         };
-        let (mut taken, mut left) = (Vec::new(), body(300_000));
-        while !left.is_taken() {
-            taken.push(left.block(block).await.unwrap());
+        let (mut blocks, mut reader) = (Vec::new(), body(300_000));
+        while !reader.is_exhausted() {
+            blocks.push(reader.block(block_bytes).await.unwrap());
         }
-        assert_eq!(left.block(block).await, Ok(Bytes::new()));
-        assert!(taken.iter().rev().skip(1).all(|taken| taken.len() == block));
-        assert_eq!((Bytes::from(taken.concat()), left.end().await.unwrap()), whole);
-        let mut left = body(300_001);
-        while !left.block(block).await.unwrap().is_empty() {}
-        assert_eq!(left.end().await, Err(BodyError::Incomplete));
+        assert_eq!(reader.block(block_bytes).await, Ok(Bytes::new()));
+        assert!(blocks.iter().rev().skip(1).all(|full| full.len() == block_bytes));
+        assert_eq!((Bytes::from(blocks.concat()), reader.end().await.unwrap()), expected);
+        let mut reader = body(300_001);
+        while !reader.block(block_bytes).await.unwrap().is_empty() {}
+        assert_eq!(reader.end().await, Err(BodyError::Incomplete));
     }
 }
 
@@ -47,8 +47,8 @@ async fn body_that_differs_from_its_declared_size_or_digests_fails() {
         size: Some(size),
         ..Expected::default()
     };
-    let checksum = |announced| Expected {
-        checksum: Some((Algorithm::Sha1, announced)),
+    let checksum = |declared| Expected {
+        checksum: Some((Algorithm::Sha1, declared)),
         ..Expected::default()
     };
     let good = Checksum::of(Algorithm::Sha1, b"hello");
@@ -76,20 +76,20 @@ async fn body_that_differs_from_its_declared_size_or_digests_fails() {
 
 #[tokio::test]
 async fn authenticated_bodies_fill_every_block_and_decrypt() {
-    let wrapping = ClusterKey {
+    let wrapping_key = ClusterKey {
         version: 1,
         secret: SecretKey::new([1; 32]),
     };
-    let (_, key) = Seal::with_scheme(&MemoryStore::new(), Scheme::Gcm, Method::Cluster, &wrapping);
+    let (_, key) = Seal::with_scheme(&MemoryStore::new(), Scheme::Gcm, Method::Cluster, &wrapping_key);
     for size in [0, 1, 65_519, 65_520, 65_521, 131_040, 300_000] {
         let plaintext: Bytes = (0..size).map(|offset| (offset % 251) as u8).collect();
-        let body = |announced| {
-            let pieces = stream_of(plaintext.chunks(7_000).map(Bytes::copy_from_slice));
+        let body = |declared| {
+            let chunks = stream_of(plaintext.chunks(7_000).map(Bytes::copy_from_slice));
             let expected = Expected {
-                size: announced,
+                size: declared,
                 ..Expected::default()
             };
-            let mut body = Body::new(Box::pin(FromStore(pieces)), expected).encrypted(Some(&key));
+            let mut body = Body::new(Box::pin(StoredSource(chunks)), expected).encrypted(Some(&key));
             body.set_stream(&[7; 16]).unwrap();
             body
         };
@@ -97,19 +97,19 @@ async fn authenticated_bodies_fill_every_block_and_decrypt() {
         assert_eq!(stored.len() as u64, body(None).stored_size(size));
         let (_, unencrypted) = Body::from_bytes(plaintext.clone()).collect(1 << 20).await.unwrap();
         assert_eq!(digests, unencrypted);
-        for (announced, block) in [
+        for (declared, block_bytes) in [
             (None, 65_536),
             (Some(size), 65_536),
             (None, 100_000),
             (Some(size), 9_999),
         ] {
-            let (mut blocks, mut body) = (Vec::new(), body(announced).with_batch_hashing());
-            while !body.is_taken() {
-                blocks.push(body.block(block).await.unwrap());
+            let (mut blocks, mut body) = (Vec::new(), body(declared).with_batch_hashing());
+            while !body.is_exhausted() {
+                blocks.push(body.block(block_bytes).await.unwrap());
             }
-            assert!(blocks.iter().rev().skip(1).all(|taken| taken.len() == block));
-            assert_eq!(body.block(block).await, Ok(Bytes::new()));
-            assert!(blocks.concat() == stored, "size {size}, blocks of {block}");
+            assert!(blocks.iter().rev().skip(1).all(|full| full.len() == block_bytes));
+            assert_eq!(body.block(block_bytes).await, Ok(Bytes::new()));
+            assert!(blocks.concat() == stored, "size {size}, blocks of {block_bytes}");
             assert_eq!(body.end().await.unwrap(), digests);
         }
         let range = StreamRange {

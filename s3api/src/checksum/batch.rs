@@ -26,7 +26,7 @@ const TOTAL_UNHASHED_MAX_BYTES: usize = 32 << 20;
 
 static BODIES: Mutex<Bodies> = Mutex::new(Bodies::new());
 
-static IS_DUE: Condvar = Condvar::new();
+static BATCH_DUE: Condvar = Condvar::new();
 
 /// Starts the hashing threads, one per two CPUs, and holds their number. More threads would make batches smaller.
 static THREADS: LazyLock<usize> = LazyLock::new(|| {
@@ -37,13 +37,14 @@ static THREADS: LazyLock<usize> = LazyLock::new(|| {
 
 /// One body's handle to the hashing threads.
 pub(crate) struct BatchHasher {
-    /// `None` while the body owns its hashers.
+    /// The body's ID in [`Bodies`]; `None` while the body owns its hashers.
     id: Option<u64>,
 }
 
+/// The queues of all bodies that are being hashed.
 struct Bodies {
-    /// The number of bodies that have ever joined, which is also the last ID.
-    joined: u64,
+    /// The number of bodies that have ever been registered, which is also the last ID.
+    last_id: u64,
     queues: BTreeMap<u64, Queue>,
     /// The bodies whose next chunk a batch waits for.
     expected: BTreeSet<u64>,
@@ -57,10 +58,10 @@ struct Queue {
     /// A chunk stays in the queue until it has been hashed.
     chunks: VecDeque<Bytes>,
     unhashed_bytes: usize,
-    /// Empty while a thread is hashing the first chunk.
+    /// The body's hashers. The list is empty while a thread is hashing the first chunk.
     hashers: Vec<Hasher>,
     /// Wakes the body if it is blocked until the first chunk is hashed.
-    waiting: Option<oneshot::Sender<()>>,
+    waker: Option<oneshot::Sender<()>>,
 }
 
 /// A chunk that a thread is hashing, with the hashers of its body.
@@ -83,7 +84,9 @@ impl BatchHasher {
 
     /// Queues the next chunk. The first call takes the hashers, and [`BatchHasher::flush`] returns them.
     pub(crate) async fn hash(&mut self, hashers: &mut Vec<Hasher>, chunk: Bytes) {
-        let id = *self.id.get_or_insert_with(|| bodies().join(std::mem::take(hashers)));
+        let id = *self
+            .id
+            .get_or_insert_with(|| bodies().register(std::mem::take(hashers)));
         wait_until(id, Bodies::has_capacity).await;
         let mut bodies = bodies();
         bodies.add(id, chunk);
@@ -94,16 +97,16 @@ impl BatchHasher {
     pub(crate) async fn flush(&mut self, hashers: &mut Vec<Hasher>) {
         if let Some(id) = self.id {
             wait_until(id, Bodies::is_hashed).await;
-            *hashers = self.leave();
+            *hashers = self.unregister();
         }
     }
 
-    fn leave(&mut self) -> Vec<Hasher> {
+    fn unregister(&mut self) -> Vec<Hasher> {
         let Some(id) = self.id.take() else {
             return Vec::new();
         };
         let mut bodies = bodies();
-        let hashers = bodies.leave(id);
+        let hashers = bodies.unregister(id);
         bodies.wake_if_due();
         hashers
     }
@@ -111,7 +114,7 @@ impl BatchHasher {
 
 impl Drop for BatchHasher {
     fn drop(&mut self) {
-        self.leave();
+        self.unregister();
     }
 }
 
@@ -119,12 +122,12 @@ fn bodies() -> MutexGuard<'static, Bodies> {
     BODIES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Waits until `holds` is true. It must be true at the latest when all the body's chunks are hashed.
-async fn wait_until(body: u64, holds: fn(&Bodies, u64) -> bool) {
+/// Waits until `condition` is true. It must be true at the latest when all the body's chunks are hashed.
+async fn wait_until(body: u64, condition: fn(&Bodies, u64) -> bool) {
     loop {
         let hashed = {
             let mut bodies = bodies();
-            if holds(&bodies, body) {
+            if condition(&bodies, body) {
                 return;
             }
             let hashed = bodies.mark_blocked(body);
@@ -138,7 +141,7 @@ async fn wait_until(body: u64, holds: fn(&Bodies, u64) -> bool) {
 impl Bodies {
     const fn new() -> Bodies {
         Bodies {
-            joined: 0,
+            last_id: 0,
             queues: BTreeMap::new(),
             expected: BTreeSet::new(),
             ready: VecDeque::new(),
@@ -146,19 +149,19 @@ impl Bodies {
         }
     }
 
-    fn join(&mut self, hashers: Vec<Hasher>) -> u64 {
+    fn register(&mut self, hashers: Vec<Hasher>) -> u64 {
         let queue = Queue {
             chunks: VecDeque::new(),
             unhashed_bytes: 0,
             hashers,
-            waiting: None,
+            waker: None,
         };
-        self.joined += 1;
-        self.queues.insert(self.joined, queue);
-        self.joined
+        self.last_id += 1;
+        self.queues.insert(self.last_id, queue);
+        self.last_id
     }
 
-    fn leave(&mut self, body: u64) -> Vec<Hasher> {
+    fn unregister(&mut self, body: u64) -> Vec<Hasher> {
         let queue = self.queues.remove(&body).expect("a body is removed only once");
         self.unhashed_bytes -= queue.unhashed_bytes;
         self.expected.remove(&body);
@@ -194,8 +197,8 @@ impl Bodies {
     /// Records that `body` is blocked until its first chunk is hashed. Batches stop waiting for bodies with empty
     /// queues.
     fn mark_blocked(&mut self, body: u64) -> oneshot::Receiver<()> {
-        let (waiting, hashed) = oneshot::channel();
-        self.queue(body).waiting = Some(waiting);
+        let (waker, hashed) = oneshot::channel();
+        self.queue(body).waker = Some(waker);
         self.expected.retain(|body| !self.queues[body].chunks.is_empty());
         hashed
     }
@@ -203,17 +206,17 @@ impl Bodies {
     /// Wakes a thread if a batch is due.
     fn wake_if_due(&self) {
         if self.is_due() {
-            IS_DUE.notify_one();
+            BATCH_DUE.notify_one();
         }
     }
 
     fn is_due(&self) -> bool {
-        let wanted = self.expected.len().clamp(1, md5::LANES);
-        self.ready.len() >= wanted || self.ready.iter().any(|body| self.queues[body].waiting.is_some())
+        let batch_size = self.expected.len().clamp(1, md5::LANES);
+        self.ready.len() >= batch_size || self.ready.iter().any(|body| self.queues[body].waker.is_some())
     }
 
     /// Takes the next batch: the first chunk of each ready body, up to the number of lanes.
-    fn take(&mut self) -> Vec<Job> {
+    fn take_batch(&mut self) -> Vec<Job> {
         let count = self.ready.len().min(md5::LANES);
         let job = |body| {
             let queue = self.queues.get_mut(&body).expect("a ready body is registered");
@@ -238,8 +241,8 @@ impl Bodies {
         if !queue.chunks.is_empty() {
             self.ready.push_back(job.body);
         }
-        if let Some(waiting) = queue.waiting.take() {
-            let _ = waiting.send(());
+        if let Some(waker) = queue.waker.take() {
+            let _ = waker.send(());
         }
     }
 }
@@ -249,9 +252,9 @@ fn run_hashing_thread() {
     loop {
         let mut bodies = bodies();
         jobs.into_iter().for_each(|job| bodies.finish(job));
-        let waited = IS_DUE.wait_while(bodies, |bodies| !bodies.is_due());
-        let mut bodies = waited.unwrap_or_else(PoisonError::into_inner);
-        jobs = bodies.take();
+        let guard = BATCH_DUE.wait_while(bodies, |bodies| !bodies.is_due());
+        let mut bodies = guard.unwrap_or_else(PoisonError::into_inner);
+        jobs = bodies.take_batch();
         bodies.wake_if_due();
         drop(bodies);
         hash(&mut jobs);
@@ -260,10 +263,10 @@ fn run_hashing_thread() {
 
 fn hash(jobs: &mut [Job]) {
     let longest = jobs.iter().map(|job| job.chunk.len()).max().unwrap_or_default();
-    for from in (0..longest).step_by(STRIDE_BYTES) {
+    for offset in (0..longest).step_by(STRIDE_BYTES) {
         let mut streams = Vec::with_capacity(jobs.len());
         for job in &mut *jobs {
-            let stride = job.chunk.get(from..).unwrap_or_default();
+            let stride = job.chunk.get(offset..).unwrap_or_default();
             let stride = &stride[..stride.len().min(STRIDE_BYTES)];
             for hasher in &mut job.hashers {
                 if hasher.algorithm() == Algorithm::Md5 {
@@ -290,40 +293,40 @@ mod tests {
     }
 
     /// Simulates a hashing thread, and returns the size of each batch.
-    fn work(bodies: &mut Bodies) -> Vec<usize> {
-        let mut taken = Vec::new();
+    fn run_batches(bodies: &mut Bodies) -> Vec<usize> {
+        let mut batch_sizes = Vec::new();
         while bodies.is_due() {
-            let jobs = bodies.take();
-            taken.push(jobs.len());
+            let jobs = bodies.take_batch();
+            batch_sizes.push(jobs.len());
             jobs.into_iter().for_each(|job| bodies.finish(job));
         }
-        taken
+        batch_sizes
     }
 
     #[test]
     fn bursts_are_batched_and_a_slow_body_does_not_block_others() {
         let mut bodies = Bodies::new();
-        let [first, second] = [(); 2].map(|()| bodies.join(Vec::new()));
+        let [first, second] = [(); 2].map(|()| bodies.register(Vec::new()));
         bodies.add(first, CHUNK);
-        assert_eq!(work(&mut bodies), [1], "a single body is hashed immediately");
+        assert_eq!(run_batches(&mut bodies), [1], "a single body is hashed immediately");
         assert_eq!(fill(&mut bodies, second), 8);
-        assert_eq!(work(&mut bodies), [0; 0]);
+        assert_eq!(run_batches(&mut bodies), [0; 0]);
         assert_eq!(fill(&mut bodies, first), 8);
-        assert_eq!(work(&mut bodies), [2; 8]);
+        assert_eq!(run_batches(&mut bodies), [2; 8]);
         assert_eq!(fill(&mut bodies, second), 8);
         let mut hashed = bodies.mark_blocked(second);
-        assert_eq!(work(&mut bodies), [1; 8]);
+        assert_eq!(run_batches(&mut bodies), [1; 8]);
         assert_eq!(hashed.try_recv(), Ok(()));
     }
 
     #[test]
     fn total_limit_allows_one_chunk_per_body_until_a_body_is_removed() {
         let mut bodies = Bodies::new();
-        let all = [(); 6].map(|()| bodies.join(Vec::new()));
-        assert_eq!(all.map(|body| fill(&mut bodies, body)), [8, 8, 8, 8, 1, 1]);
-        let jobs = bodies.take();
-        bodies.leave(all[0]);
+        let ids = [(); 6].map(|()| bodies.register(Vec::new()));
+        assert_eq!(ids.map(|body| fill(&mut bodies, body)), [8, 8, 8, 8, 1, 1]);
+        let jobs = bodies.take_batch();
+        bodies.unregister(ids[0]);
         jobs.into_iter().for_each(|job| bodies.finish(job));
-        assert_eq!([4, 5].map(|number| fill(&mut bodies, all[number])), [8, 3]);
+        assert_eq!([4, 5].map(|number| fill(&mut bodies, ids[number])), [8, 3]);
     }
 }

@@ -48,7 +48,7 @@ impl Md5 {
 
     /// Hashes the next bytes.
     pub(super) fn update(&mut self, bytes: &[u8]) {
-        let (blocks, rest) = self.complete(bytes);
+        let (blocks, rest) = self.complete_partial_block(bytes);
         compress(&mut self.state, blocks);
         self.buffer(rest);
     }
@@ -75,15 +75,15 @@ impl Md5 {
 
     /// Completes the partial block. Returns the following full blocks, which the caller must compress, and the
     /// remainder, which it must then pass to [`Md5::buffer`].
-    fn complete<'a>(&mut self, bytes: &'a [u8]) -> (&'a [Block], &'a [u8]) {
+    fn complete_partial_block<'a>(&mut self, bytes: &'a [u8]) -> (&'a [Block], &'a [u8]) {
         let missing = (BLOCK_BYTES - self.partial_bytes()) % BLOCK_BYTES;
-        let (first, others) = bytes.split_at(missing.min(bytes.len()));
+        let (first, tail) = bytes.split_at(missing.min(bytes.len()));
         self.buffer(first);
         if missing > 0 && first.len() == missing {
             compress(&mut self.state, &[self.partial]);
         }
-        let (blocks, rest) = others.as_chunks();
-        self.input_bytes += (others.len() - rest.len()) as u64;
+        let (blocks, rest) = tail.as_chunks();
+        self.input_bytes += (tail.len() - rest.len()) as u64;
         (blocks, rest)
     }
 
@@ -99,27 +99,27 @@ impl Md5 {
 pub(super) fn update_all<'a>(streams: impl Iterator<Item = (&'a mut Md5, &'a [u8])>) {
     let mut lanes: Vec<Lane<'_>> = streams
         .map(|(md5, bytes)| {
-            let (blocks, rest) = md5.complete(bytes);
+            let (blocks, rest) = md5.complete_partial_block(bytes);
             Lane { md5, blocks, rest }
         })
         .collect();
     let level = Level::new();
     loop {
-        let busy = lanes.iter_mut().filter(|lane| !lane.blocks.is_empty());
-        let mut busy: Vec<&mut Lane<'_>> = busy.take(if level.is_fallback() { 1 } else { LANES }).collect();
-        let Some(count) = busy.iter().map(|lane| lane.blocks.len()).min() else {
+        let active = lanes.iter_mut().filter(|lane| !lane.blocks.is_empty());
+        let mut active: Vec<&mut Lane<'_>> = active.take(if level.is_fallback() { 1 } else { LANES }).collect();
+        let Some(count) = active.iter().map(|lane| lane.blocks.len()).min() else {
             break;
         };
         // Spare lanes duplicate other lanes, and their results are discarded.
-        let lane = |number: usize| &busy[number % busy.len()];
+        let lane = |number: usize| &active[number % active.len()];
         let blocks: [&[Block]; LANES] = from_fn(|number| &lane(number).blocks[..count]);
         let mut states: [State; LANES] = from_fn(|number| lane(number).md5.state);
-        match busy.len() {
+        match active.len() {
             1 => compress(&mut states[0], blocks[0]),
             2..=4 => dispatch!(level, simd => compress_four(simd, &mut states, blocks)),
             _ => dispatch!(level, simd => compress_eight(simd, &mut states, blocks)),
         }
-        for (lane, state) in busy.iter_mut().zip(states) {
+        for (lane, state) in active.iter_mut().zip(states) {
             lane.md5.state = state;
             lane.blocks = &lane.blocks[count..];
         }
@@ -161,8 +161,8 @@ fn compress_four<S: Simd>(simd: S, states: &mut [State; LANES], blocks: [&[Block
                 clippy::needless_range_loop,
                 reason = "the index applies to the blocks of every lane"
             )]
-            for place in 0..blocks[0].len() {
-                let words = transpose(simd, unrolled!(lane in [0 1 2 3] => &blocks[lane][place]));
+            for index in 0..blocks[0].len() {
+                let words = transpose(simd, unrolled!(lane in [0 1 2 3] => &blocks[lane][index]));
                 vectors = compress_block(vectors, &words, constants);
             }
             store(&vectors, states);
@@ -181,9 +181,9 @@ fn compress_eight<S: Simd>(simd: S, states: &mut [State; LANES], blocks: [&[Bloc
                 clippy::needless_range_loop,
                 reason = "the index applies to the blocks of every lane"
             )]
-            for place in 0..blocks[0].len() {
-                let low = transpose(simd, unrolled!(lane in [0 1 2 3] => &blocks[lane][place]));
-                let high = transpose(simd, unrolled!(lane in [4 5 6 7] => &blocks[lane][place]));
+            for index in 0..blocks[0].len() {
+                let low = transpose(simd, unrolled!(lane in [0 1 2 3] => &blocks[lane][index]));
+                let high = transpose(simd, unrolled!(lane in [4 5 6 7] => &blocks[lane][index]));
                 let words = unrolled!(word in [0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15] => low[word].combine(high[word]));
                 vectors = compress_block(vectors, &words, constants);
             }
@@ -244,7 +244,7 @@ impl Words for Wrapping<u32> {
     }
 }
 
-macro_rules! vectors_are_words {
+macro_rules! impl_words {
     ($($vector:ident)*) => {$(
         impl<S: Simd> Words for $vector<S> {
             #[inline(always)]
@@ -260,7 +260,7 @@ macro_rules! vectors_are_words {
     )*};
 }
 
-vectors_are_words!(u32x4 u32x8);
+impl_words!(u32x4 u32x8);
 
 const CONSTANTS: [u32; 64] = [
     0xd76a_a478,

@@ -125,7 +125,7 @@ impl Algorithm {
     ];
 
     /// The algorithm's name, and the header and the XML element that carry its value.
-    const fn texts(self) -> [&'static str; 3] {
+    const fn names(self) -> [&'static str; 3] {
         match self {
             Algorithm::Crc32 => ["CRC32", "x-amz-checksum-crc32", "ChecksumCRC32"],
             Algorithm::Crc32c => ["CRC32C", "x-amz-checksum-crc32c", "ChecksumCRC32C"],
@@ -142,7 +142,7 @@ impl Algorithm {
 
     /// The name in `x-amz-checksum-algorithm`.
     pub const fn name(self) -> &'static str {
-        let [name, _, _] = self.texts();
+        let [name, _, _] = self.names();
         name
     }
 
@@ -155,13 +155,13 @@ impl Algorithm {
 
     /// The header or trailer that carries the checksum.
     pub const fn header(self) -> &'static str {
-        let [_, header, _] = self.texts();
+        let [_, header, _] = self.names();
         header
     }
 
     /// The XML element that carries the checksum.
     pub const fn element(self) -> &'static str {
-        let [_, _, element] = self.texts();
+        let [_, _, element] = self.names();
         element
     }
 
@@ -176,7 +176,7 @@ impl Algorithm {
 
     /// Whether S3 supports this checksum type for multipart uploads. Only CRCs can be combined into a full-object
     /// checksum, and CRC64NVME supports no other type.
-    pub fn offers(self, kind: ChecksumKind) -> bool {
+    pub fn supports(self, kind: ChecksumKind) -> bool {
         match self {
             Algorithm::Crc64Nvme => kind == ChecksumKind::FullObject,
             Algorithm::Crc32 | Algorithm::Crc32c => true,
@@ -188,6 +188,11 @@ impl Algorithm {
             | Algorithm::Xxhash3
             | Algorithm::Xxhash128 => kind == ChecksumKind::Composite,
         }
+    }
+
+    #[doc(hidden)]
+    pub fn offers(self, kind: ChecksumKind) -> bool {
+        self.supports(kind)
     }
 
     /// Starts a computation.
@@ -236,7 +241,7 @@ impl Hasher {
         }
     }
 
-    /// Which algorithm this computes.
+    /// The algorithm that this hasher computes.
     pub fn algorithm(&self) -> Algorithm {
         match &self.0 {
             State::Crc(Crc::Crc32, _) => Algorithm::Crc32,
@@ -362,8 +367,8 @@ impl Checksum {
         })
     }
 
-    /// The checksum of the bytes of `self` followed by `len` bytes whose checksum is `next`; `None` if the two differ in
-    /// algorithm or it is not a CRC.
+    /// The checksum of the bytes of `self` followed by `len` bytes whose checksum is `next`; `None` if the two differ
+    /// in algorithm or it is not a CRC.
     pub fn combine(self, next: Checksum, len: u64) -> Option<Checksum> {
         let (crc, a, b) = match (self, next) {
             (Checksum::Crc32(a), Checksum::Crc32(b)) => (Crc::Crc32, a.into(), b.into()),
@@ -382,13 +387,13 @@ mod halves {
     use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
 
     pub(super) fn serialize<S: Serializer>(bytes: &[u8; 64], serializer: S) -> Result<S::Ok, S::Error> {
-        let halves: [[u8; 32]; 2] = from_fn(|half| from_fn(|place| bytes[half * 32 + place]));
+        let halves: [[u8; 32]; 2] = from_fn(|half| from_fn(|index| bytes[half * 32 + index]));
         halves.serialize(serializer)
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u8; 64], D::Error> {
         let halves = <[[u8; 32]; 2]>::deserialize(deserializer)?;
-        Ok(from_fn(|place| halves[place / 32][place % 32]))
+        Ok(from_fn(|index| halves[index / 32][index % 32]))
     }
 }
 

@@ -10,7 +10,7 @@ use super::*;
 
 /// The results of `awscrt` 0.38 and Python's `hashlib` for the empty input, for nine digits, and for all byte values
 /// repeated eight times. The last input is long enough to reach every code path of XXH3.
-const KNOWN: [(Algorithm, [&str; 3]); 10] = [
+const REFERENCE_VALUES: [(Algorithm, [&str; 3]); 10] = [
     (Algorithm::Crc32, ["AAAAAA==", "y/Q5Jg==", "n17dWA=="]),
     (Algorithm::Crc32c, ["AAAAAA==", "4waSgw==", "XzKLMQ=="]),
     (Algorithm::Crc64Nvme, ["AAAAAAAAAAA=", "rosUhgp5mIg=", "iZ519nKzzD8="]),
@@ -60,14 +60,21 @@ const KNOWN: [(Algorithm, [&str; 3]); 10] = [
 
 #[test]
 fn checksums_match_reference_values() {
-    assert_eq!(KNOWN.map(|(algorithm, _)| algorithm), Algorithm::ALL);
-    let all: Vec<u8> = (0..=255).collect();
-    for (algorithm, values) in KNOWN {
-        let of = |bytes: &[u8]| Checksum::of(algorithm, bytes).to_base64();
-        assert_eq!([of(b""), of(b"123456789"), of(&all.repeat(8))], values);
+    assert_eq!(REFERENCE_VALUES.map(|(algorithm, _)| algorithm), Algorithm::ALL);
+    let all_bytes: Vec<u8> = (0..=255).collect();
+    for (algorithm, values) in REFERENCE_VALUES {
+        let encoded_checksum = |bytes: &[u8]| Checksum::of(algorithm, bytes).to_base64();
+        assert_eq!(
+            [
+                encoded_checksum(b""),
+                encoded_checksum(b"123456789"),
+                encoded_checksum(&all_bytes.repeat(8))
+            ],
+            values
+        );
         // The result must not depend on how the input is split.
         let mut hasher = algorithm.hasher();
-        all.repeat(8).chunks(7).for_each(|chunk| hasher.update(chunk));
+        all_bytes.repeat(8).chunks(7).for_each(|chunk| hasher.update(chunk));
         assert_eq!(hasher.finish().to_base64(), values[2]);
     }
 }
@@ -106,9 +113,9 @@ proptest! {
     #[test]
     fn crcs_combine_and_hashes_do_not(a in any::<Vec<u8>>(), b in any::<Vec<u8>>()) {
         for algorithm in Algorithm::ALL {
-            let whole = Checksum::of(algorithm, &[&a[..], &b[..]].concat());
-            let joined = Checksum::of(algorithm, &a).combine(Checksum::of(algorithm, &b), b.len() as u64);
-            prop_assert_eq!(joined, algorithm.offers(ChecksumKind::FullObject).then_some(whole));
+            let expected = Checksum::of(algorithm, &[&a[..], &b[..]].concat());
+            let combined = Checksum::of(algorithm, &a).combine(Checksum::of(algorithm, &b), b.len() as u64);
+            prop_assert_eq!(combined, algorithm.supports(ChecksumKind::FullObject).then_some(expected));
         }
     }
 
@@ -123,11 +130,11 @@ proptest! {
 }
 
 /// Generates inputs, many with lengths near MD5's block and padding boundaries, each with a chunk size.
-fn streams(most: usize) -> impl Strategy<Value = Vec<(Vec<u8>, usize)>> {
+fn streams(max_count: usize) -> impl Strategy<Value = Vec<(Vec<u8>, usize)>> {
     let length = prop_oneof![0..200_usize, 54..66_usize, 118..130_usize, 1_000..5_000_usize];
     let stream =
-        (length, any::<u8>()).prop_map(|(length, first)| (0..length).map(|place| first ^ place as u8).collect());
-    vectors((stream, 1..300_usize), 1..=most)
+        (length, any::<u8>()).prop_map(|(length, first)| (0..length).map(|index| first ^ index as u8).collect());
+    vectors((stream, 1..300_usize), 1..=max_count)
 }
 
 fn md5_of(bytes: &[u8]) -> [u8; 16] {
@@ -144,9 +151,9 @@ proptest! {
             md5::update_all(hashers.iter_mut().zip(next));
         }
         for ((bytes, step), hasher) in streams.iter().zip(hashers) {
-            let mut alone = Md5::new();
-            bytes.chunks(*step).for_each(|chunk| alone.update(chunk));
-            prop_assert_eq!([hasher.finish(), alone.finish()], [md5_of(bytes); 2]);
+            let mut single = Md5::new();
+            bytes.chunks(*step).for_each(|chunk| single.update(chunk));
+            prop_assert_eq!([hasher.finish(), single.finish()], [md5_of(bytes); 2]);
         }
     }
 }
@@ -158,16 +165,16 @@ async fn batch_hashing_gives_each_body_its_own_checksums() {
         let bytes = Bytes::from(vec![number; 50_000 + 10_000 * usize::from(number)]);
         let mut batch_hasher = BatchHasher::new().unwrap();
         let mut hashers = algorithms.map(Algorithm::hasher).to_vec();
-        for from in (0..bytes.len()).step_by(30_000) {
+        for offset in (0..bytes.len()).step_by(30_000) {
             batch_hasher
-                .hash(&mut hashers, bytes.slice(from..bytes.len().min(from + 30_000)))
+                .hash(&mut hashers, bytes.slice(offset..bytes.len().min(offset + 30_000)))
                 .await;
             // Interleave the bodies, so that some fall behind.
             tokio::task::yield_now().await;
         }
         batch_hasher.flush(&mut hashers).await;
-        let found: Vec<Checksum> = hashers.into_iter().map(Hasher::finish).collect();
-        assert_eq!(found, algorithms.map(|algorithm| Checksum::of(algorithm, &bytes)));
+        let actual: Vec<Checksum> = hashers.into_iter().map(Hasher::finish).collect();
+        assert_eq!(actual, algorithms.map(|algorithm| Checksum::of(algorithm, &bytes)));
     };
     join_all((0..20).map(body)).await;
 }

@@ -9,7 +9,7 @@ use super::KeyRing;
 use super::cipher::{BodyKey, Scheme, SecretKey};
 use crate::object::{Etag, hex, unhex};
 
-/// Starts the stored form of an encrypted ETag. No plaintext ETag contains it.
+/// The first character of the stored form of an encrypted ETag. No plaintext ETag contains it.
 const ENCRYPTED_ETAG: char = '~';
 
 /// Encrypts and authenticates short values of one object, with AES-256-GCM and random nonces.
@@ -51,8 +51,9 @@ impl AttributeKey {
 
 /// Encrypts ETags for storage, because the ETag of an SSE-S3 object is the MD5 of its plaintext.
 ///
-/// Listings return ETags and conditions compare them without the key of each object. So one key serves the whole cluster, and
-/// the encryption is deterministic: the digest is one AES block. The stored form reveals only which ETags are equal.
+/// Listings return ETags and conditions compare them without the key of each object. So one key serves the whole
+/// cluster, and the encryption is deterministic: the digest is one AES block. The stored form reveals only which ETags
+/// are equal.
 pub struct EtagKey(Aes256);
 
 impl EtagKey {
@@ -63,7 +64,7 @@ impl EtagKey {
 
     /// The encrypted form of an ETag, or `None` if no object can have this ETag. A part count stays readable.
     pub fn encrypt(&self, etag: &Etag) -> Option<String> {
-        let (digest, parts) = split(etag.as_str())?;
+        let (digest, parts) = split_etag(etag.as_str())?;
         let mut block = digest.into();
         self.0.encrypt_block(&mut block);
         Some(format!("{ENCRYPTED_ETAG}{}{parts}", hex(&block)))
@@ -71,7 +72,7 @@ impl EtagKey {
 
     /// The ETag that clients see, from its stored form, which may be encrypted or not.
     pub fn decrypt(&self, stored: &str) -> Etag {
-        let Some((digest, parts)) = stored.strip_prefix(ENCRYPTED_ETAG).and_then(split) else {
+        let Some((digest, parts)) = stored.strip_prefix(ENCRYPTED_ETAG).and_then(split_etag) else {
             return Etag::parse(stored);
         };
         let mut block = digest.into();
@@ -79,7 +80,7 @@ impl EtagKey {
         Etag::parse(&format!("{}{parts}", hex(&block)))
     }
 
-    /// Every stored form that [`decrypt`](Self::decrypt)s to `etag`, for evaluating conditions on stored rows.
+    /// Every stored form that [`decrypt`](Self::decrypt)s to `etag`, for evaluating conditions on stored metadata.
     pub fn stored_forms(&self, etag: &Etag) -> impl Iterator<Item = String> + use<> {
         let plain = Some(etag.as_str()).filter(|text| !text.starts_with(ENCRYPTED_ETAG));
         plain.map(str::to_owned).into_iter().chain(self.encrypt(etag))
@@ -87,7 +88,7 @@ impl EtagKey {
 }
 
 /// Splits an ETag into its digest and the rest. ETags are compared as text, so only lower-case digits are accepted.
-fn split(etag: &str) -> Option<([u8; 16], &str)> {
+fn split_etag(etag: &str) -> Option<([u8; 16], &str)> {
     let (digest, rest) = etag.split_at_checked(32)?;
     let is_lower_case = !digest.bytes().any(|digit| digit.is_ascii_uppercase());
     Some((unhex(digest).filter(|_| is_lower_case)?, rest))

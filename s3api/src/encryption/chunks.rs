@@ -1,9 +1,10 @@
 //! Authenticated encryption of a body in chunks, so that a range can be verified without reading the rest.
 //!
-//! This is the STREAM construction (Hoang et al., *Online Authenticated-Encryption and its Nonce-Reuse Misuse-Resistance*,
-//! CRYPTO 2015) with AES-256-GCM. Each write of an object or part is one stream with a unique ID, and its key is derived from
-//! the object's key and that ID. The nonce of a chunk is its index and a flag that marks the final chunk. Therefore no nonce
-//! repeats under a key, and a chunk fails verification at any other position or in any other stream.
+//! This is the STREAM construction (Hoang et al., *Online Authenticated-Encryption and its Nonce-Reuse
+//! Misuse-Resistance*, CRYPTO 2015) with AES-256-GCM. Each write of an object or part is one stream with a unique ID,
+//! and its key is derived from the object's key and that ID. The nonce of a chunk is its index and a flag that marks
+//! the final chunk. Therefore no nonce repeats under a key, and a chunk fails verification at any other position or in
+//! any other stream.
 //!
 //! Every chunk but the last holds [`CHUNK_BYTES`] of plaintext. The last one holds fewer, possibly none.
 
@@ -30,7 +31,7 @@ pub type StreamId = [u8; 16];
 /// A range of the plaintext of one stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StreamRange {
-    /// The stream.
+    /// The ID of the stream.
     pub id: StreamId,
     /// The plaintext size of the whole stream, in bytes.
     pub size: u64,
@@ -46,7 +47,8 @@ impl StreamRange {
         offset(chunks.start)..offset(chunks.end).min(stored_size(self.size))
     }
 
-    /// A range that reaches the end of the stream includes the final chunk, even if that is empty.
+    /// The indices of the chunks that cover the range. A range that reaches the end of the stream includes the final
+    /// chunk, even if that is empty.
     fn chunks(&self) -> Range<u64> {
         let end = match self.range.end >= self.size {
             true => self.final_chunk() + 1,
@@ -95,7 +97,7 @@ impl Encryptor {
     }
 
     /// How much plaintext must be pushed before `bytes` of ciphertext can be taken. Always a whole number of chunks.
-    pub(crate) fn wanted(&self, bytes: usize) -> usize {
+    pub(crate) fn plaintext_needed(&self, bytes: usize) -> usize {
         match self.is_finished {
             true => 0,
             false => bytes.saturating_sub(self.output.len()).div_ceil(STORED_CHUNK_BYTES) * CHUNK_BYTES,
@@ -107,11 +109,11 @@ impl Encryptor {
         if self.is_finished {
             return;
         }
-        let full = plaintext.chunks_exact(CHUNK_BYTES);
-        let rest = full.remainder();
+        let full_chunks = plaintext.chunks_exact(CHUNK_BYTES);
+        let rest = full_chunks.remainder();
         self.output
-            .reserve(plaintext.len() + (full.len() + usize::from(is_last)) * TAG_BYTES);
-        full.for_each(|chunk| self.seal(chunk, false));
+            .reserve(plaintext.len() + (full_chunks.len() + usize::from(is_last)) * TAG_BYTES);
+        full_chunks.for_each(|chunk| self.seal(chunk, false));
         if is_last {
             self.seal(rest, true);
             self.is_finished = true;
@@ -144,8 +146,8 @@ impl Encryptor {
 impl BodyKey {
     /// Verifies and decrypts ranges of streams that were written with [`Scheme::Gcm`](super::Scheme::Gcm).
     ///
-    /// `stored` yields the [`StreamRange::stored`] bytes of each range, in order. No byte is returned before its chunk has been
-    /// verified, and the first chunk that is altered or missing ends the result with an error.
+    /// `stored` yields the [`StreamRange::stored`] bytes of each range, in order. No byte is returned before its chunk
+    /// has been verified, and the first chunk that is altered or missing ends the result with an error.
     pub fn decrypt_ranges<S>(
         &self,
         ranges: Vec<StreamRange>,
@@ -178,14 +180,14 @@ struct Decryptor<S> {
 
 impl<S: Stream<Item = Result<Bytes, StoreError>> + Unpin> Decryptor<S> {
     async fn next(&mut self) -> Result<Option<Bytes>, StoreError> {
-        while let Some(wanted) = self.ranges.front().cloned() {
-            let chunks = wanted.chunks();
-            let first = || (Box::new(stream_key(&self.key, &wanted.id)), chunks.start);
+        while let Some(requested) = self.ranges.front().cloned() {
+            let chunks = requested.chunks();
+            let first = || (Box::new(stream_key(&self.key, &requested.id)), chunks.start);
             let (key, index) = self.current.take().unwrap_or_else(first);
             let start = index * CHUNK_BYTES as u64;
-            let within = |offset: u64| offset.saturating_sub(start).min(CHUNK_BYTES as u64) as usize;
-            let mut chunk = self.read(within(wanted.size) + TAG_BYTES).await?;
-            let nonce = nonce(index, index == wanted.final_chunk());
+            let offset_in_chunk = |offset: u64| offset.saturating_sub(start).min(CHUNK_BYTES as u64) as usize;
+            let mut chunk = self.read(offset_in_chunk(requested.size) + TAG_BYTES).await?;
+            let nonce = nonce(index, index == requested.final_chunk());
             if key.open_in_place(nonce, Aad::empty(), &mut chunk).is_err() {
                 return Err(corrupt(&format!("chunk {index} failed authentication")));
             }
@@ -193,9 +195,10 @@ impl<S: Stream<Item = Result<Bytes, StoreError>> + Unpin> Decryptor<S> {
                 true => self.current = Some((key, index + 1)),
                 false => drop(self.ranges.pop_front()),
             }
-            let within = within(wanted.range.start)..within(wanted.range.end.min(wanted.size));
-            if !within.is_empty() {
-                return Ok(Some(chunk.freeze().slice(within)));
+            let selected =
+                offset_in_chunk(requested.range.start)..offset_in_chunk(requested.range.end.min(requested.size));
+            if !selected.is_empty() {
+                return Ok(Some(chunk.freeze().slice(selected)));
             }
         }
         Ok(None)
@@ -256,10 +259,10 @@ mod tests {
         };
         let needed = range.stored();
         let needed = &stored[stored.len().min(needed.start as usize)..stored.len().min(needed.end as usize)];
-        let pieces = stream::iter(needed.chunks(10_000).map(|piece| Ok(Bytes::copy_from_slice(piece))));
-        let all = key(1).decrypt_ranges(vec![range], pieces).try_collect::<Vec<_>>();
-        let all = futures_util::FutureExt::now_or_never(all).unwrap();
-        all.map(|pieces| pieces.concat())
+        let slices = stream::iter(needed.chunks(10_000).map(|slice| Ok(Bytes::copy_from_slice(slice))));
+        let decrypted = key(1).decrypt_ranges(vec![range], slices).try_collect::<Vec<_>>();
+        let decrypted = futures_util::FutureExt::now_or_never(decrypted).unwrap();
+        decrypted.map(|slices| slices.concat())
     }
 
     proptest! {
@@ -268,7 +271,7 @@ mod tests {
         fn ranges_near_chunk_boundaries_round_trip(
             offsets in proptest::array::uniform3((0..3_usize, 0..3_usize)),
         ) {
-            let mut offsets = offsets.map(|(chunk, near)| (chunk * CHUNK_BYTES + near).saturating_sub(1));
+            let mut offsets = offsets.map(|(chunk, delta)| (chunk * CHUNK_BYTES + delta).saturating_sub(1));
             offsets.sort_unstable();
             let [start, end, size] = offsets;
             let plaintext = plaintext(size);

@@ -1,4 +1,6 @@
 //! Keys, and the ciphers that they are used with.
+//!
+//! A *stream* is the content of one write of an object or part. Each stream is encrypted with its own derived key.
 
 use std::fmt;
 
@@ -71,11 +73,11 @@ impl SecretKey {
     }
 
     /// Derives a key for one purpose and input. The result reveals nothing about this key.
-    pub(super) fn derive(&self, purpose: &str, of: &[u8]) -> SecretKey {
+    pub(super) fn derive(&self, purpose: &str, input: &[u8]) -> SecretKey {
         let mut mac = <Hmac<Sha256> as KeyInit>::new_from_slice(&self.0).expect("a key of any length is valid");
         mac.update(purpose.as_bytes());
         mac.update(&[0]);
-        mac.update(of);
+        mac.update(input);
         SecretKey(mac.finalize().into_bytes().into())
     }
 
@@ -112,7 +114,7 @@ impl BodyKey {
     }
 
     /// The digest in the ETag of plaintext with this MD5.
-    pub(crate) fn tag(&self, md5: [u8; 16]) -> [u8; 16] {
+    pub(crate) fn etag_digest(&self, md5: [u8; 16]) -> [u8; 16] {
         match &self.etag_key {
             Some(secret) => *secret
                 .derive("tag", &md5)
@@ -135,11 +137,11 @@ impl Keystream {
 
 impl Encryption {
     /// Starts the encryption of a single-part object.
-    pub(crate) fn whole(key: &BodyKey) -> Encryption {
-        Encryption::of(key, Stream::Whole, Vec::new())
+    pub(crate) fn for_object(key: &BodyKey) -> Encryption {
+        Encryption::new(key, Stream::Whole, Vec::new())
     }
 
-    pub(crate) fn of(key: &BodyKey, stream: Stream, response_headers: Vec<(&'static str, String)>) -> Encryption {
+    pub(crate) fn new(key: &BodyKey, stream: Stream, response_headers: Vec<(&'static str, String)>) -> Encryption {
         let cipher = match (key.scheme, stream) {
             (Scheme::Ctr, stream) => Cipher::Ctr(key.keystream(stream, 0)),
             (Scheme::Gcm, Stream::Whole) => Cipher::Gcm(Encryptor::new(key, &StreamId::default())),
@@ -152,7 +154,7 @@ impl Encryption {
         }
     }
 
-    /// Starts over as the stream `id`, and returns the key. Does nothing with [`Scheme::Ctr`].
+    /// Restarts the encryption as the stream `id`, and returns the key. Does nothing with [`Scheme::Ctr`].
     pub(crate) fn set_stream(&mut self, id: &StreamId) -> Option<&BodyKey> {
         let Cipher::Gcm(encryptor) = &mut self.cipher else {
             return None;
@@ -169,8 +171,8 @@ impl Encryption {
         }
     }
 
-    /// Encrypts the next plaintext, and returns up to `bytes` of ciphertext. With [`Scheme::Gcm`], the plaintext must be as long
-    /// as [`Encryptor::wanted`] unless it is the last.
+    /// Encrypts the next plaintext, and returns up to `bytes` of ciphertext. With [`Scheme::Gcm`], the plaintext must
+    /// be as long as [`Encryptor::plaintext_needed`] unless it is the last.
     pub(crate) fn apply(&mut self, plaintext: Bytes, is_last: bool, bytes: usize) -> Bytes {
         match &mut self.cipher {
             Cipher::Ctr(keystream) => keystream.apply(plaintext),
@@ -181,8 +183,8 @@ impl Encryption {
         }
     }
 
-    pub(crate) fn tag(&self, md5: [u8; 16]) -> [u8; 16] {
-        self.key.tag(md5)
+    pub(crate) fn etag_digest(&self, md5: [u8; 16]) -> [u8; 16] {
+        self.key.etag_digest(md5)
     }
 }
 

@@ -30,7 +30,7 @@ impl CustomerKey {
     }
 
     /// Converts the key to a wrapping key for object keys. Customer keys are not versioned.
-    pub(crate) fn wrapping(self) -> ClusterKey {
+    pub(crate) fn into_wrapping_key(self) -> ClusterKey {
         ClusterKey {
             version: 0,
             secret: self.key,

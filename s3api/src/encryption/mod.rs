@@ -1,18 +1,19 @@
 //! Encryption at rest.
 //!
-//! Each object is encrypted with its own random key, a [`BodyKey`], before a store receives its bytes. That key is stored with
-//! the object's metadata, wrapped ([`Seal`]) by a key from the cluster's [`KeyRing`] or by the key that the customer sends with
-//! every request.
+//! Each object is encrypted with its own random key, a [`BodyKey`], before a store receives its bytes. That key is
+//! stored with the object's metadata, wrapped ([`Seal`]) by a key from the cluster's [`KeyRing`] or by the key that the
+//! customer sends with every request. A *stream* is the content of one write of an object or part. Its unique ID keeps
+//! the nonces of different writes apart.
 //!
-//! Every store provides a key ring, names the stream of each part ([`encrypt_part`](crate::store::multipart::encrypt_part)),
-//! reuses stored bytes for a copy only if both objects have the same key ([`CopyObject::key`](crate::store::CopyObject::key)),
-//! and writes no object whose key was deleted ([`admit_sealed`]). The rest depends on the [`Scheme`], which the store chooses
-//! ([`KeyRing::scheme`]):
+//! Every store provides a key ring, assigns a stream ID to each part
+//! ([`encrypt_part`](crate::store::multipart::encrypt_part)), reuses stored bytes for a copy only if both objects have
+//! the same key ([`CopyObject::key`](crate::store::CopyObject::key)), and writes no object whose key was deleted
+//! ([`check_key_exists`]). The rest depends on the [`Scheme`], which the store chooses ([`KeyRing::scheme`]):
 //!
 //! * With [`Scheme::Ctr`], the store decrypts with [`BodyKey::decrypt`].
-//! * With [`Scheme::Gcm`], it names the stream of each object ([`Body::set_stream`](crate::body::Body::set_stream)) and decrypts
-//!   with [`BodyKey::decrypt_ranges`]. It authenticates the object's size and part list and encrypts its checksums with an
-//!   [`AttributeKey`], and encrypts its ETag with an [`EtagKey`].
+//! * With [`Scheme::Gcm`], it assigns a stream ID to each object ([`Body::set_stream`](crate::body::Body::set_stream))
+//!   and decrypts with [`BodyKey::decrypt_ranges`]. It authenticates the object's size and part list and encrypts its
+//!   checksums with an [`AttributeKey`], and encrypts its ETag with an [`EtagKey`].
 
 mod attributes;
 mod chunks;
@@ -29,10 +30,12 @@ pub(crate) use cipher::Encryption;
 pub use cipher::{BodyKey, Scheme, SecretKey, Stream};
 pub use customer::CustomerKey;
 pub(crate) use seal::{ALGORITHM, BUCKET_KEY, CONTEXT, CUSTOMER_ALGORITHM, CUSTOMER_KEY_MD5, KEY_ID, response_headers};
-pub use seal::{Method, Seal, UnsealError, admit_sealed, is_authenticated, is_encrypted};
+pub use seal::{Method, Seal, UnsealError, check_key_exists, is_authenticated, is_encrypted};
 
 #[doc(hidden)]
 pub use UnsealError as Locked;
+#[doc(hidden)]
+pub use check_key_exists as admit_sealed;
 
 use crate::error::StoreError;
 

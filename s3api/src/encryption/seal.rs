@@ -1,4 +1,6 @@
 //! The *seal* of an encrypted object: its encryption method and its wrapped key, stored in its metadata.
+//!
+//! The entries are part of [`Metadata::beside`], the internal metadata that the server stores with an object.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +19,9 @@ pub(crate) const CONTEXT: &str = "x-amz-server-side-encryption-context";
 pub(crate) const CUSTOMER_ALGORITHM: &str = "x-amz-server-side-encryption-customer-algorithm";
 pub(crate) const CUSTOMER_KEY_MD5: &str = "x-amz-server-side-encryption-customer-key-md5";
 /// The metadata entry with the version of the wrapping key and the wrapped key. It is never sent to clients.
-const SEALED: &str = "x-trellis-sealed-key";
-/// Starts the value of [`SEALED`] for [`Scheme::Gcm`]. Versions that know only counter mode expect a number there, so they fail
-/// instead of decrypting with the wrong cipher.
+const SEALED_KEY: &str = "x-trellis-sealed-key";
+/// The prefix of the value of [`SEALED_KEY`] for [`Scheme::Gcm`]. Versions that know only counter mode expect a number
+/// there, so they fail instead of decrypting with the wrong cipher.
 const GCM_PREFIX: &str = "gcm ";
 /// A salted HMAC of the customer's key. With [`Scheme::Gcm`] it is stored instead of the key's MD5.
 const CUSTOMER_KEY_HMAC: &str = "x-trellis-customer-key-hmac";
@@ -51,7 +53,8 @@ pub enum Method {
     },
     /// SSE-C, with a key that the client provides.
     Customer {
-        /// The MD5 of the key, in Base64. [`Scheme::Gcm`] does not store it, so it is empty in a seal that was read back.
+        /// The MD5 of the key, in Base64. [`Scheme::Gcm`] does not store it, so it is empty in a seal that was read
+        /// back.
         md5: String,
     },
 }
@@ -131,13 +134,13 @@ impl Method {
         }
     }
 
-    fn read(beside: &BTreeMap<String, String>, scheme: Scheme) -> Option<Method> {
-        let text = |name: &str| beside.get(name).cloned();
-        Some(match beside.get(ALGORITHM).map(String::as_str) {
+    fn from_internal_metadata(internal_metadata: &BTreeMap<String, String>, scheme: Scheme) -> Option<Method> {
+        let text = |name: &str| internal_metadata.get(name).cloned();
+        Some(match internal_metadata.get(ALGORITHM).map(String::as_str) {
             Some("AES256") => Method::Cluster,
             Some("aws:kms") => Method::Named {
                 id: text(KEY_ID)?,
-                bucket_key: beside.contains_key(BUCKET_KEY),
+                bucket_key: internal_metadata.contains_key(BUCKET_KEY),
                 context: text(CONTEXT),
             },
             Some(_) => return None,
@@ -159,10 +162,10 @@ impl Method {
     }
 
     /// The key that masks the MD5 in ETags. S3 reveals the MD5 with SSE-S3, but not with SSE-KMS or SSE-C.
-    fn etag_key(&self, wrapping: &SecretKey) -> Option<SecretKey> {
+    fn etag_key(&self, wrapping_key: &SecretKey) -> Option<SecretKey> {
         match self {
             Method::Cluster => None,
-            Method::Named { .. } | Method::Customer { .. } => Some(wrapping.derive("tags", &[])),
+            Method::Named { .. } | Method::Customer { .. } => Some(wrapping_key.derive("tags", &[])),
         }
     }
 }
@@ -178,30 +181,37 @@ fn key_name(id: &str) -> &str {
 }
 
 impl Seal {
-    /// A fresh key for an object that is encrypted with [`Scheme::Ctr`], wrapped by `wrapping`.
-    pub fn new(ring: &impl KeyRing, method: Method, wrapping: &ClusterKey) -> (Seal, BodyKey) {
-        Seal::with_scheme(ring, Scheme::Ctr, method, wrapping)
+    /// Generates the key of an object that is encrypted with [`Scheme::Ctr`]. Returns it wrapped by `wrapping_key`, and
+    /// unwrapped.
+    pub fn new(ring: &impl KeyRing, method: Method, wrapping_key: &ClusterKey) -> (Seal, BodyKey) {
+        Seal::with_scheme(ring, Scheme::Ctr, method, wrapping_key)
     }
 
-    /// A fresh key for an object that is encrypted with `scheme`, wrapped by `wrapping`.
-    pub fn with_scheme(ring: &impl KeyRing, scheme: Scheme, method: Method, wrapping: &ClusterKey) -> (Seal, BodyKey) {
+    /// Generates the key of an object that is encrypted with `scheme`. Returns it wrapped by `wrapping_key`, and
+    /// unwrapped.
+    pub fn with_scheme(
+        ring: &impl KeyRing,
+        scheme: Scheme,
+        method: Method,
+        wrapping_key: &ClusterKey,
+    ) -> (Seal, BodyKey) {
         let (mut salt, mut key) = ([0; SALT_BYTES], [0; 32]);
         ring.fill_random(&mut salt);
         ring.fill_random(&mut key);
         let mut sealed = key.to_vec();
         // The salt makes the derived key single-use, so a fixed nonce is safe.
-        aead(scheme, &wrapping.secret, &salt)
+        aead(scheme, &wrapping_key.secret, &salt)
             .seal_in_place_append_tag(nonce(), Aad::from(method.context()), &mut sealed)
             .expect("a key is far below the limit of the cipher");
         let key = BodyKey {
             key: SecretKey::new(key),
-            etag_key: method.etag_key(&wrapping.secret),
+            etag_key: method.etag_key(&wrapping_key.secret),
             scheme,
         };
         let has_hmac = scheme == Scheme::Gcm && method.key_name().is_none();
-        let customer_hmac = has_hmac.then(|| customer_hmac(&wrapping.secret, &salt));
+        let customer_hmac = has_hmac.then(|| customer_hmac(&wrapping_key.secret, &salt));
         let wrapped = [&salt[..], &sealed].concat();
-        let version = wrapping.version;
+        let version = wrapping_key.version;
         (
             Seal {
                 method,
@@ -227,75 +237,93 @@ impl Seal {
     }
 
     /// Reads the seal from an object's metadata; `None` if the object is not encrypted.
-    pub fn of(metadata: &Metadata) -> Result<Option<Seal>, UnsealError> {
-        Seal::read(&metadata.beside)
+    pub fn from_metadata(metadata: &Metadata) -> Result<Option<Seal>, UnsealError> {
+        Seal::from_internal_metadata(&metadata.beside)
     }
 
-    /// Like [`of`](Self::of), given only [`Metadata::beside`].
-    pub fn read(beside: &BTreeMap<String, String>) -> Result<Option<Seal>, UnsealError> {
-        let Some(sealed) = beside.get(SEALED) else {
+    #[doc(hidden)]
+    pub fn of(metadata: &Metadata) -> Result<Option<Seal>, UnsealError> {
+        Seal::from_metadata(metadata)
+    }
+
+    /// Like [`from_metadata`](Self::from_metadata), given only the internal metadata ([`Metadata::beside`]).
+    pub fn from_internal_metadata(internal_metadata: &BTreeMap<String, String>) -> Result<Option<Seal>, UnsealError> {
+        let Some(sealed) = internal_metadata.get(SEALED_KEY) else {
             return Ok(None);
         };
         let (scheme, sealed) = match sealed.strip_prefix(GCM_PREFIX) {
             Some(rest) => (Scheme::Gcm, rest),
             None => (Scheme::Ctr, sealed.as_str()),
         };
-        let read = || {
+        let parse = || {
             let (version, wrapped) = sealed.split_once(' ')?;
             Some(Seal {
-                method: Method::read(beside, scheme)?,
+                method: Method::from_internal_metadata(internal_metadata, scheme)?,
                 version: version.parse().ok()?,
                 wrapped: base64_simd::STANDARD.decode_to_vec(wrapped).ok()?,
                 scheme,
-                customer_hmac: beside.get(CUSTOMER_KEY_HMAC).cloned(),
+                customer_hmac: internal_metadata.get(CUSTOMER_KEY_HMAC).cloned(),
             })
         };
-        read().map(Some).ok_or(UnsealError::Broken)
+        parse().map(Some).ok_or(UnsealError::Broken)
+    }
+
+    #[doc(hidden)]
+    pub fn read(internal_metadata: &BTreeMap<String, String>) -> Result<Option<Seal>, UnsealError> {
+        Seal::from_internal_metadata(internal_metadata)
     }
 
     /// The entries to store in [`Metadata::beside`].
-    pub fn to_beside(&self) -> BTreeMap<String, String> {
+    pub fn to_internal_metadata(&self) -> BTreeMap<String, String> {
         let response_headers = self.response_headers().into_iter();
-        let mut beside: BTreeMap<_, _> = response_headers.map(|(name, value)| (name.to_owned(), value)).collect();
+        let mut internal_metadata: BTreeMap<_, _> =
+            response_headers.map(|(name, value)| (name.to_owned(), value)).collect();
         let wrapped = base64_simd::STANDARD.encode_to_string(&self.wrapped);
         let prefix = match self.scheme {
             Scheme::Ctr => "",
             Scheme::Gcm => GCM_PREFIX,
         };
-        beside.insert(SEALED.to_owned(), format!("{prefix}{} {wrapped}", self.version));
-        beside.extend(
+        internal_metadata.insert(SEALED_KEY.to_owned(), format!("{prefix}{} {wrapped}", self.version));
+        internal_metadata.extend(
             self.customer_hmac
                 .clone()
                 .map(|hmac| (CUSTOMER_KEY_HMAC.to_owned(), hmac)),
         );
-        beside
+        internal_metadata
+    }
+
+    #[doc(hidden)]
+    pub fn to_beside(&self) -> BTreeMap<String, String> {
+        self.to_internal_metadata()
     }
 
     /// Unwraps the object's key with the customer's key or a key from the ring.
     pub async fn open(&self, ring: &impl KeyRing, customer: Option<&CustomerKey>) -> Result<BodyKey, UnsealError> {
-        let wrapping = match (&self.method, customer) {
-            (Method::Customer { .. }, Some(customer)) if self.is_for(customer) => customer.key.clone(),
+        let wrapping_key = match (&self.method, customer) {
+            (Method::Customer { .. }, Some(customer)) if self.matches_customer_key(customer) => customer.key.clone(),
             (Method::Customer { .. }, Some(_)) => return Err(UnsealError::OtherKey),
             (Method::Customer { .. }, None) => return Err(UnsealError::NeedsKey),
             (Method::Cluster | Method::Named { .. }, Some(_)) => return Err(UnsealError::NotApplicable),
             (Method::Cluster | Method::Named { .. }, None) => {
                 let name = self.method.key_name().unwrap_or_default();
-                let found = ring.cluster_key(name, Some(self.version)).await?;
-                found.ok_or_else(|| UnsealError::NoSuchKey(name.to_owned()))?.secret
+                let cluster_key = ring.cluster_key(name, Some(self.version)).await?;
+                cluster_key
+                    .ok_or_else(|| UnsealError::NoSuchKey(name.to_owned()))?
+                    .secret
             }
         };
-        self.unwrap(&wrapping).ok_or(match self.method {
+        self.unwrap(&wrapping_key).ok_or(match self.method {
             Method::Customer { .. } if self.scheme == Scheme::Ctr => UnsealError::OtherKey,
             Method::Customer { .. } | Method::Cluster | Method::Named { .. } => UnsealError::Broken,
         })
     }
 
-    /// Whether `wrapping` is the key that wraps the key of this object.
-    pub fn is_wrapped_by(&self, wrapping: &ClusterKey) -> bool {
-        self.unwrap(&wrapping.secret).is_some()
+    /// Whether `wrapping_key` is the key that wraps the key of this object.
+    pub fn is_wrapped_by(&self, wrapping_key: &ClusterKey) -> bool {
+        self.unwrap(&wrapping_key.secret).is_some()
     }
 
-    fn is_for(&self, customer: &CustomerKey) -> bool {
+    fn matches_customer_key(&self, customer: &CustomerKey) -> bool {
         match self.scheme {
             Scheme::Ctr => matches!(&self.method, Method::Customer { md5 } if *md5 == customer.md5),
             Scheme::Gcm => {
@@ -305,26 +333,27 @@ impl Seal {
         }
     }
 
-    fn unwrap(&self, wrapping: &SecretKey) -> Option<BodyKey> {
+    fn unwrap(&self, wrapping_key: &SecretKey) -> Option<BodyKey> {
         let (salt, sealed) = self.wrapped.split_at_checked(SALT_BYTES)?;
         let mut sealed = sealed.to_vec();
         let context = Aad::from(self.method.context());
-        let key = aead(self.scheme, wrapping, salt).open_in_place(nonce(), context, &mut sealed);
+        let key = aead(self.scheme, wrapping_key, salt).open_in_place(nonce(), context, &mut sealed);
         Some(BodyKey {
             key: SecretKey::new(<[u8; 32]>::try_from(&*key.ok()?).ok()?),
-            etag_key: self.method.etag_key(wrapping),
+            etag_key: self.method.etag_key(wrapping_key),
             scheme: self.scheme,
         })
     }
 }
 
-/// Each scheme wraps with a different key, so that a stored seal cannot be relabelled as the unauthenticated one.
-fn aead(scheme: Scheme, wrapping: &SecretKey, salt: &[u8]) -> LessSafeKey {
+/// The cipher that wraps an object key. Each scheme wraps with a different key, so that a stored seal cannot be
+/// relabelled as the unauthenticated one.
+fn aead(scheme: Scheme, wrapping_key: &SecretKey, salt: &[u8]) -> LessSafeKey {
     let purpose = match scheme {
         Scheme::Ctr => "wrap",
         Scheme::Gcm => "wrap gcm",
     };
-    wrapping.derive(purpose, salt).aead()
+    wrapping_key.derive(purpose, salt).aead()
 }
 
 fn customer_hmac(key: &SecretKey, salt: &[u8]) -> String {
@@ -335,20 +364,27 @@ fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }
 
-/// Whether these stored headers belong to an encrypted object or upload.
-pub fn is_encrypted(beside: &BTreeMap<String, String>) -> bool {
-    beside.contains_key(SEALED)
+/// Whether this internal metadata belongs to an encrypted object or upload.
+pub fn is_encrypted(internal_metadata: &BTreeMap<String, String>) -> bool {
+    internal_metadata.contains_key(SEALED_KEY)
 }
 
-/// Whether these headers belong to an object or upload that is encrypted with [`Scheme::Gcm`].
-pub fn is_authenticated(beside: &BTreeMap<String, String>) -> bool {
-    beside.get(SEALED).is_some_and(|sealed| sealed.starts_with(GCM_PREFIX))
+/// Whether this internal metadata belongs to an object or upload that is encrypted with [`Scheme::Gcm`].
+pub fn is_authenticated(internal_metadata: &BTreeMap<String, String>) -> bool {
+    internal_metadata
+        .get(SEALED_KEY)
+        .is_some_and(|sealed| sealed.starts_with(GCM_PREFIX))
 }
 
-/// Checks that an object with these headers will be readable: its named key must not have been deleted since the upload
-/// started. A store calls this each time it writes the row of an object.
-pub async fn admit_sealed(ring: &impl KeyRing, beside: &BTreeMap<String, String>) -> Result<(), UnsealError> {
-    let Some(seal) = Seal::read(beside)? else { return Ok(()) };
+/// Checks that an object with this internal metadata will be readable: its named key must not have been deleted since
+/// the upload started. A store calls this each time it writes the metadata of an object.
+pub async fn check_key_exists(
+    ring: &impl KeyRing,
+    internal_metadata: &BTreeMap<String, String>,
+) -> Result<(), UnsealError> {
+    let Some(seal) = Seal::from_internal_metadata(internal_metadata)? else {
+        return Ok(());
+    };
     if let Method::Named { id, .. } = &seal.method {
         let name = key_name(id);
         let newest = ring.cluster_key(name, None).await?;
@@ -377,9 +413,9 @@ mod tests {
             ring,
             Scheme::Gcm,
             Method::Customer { md5 },
-            &customer.clone().wrapping(),
+            &customer.clone().into_wrapping_key(),
         );
-        (seal.to_beside(), key)
+        (seal.to_internal_metadata(), key)
     }
 
     #[tokio::test]
@@ -388,7 +424,7 @@ mod tests {
         let (stored, key) = seal(&ring, &customer);
         assert!(stored.values().all(|value| !value.contains(customer.md5())));
         assert_ne!(stored[CUSTOMER_KEY_HMAC], seal(&ring, &customer).0[CUSTOMER_KEY_HMAC]);
-        let seal = Seal::read(&stored).unwrap().unwrap();
+        let seal = Seal::from_internal_metadata(&stored).unwrap().unwrap();
         assert_eq!(seal.open(&ring, Some(&customer)).await, Ok(key));
         let other = CustomerKey::new([2; 32]);
         assert_eq!(seal.open(&ring, Some(&other)).await, Err(UnsealError::OtherKey));
@@ -398,9 +434,9 @@ mod tests {
     async fn a_seal_relabelled_as_counter_mode_does_not_open() {
         let (ring, customer) = (MemoryStore::new(), CustomerKey::new([1; 32]));
         let (mut stored, _) = seal(&ring, &customer);
-        stored.insert(SEALED.to_owned(), stored[SEALED].replace(GCM_PREFIX, ""));
+        stored.insert(SEALED_KEY.to_owned(), stored[SEALED_KEY].replace(GCM_PREFIX, ""));
         stored.insert(CUSTOMER_KEY_MD5.to_owned(), customer.md5().to_owned());
-        let seal = Seal::read(&stored).unwrap().unwrap();
+        let seal = Seal::from_internal_metadata(&stored).unwrap().unwrap();
         assert_eq!(seal.scheme(), Scheme::Ctr);
         assert!(seal.open(&ring, Some(&customer)).await.is_err());
     }

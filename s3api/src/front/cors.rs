@@ -13,15 +13,15 @@ use crate::s3::server::ServerState;
 use crate::settings::cors::CorsRequest;
 use crate::store::ObjectStore;
 
-/// Marks a response from a bucket with CORS rules, whether or not the request had an `Origin`. Otherwise a cache could serve a
-/// response without CORS headers to a request that needs them.
+/// Marks a response from a bucket with CORS rules, whether or not the request had an `Origin`. Otherwise a cache could
+/// serve a response without CORS headers to a request that needs them.
 pub(super) fn vary_by_origin(headers: &mut HeaderMap) {
     headers.insert(VARY, HeaderValue::from_static("Origin"));
 }
 
 impl ServerState {
     /// Whether the bucket of a request has CORS rules, if the request failed before its bucket was looked up.
-    pub(super) async fn has_cors_after(&self, error: &S3Error, uri: Uri, host: Option<HeaderValue>) -> bool {
+    pub(super) async fn has_cors_after_error(&self, error: &S3Error, uri: Uri, host: Option<HeaderValue>) -> bool {
         // A second lookup would fail in the same way.
         if [Code::NoSuchBucket, Code::ServiceUnavailable, Code::InternalError].contains(&error.code) {
             return false;
@@ -56,7 +56,8 @@ impl ServerState {
             let text = format!("Insufficient information. {header} request header needed.");
             S3Error::with(Code::BadRequest, text)
         };
-        let cors_request = CorsRequest::of(&parts.method, &parts.headers).ok_or_else(|| insufficient("Origin"))?;
+        let cors_request =
+            CorsRequest::from_request(&parts.method, &parts.headers).ok_or_else(|| insufficient("Origin"))?;
         let target = target?;
         let forbidden = |text: &'static str| {
             let kind = if target.key().is_some() { "OBJECT" } else { "BUCKET" };
@@ -68,7 +69,7 @@ impl ServerState {
             .ok_or_else(|| forbidden("CORSResponse: Bucket not found"))?;
         let bucket = match self.store.bucket(name).await {
             Err(StoreError::NoSuchBucket) => return Err(forbidden("CORSResponse: Bucket not found")),
-            found => found?,
+            result => result?,
         };
         let rules = self.cors_rules(&bucket).await?;
         let rules = rules.ok_or_else(|| forbidden("CORSResponse: CORS is not enabled for this bucket."))?;

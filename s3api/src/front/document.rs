@@ -1,5 +1,5 @@
-//! The policy, CORS, lifecycle and website documents of a bucket, for callers other than S3 clients. They are validated exactly
-//! as the S3 operations validate them.
+//! The policy, CORS, lifecycle and website documents of a bucket, for callers other than S3 clients. They are validated
+//! exactly as the S3 operations validate them.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::settings::website::{self, Website};
 use crate::settings::{Setting, Settings, SettingsChange, cors};
 use crate::store::ObjectStore;
 
-/// The AWS CLI prints this header of a lifecycle configuration as a field.
+/// The field as which the AWS CLI prints the minimum-size header of a lifecycle configuration.
 const MINIMUM_SIZE_FIELD: &str = "TransitionDefaultMinimumObjectSize";
 
 /// The fields whose values are lists.
@@ -111,12 +111,13 @@ impl Kind {
         }
     }
 
-    /// Validates a document, which is in the JSON format of the AWS CLI or, except for a policy, in the XML format of S3.
+    /// Validates a document, which is in the JSON format of the AWS CLI or, except for a policy, in the XML format of
+    /// S3.
     pub fn parse(self, bucket: &BucketName, text: &str) -> Result<Document, DocumentError> {
         let text = text.trim_start_matches('\u{feff}').trim();
         let text = match self {
             Kind::Policy => {
-                let parsed = policy::parse(limited(text, POLICY_MAX_BYTES as u64)?, bucket)?;
+                let parsed = policy::parse(check_size(text, POLICY_MAX_BYTES as u64)?, bucket)?;
                 self.check_numbers(&mut Vec::new(), &serde_json::from_str(text).unwrap_or_default())?;
                 return Ok(Document {
                     text: text.to_owned(),
@@ -126,7 +127,7 @@ impl Kind {
             }
             Kind::Cors => {
                 let (xml, _) = as_xml(self, "CORSConfiguration", text)?;
-                cors::Rules::parse(limited(&xml, cors::DOCUMENT_MAX_BYTES)?.as_bytes())?.1
+                cors::Rules::parse(check_size(&xml, cors::DOCUMENT_MAX_BYTES)?.as_bytes())?.1
             }
             Kind::Lifecycle => {
                 let (xml, size) = as_xml(self, "LifecycleConfiguration", text)?;
@@ -134,7 +135,7 @@ impl Kind {
             }
             Kind::Website => {
                 let (xml, _) = as_xml(self, "WebsiteConfiguration", text)?;
-                Website::accept(limited(&xml, website::DOCUMENT_MAX_BYTES)?.as_bytes())?
+                Website::accept(check_size(&xml, website::DOCUMENT_MAX_BYTES)?.as_bytes())?
             }
         };
         Ok(Document {
@@ -143,7 +144,8 @@ impl Kind {
         })
     }
 
-    /// The change that sets a document, or removes it if `text` is `None`. `settings` are the current settings of the bucket.
+    /// The change that sets a document, or removes it if `text` is `None`. `settings` are the current settings of the
+    /// bucket.
     pub async fn change<S: ObjectStore>(
         self,
         store: &S,
@@ -159,7 +161,8 @@ impl Kind {
         }
     }
 
-    /// Rejects a floating-point number where text is expected. Parsing loses its spelling, so `2024.10` would become `2024.1`.
+    /// Rejects a floating-point number where text is expected. Parsing loses its spelling, so `2024.10` would become
+    /// `2024.1`.
     fn check_numbers<'v>(self, path: &mut Vec<&'v str>, value: &'v Value) -> Result<(), S3Error> {
         match value {
             Value::Object(fields) => fields.iter().try_for_each(|(name, value)| {
@@ -178,7 +181,7 @@ impl Kind {
     }
 }
 
-fn limited(text: &str, max_bytes: u64) -> Result<&str, S3Error> {
+fn check_size(text: &str, max_bytes: u64) -> Result<&str, S3Error> {
     match text.len() as u64 <= max_bytes {
         true => Ok(text),
         false => Err(invalid(format!("The document is larger than {max_bytes} bytes"))),
@@ -221,7 +224,8 @@ fn write_fields(writer: &mut Writer, fields: &Map<String, Value>) -> Result<(), 
     Ok(())
 }
 
-/// XML cannot distinguish an empty list or object from no value, and a lifecycle filter without a value matches every object.
+/// Checks that a field has the expected JSON type. XML cannot distinguish an empty list or object from no value, and a
+/// lifecycle filter without a value matches every object.
 fn check_type(name: &str, value: &Value) -> Result<(), S3Error> {
     let problem = match (value, LIST_FIELDS.contains(&name)) {
         (Value::Array(items), true) if items.is_empty() && name == "Tags" => "is empty; add a tag or remove it",

@@ -34,8 +34,8 @@ pub fn chunked(data: &[u8]) {
     } else {
         Trailer::Present
     };
-    let at_once = unchunk(wire, wire.len().max(1), trailer);
-    let split = unchunk(wire, usize::from(options / 2).max(1), trailer);
+    let at_once = decode_chunked(wire, wire.len().max(1), trailer);
+    let split = decode_chunked(wire, usize::from(options / 2).max(1), trailer);
     match (at_once, split) {
         (Ok(at_once), Ok(split)) => assert_eq!(at_once, split, "the result must not depend on the size of the reads"),
         (Err(_), Err(_)) => {}
@@ -43,9 +43,9 @@ pub fn chunked(data: &[u8]) {
     }
 }
 
-type Unchunked = (Vec<u8>, Vec<(String, String)>);
+type DecodedBody = (Vec<u8>, Vec<(String, String)>);
 
-fn unchunk(wire: &[u8], step: usize, trailer: Trailer) -> Result<Unchunked, BodyError> {
+fn decode_chunked(wire: &[u8], step: usize, trailer: Trailer) -> Result<DecodedBody, BodyError> {
     let trailers = Trailers::default();
     let mut decoder = Decoder::new(None, trailer, Arc::clone(&trailers));
     let mut out = VecDeque::new();
@@ -125,7 +125,7 @@ pub fn heads(data: &[u8]) {
         let _ = metadata::to_headers(&metadata);
     }
     if let Ok(target) = Target::parse(parts.uri.path(), "", None) {
-        let _ = Operation::of(&parts.method, &target, &query, &parts.headers);
+        let _ = Operation::from_request(&parts.method, &target, &query, &parts.headers);
     }
 }
 

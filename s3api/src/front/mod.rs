@@ -15,7 +15,7 @@ mod serve;
 pub mod website;
 
 pub use crate::http::clock::WallTime;
-pub use crate::http::connection::yielding::note_small_request;
+pub use crate::http::connection::yielding::record_small_request;
 pub use crate::http::request_log::RequestRecord;
 pub use crate::routing::operation::{Handler, Operation, Scope, Support};
 pub use crate::routing::surface::surface;
@@ -24,6 +24,8 @@ pub use crate::s3::config::{Health, HealthFuture, RequestMetrics, S3ServerConfig
 
 #[doc(hidden)]
 pub use self::{RequestMetrics as Served, S3Server as FrontDoor, S3ServerConfig as FrontDoorConfig};
+#[doc(hidden)]
+pub use record_small_request as note_small_request;
 
 use std::fmt;
 use std::pin::pin;
@@ -96,13 +98,16 @@ impl ServerState {
         let version = parts.version;
         let started = now();
         let probe = self.probe(&parts).await;
-        let is_health = probe.is_some();
-        let entry = (!is_health).then(|| self.entry(&parts, &raw_body)).flatten();
-        let cors_request = CorsRequest::of(&parts.method, &parts.headers).filter(|_| parts.method != Method::OPTIONS);
+        let is_health_check = probe.is_some();
+        let log_entry = (!is_health_check)
+            .then(|| self.begin_log_entry(&parts, &raw_body))
+            .flatten();
+        let cors_request =
+            CorsRequest::from_request(&parts.method, &parts.headers).filter(|_| parts.method != Method::OPTIONS);
         let cors_request = cors_request.and_then(|cors_request| Some((cors_request, self.target(&parts).ok()?)));
-        // Kept for errors, which can occur before the bucket is known.
+        // The URI and the host are needed for the CORS headers of an error that occurs before the bucket is known.
         let (uri, host) = (parts.uri.clone(), parts.headers.get(HOST).cloned());
-        // Pinned in place, because the future is as large as the largest operation and each move would copy it.
+        // The future is pinned in place, because it is as large as the largest operation and each move would copy it.
         let response = pin!(async {
             match probe {
                 Some(probe) => Ok(self.probe_response(probe).await),
@@ -117,16 +122,16 @@ impl ServerState {
         let (result, cors_headers) = join(response, cors_headers).await;
         let keep_alive = raw_body.discard_remainder(version).await;
         let has_cors = match (raw_body.details.has_cors(), &result) {
-            (None, Err(error)) => Box::pin(self.has_cors_after(error, uri, host)).await,
-            (known, _) => known.unwrap_or(false),
+            (None, Err(error)) => Box::pin(self.has_cors_after_error(error, uri, host)).await,
+            (has_cors, _) => has_cors.unwrap_or(false),
         };
         let mut response = respond(result, response_context);
         if has_cors {
             cors::vary_by_origin(response.headers_mut());
         }
         response.headers_mut().extend(cors_headers.into_iter().flatten());
-        if !is_health {
-            (self.config.served)(RequestMetrics::of(&raw_body, &response, started));
+        if !is_health_check {
+            (self.config.served)(RequestMetrics::new(&raw_body, &response, started));
         }
         if keep_alive == KeepAlive::Close {
             activity.mark_body_unread();
@@ -134,8 +139,8 @@ impl ServerState {
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        match entry {
-            Some(entry) => entry.attach_to(response),
+        match log_entry {
+            Some(log_entry) => log_entry.attach_to(response),
             None => response,
         }
     }
@@ -143,15 +148,19 @@ impl ServerState {
     async fn dispatch(self: &Arc<Self>, parts: Parts, raw_body: RawBody) -> Result<S3Response, S3Error> {
         if parts.method == Method::OPTIONS {
             let target = self.target(&parts);
-            let names = target.as_ref().ok().and_then(Target::bucket).cloned();
-            return offline::scope(names.into_iter().collect(), Box::pin(self.preflight(&parts, target))).await;
+            let bucket_names = target.as_ref().ok().and_then(Target::bucket).cloned();
+            return offline::scope(
+                bucket_names.into_iter().collect(),
+                Box::pin(self.preflight(&parts, target)),
+            )
+            .await;
         }
         let query = Query::parse(parts.uri.query().unwrap_or_default())?;
         let target = self.target(&parts)?;
-        let names = consistency::offline_bucket(&parts, &target, &query);
+        let bucket_names = consistency::offline_bucket(&parts, &target, &query);
         let serve = pin!(self.serve(parts, target, query, raw_body));
         let context = TaskContext {
-            offline: Offline::of(names.into_iter().collect()),
+            offline: Offline::for_buckets(bucket_names.into_iter().collect()),
             ..TaskContext::default()
         };
         context.scope(serve).await
@@ -167,18 +176,26 @@ impl ServerState {
     ) -> Result<S3Response, S3Error> {
         let path = uri::full_path(self.path(&parts), self.host(&parts), self.config.domain.as_deref());
         let now = (self.config.clock)();
-        let find = async |key: AccessKey| {
+        let find_credential = async |key: AccessKey| {
             offline::mark_signed();
             self.store.credential(&key).await.map_err(S3Error::from)
         };
         let record_caller = |caller: &Caller| {
             if self.config.log_request.is_some() {
-                raw_body.details.request(&target, caller);
+                raw_body.details.record_request(&target, caller);
             }
         };
         record_caller(&Caller::Anonymous);
-        let identity =
-            auth::authenticate(&parts, &query, &path, auth::Service::S3, &self.config.region, now, find).await?;
+        let identity = auth::authenticate(
+            &parts,
+            &query,
+            &path,
+            auth::Service::S3,
+            &self.config.region,
+            now,
+            find_credential,
+        )
+        .await?;
         record_caller(&identity.caller);
         let credential = identity.credential.as_ref();
         let parent = self.rate_limit_parent(&identity.caller, credential).await?;
@@ -193,19 +210,19 @@ impl ServerState {
             )
             .await?;
         let headers = request::with_query_headers(parts.headers, &query)?;
-        let operation = Operation::of(&parts.method, &target, &query, &headers)?;
-        raw_body.details.operation(operation.name);
+        let operation = Operation::from_request(&parts.method, &target, &query, &headers)?;
+        raw_body.details.record_operation(operation.name);
         let context = RequestContext::new(operation, parts.extensions.get(), now);
         if identity.caller == Caller::Anonymous && operation.support == Support::Refused && !operation.is_form() {
             return Err(Code::AccessDenied.into());
         }
-        let idle = Duration::from_millis(self.config.body_idle_timeout_ms);
+        let idle_timeout = Duration::from_millis(self.config.body_idle_timeout_ms);
         let body = UnreadBody {
             raw_body: raw_body.clone(),
             payload: identity.payload,
-            idle,
+            idle_timeout,
         };
-        let cause = cause(operation, &identity.caller, &raw_body.details);
+        let cause = event_cause(operation, &identity.caller, &raw_body.details);
         let request = S3Request {
             target,
             query,
@@ -234,7 +251,7 @@ impl ServerState {
     }
 
     /// Starts the request's access log entry, if the log is enabled.
-    fn entry(&self, parts: &Parts, raw_body: &RawBody) -> Option<LogEntry> {
+    fn begin_log_entry(&self, parts: &Parts, raw_body: &RawBody) -> Option<LogEntry> {
         let log = Arc::clone(self.config.log_request.as_ref()?);
         let path = uri::full_path(self.path(parts), self.host(parts), self.config.domain.as_deref());
         let now = (self.config.clock)();
@@ -249,12 +266,12 @@ impl ServerState {
     /// The request's path without the configured prefix.
     fn path<'p>(&self, parts: &'p Parts) -> &'p str {
         let path = parts.uri.path();
-        let below = self
+        let stripped = self
             .config
             .prefix
             .as_deref()
             .and_then(|prefix| path.strip_prefix(prefix));
-        below.map_or(path, |below| if below.is_empty() { "/" } else { below })
+        stripped.map_or(path, |stripped| if stripped.is_empty() { "/" } else { stripped })
     }
 
     /// The request's host, or an empty string if virtual-hosted-style requests are disabled.
@@ -267,7 +284,7 @@ impl ServerState {
 }
 
 /// The details of a request for its event notifications. A read causes no events.
-fn cause(operation: &Operation, caller: &Caller, details: &RequestDetails) -> Cause {
+fn event_cause(operation: &Operation, caller: &Caller, details: &RequestDetails) -> Cause {
     if matches!(operation.method, "GET" | "HEAD") {
         return Cause::default();
     }

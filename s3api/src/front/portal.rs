@@ -1,5 +1,5 @@
-//! A port that serves S3 below `/s3`, optionally K2V below `/k2v`, and the application's own API and pages on all other
-//! paths.
+//! The *portal*: a port that serves S3 below `/s3`, optionally K2V below `/k2v`, and the API and pages of the embedding
+//! application on all other paths. A Trellis node uses it for its admin API and web console.
 //!
 //! Application requests are authenticated like S3 requests, by Signature Version 4 in the `Authorization` header.
 //! Presigned URLs are not accepted: they are given to third parties, who could misuse a URL for a bucket that has this
@@ -92,7 +92,7 @@ pub trait PortalHandler: Clone + Send + Sync + 'static {
         portal_request: Result<PortalRequest, PortalError>,
     ) -> impl Future<Output = Response<Bytes>> + Send;
 
-    /// The credential that verifies the signature of a request for these pages. By default it is `stored`, the result of
+    /// The credential that verifies the signature of an application request. By default it is `stored`, the result of
     /// looking the key up in the object store.
     fn credential(
         &self,
@@ -107,18 +107,18 @@ pub trait PortalHandler: Clone + Send + Sync + 'static {
 /// A server for S3 and an application on the same port. Clones share all state.
 pub struct Portal<S, P> {
     server: S3Server<S>,
-    pages: P,
+    handler: P,
 }
 
 impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
-    /// Serves `store` below `/s3`, and `pages` on all other paths.
-    pub fn new(store: S, config: S3ServerConfig, pages: P) -> Portal<S, P> {
+    /// Serves `store` below `/s3`, and `handler` on all other paths.
+    pub fn new(store: S, config: S3ServerConfig, handler: P) -> Portal<S, P> {
         let config = S3ServerConfig {
             prefix: Some(S3_PREFIX.to_owned()),
             ..config
         };
         let server = S3Server::new(store, config);
-        Portal { server, pages }
+        Portal { server, handler }
     }
 
     /// Serves the ports until `shutdown` ends, as [`S3Server::serve`] does.
@@ -128,7 +128,7 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
 
     /// Authenticates an application request and reads its body.
     async fn read_request(&self, parts: &mut Parts, raw_body: &RawBody) -> Result<PortalRequest, S3Error> {
-        let (visitor, body) = match parts.headers.get(AUTHORIZATION) {
+        let (caller, body) = match parts.headers.get(AUTHORIZATION) {
             None => (PortalCaller::Stranger, Bytes::new()),
             Some(authorization) => match bearer(authorization) {
                 Some(token) => (
@@ -143,7 +143,7 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
             uri: parts.uri.clone(),
             headers: parts.headers.clone(),
             body,
-            visitor,
+            visitor: caller,
         })
     }
 
@@ -151,41 +151,52 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
     /// sending it in a header.
     async fn read_signed(&self, parts: &mut Parts, raw_body: &RawBody) -> Result<(PortalCaller, Bytes), S3Error> {
         if parts.headers.contains_key(HASH_HEADER) {
-            let (visitor, payload) = self.authenticate(parts).await?;
-            return Ok((visitor, self.body(parts, raw_body, payload).await?));
+            let (caller, payload) = self.authenticate(parts).await?;
+            return Ok((caller, self.body(parts, raw_body, payload).await?));
         }
         let body = self.body(parts, raw_body, Payload::Unsigned).await?;
         let hash = HeaderValue::try_from(hex(&Sha256::digest(&body))).map_err(|_| Code::InternalError)?;
         parts.headers.insert(HASH_HEADER, hash);
-        let (visitor, _) = self.authenticate(parts).await?;
-        Ok((visitor, body))
+        let (caller, _) = self.authenticate(parts).await?;
+        Ok((caller, body))
     }
 
     async fn authenticate(&self, parts: &Parts) -> Result<(PortalCaller, Payload), S3Error> {
         let query = Query::parse(parts.uri.query().unwrap_or_default())?;
         let (path, now) = (parts.uri.path(), (self.config().clock)());
-        let find = async |key: AccessKey| {
+        let find_credential = async |key: AccessKey| {
             let stored = self.server.state.store.credential(&key);
-            self.pages.credential(parts, &key, stored).await.map_err(S3Error::from)
+            self.handler
+                .credential(parts, &key, stored)
+                .await
+                .map_err(S3Error::from)
         };
-        let identity =
-            auth::authenticate(parts, &query, path, auth::Service::S3, &self.config().region, now, find).await?;
-        let visitor = match identity.caller {
+        let identity = auth::authenticate(
+            parts,
+            &query,
+            path,
+            auth::Service::S3,
+            &self.config().region,
+            now,
+            find_credential,
+        )
+        .await?;
+        let caller = match identity.caller {
             Caller::Key(key) => PortalCaller::Key(key),
             Caller::Anonymous => PortalCaller::Stranger,
         };
-        Ok((visitor, identity.payload))
+        Ok((caller, identity.payload))
     }
 
     async fn body(&self, parts: &Parts, raw_body: &RawBody, payload: Payload) -> Result<Bytes, S3Error> {
-        let idle = Duration::from_millis(self.config().body_idle_timeout_ms);
+        let idle_timeout = Duration::from_millis(self.config().body_idle_timeout_ms);
         let raw_body = raw_body.clone();
-        let arrival = UnreadBody {
+        let unread_body = UnreadBody {
             raw_body,
             payload,
-            idle,
+            idle_timeout,
         };
-        arrival.document(&parts.headers, BODY_MAX_BYTES).await
+        unread_body.document(&parts.headers, BODY_MAX_BYTES).await
     }
 }
 
@@ -222,7 +233,7 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
         };
         let portal_request = self.read_request(&mut parts, &raw_body).await;
         let (response, body) = self
-            .pages
+            .handler
             .answer(portal_request.map_err(portal_error))
             .await
             .into_parts();
@@ -255,7 +266,7 @@ impl<S: ItemStore, P: PortalHandler> Portal<S, P> {
     pub async fn serve_with_k2v(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
         let k2v = K2v::new(&self.server, K2V_PREFIX);
         let handler = WithK2v(self.clone(), k2v.clone());
-        k2v.serve_in(Arc::new(handler), ports, shutdown).await;
+        k2v.serve_with_handler(Arc::new(handler), ports, shutdown).await;
     }
 }
 
@@ -283,15 +294,16 @@ impl<S: ObjectStore, P: PortalHandler> WithK2v<S, P> {
     }
 }
 
-/// Stored objects share an origin with the application, so browsers must not run them with its privileges.
+/// Adds headers that stop browsers from running a stored object with the privileges of the application, whose origin it
+/// shares.
 fn sandbox(headers: &mut HeaderMap) {
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
 }
 
 fn is_below(prefix: &str, path: &str) -> bool {
-    let below = path.strip_prefix(prefix);
-    below.is_some_and(|below| below.is_empty() || below.starts_with('/'))
+    let rest = path.strip_prefix(prefix);
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 fn portal_error(error: S3Error) -> PortalError {
@@ -306,7 +318,7 @@ impl<S, P: Clone> Clone for Portal<S, P> {
     fn clone(&self) -> Portal<S, P> {
         Portal {
             server: self.server.clone(),
-            pages: self.pages.clone(),
+            handler: self.handler.clone(),
         }
     }
 }

@@ -29,7 +29,7 @@ pub(super) enum Probe {
 
 impl Probe {
     /// The probe with this method and path. A signed request refers to a bucket or an object instead.
-    pub(super) fn of(request: &Parts) -> Option<Probe> {
+    pub(super) fn from_request(request: &Parts) -> Option<Probe> {
         let path = request.uri.path();
         let probe = match path {
             "/health/live" | "/minio/health/live" => Probe::Liveness,
@@ -44,9 +44,10 @@ impl Probe {
 }
 
 impl ServerState {
-    /// The probe that a request is, unless it addresses an existing bucket. Nodes can also have host names below the domain.
+    /// The probe that a request is, unless it addresses an existing bucket. Nodes can also have host names below the
+    /// domain.
     pub(super) async fn probe(&self, parts: &Parts) -> Option<Probe> {
-        let probe = Probe::of(parts)?;
+        let probe = Probe::from_request(parts)?;
         let is_in_bucket = match uri::bucket_in_host(self.host(parts), self.config.domain.as_deref()) {
             Some(name) if probe == Probe::Liveness => self.has_bucket_in_time(&name).await,
             Some(name) => self.has_bucket(&name).await,

@@ -27,7 +27,7 @@ use super::S3Server;
 use super::k2v::{self, K2v};
 use crate::http::clock;
 use crate::http::connection::activity::{Activity, OpenBody, OpenRequest};
-use crate::http::connection::descriptors::outside_reserve;
+use crate::http::connection::descriptors::move_outside_reserve;
 use crate::http::connection::downloads;
 use crate::http::connection::interim::Interim;
 use crate::http::connection::peer::Peer;
@@ -43,17 +43,18 @@ use crate::store::ObjectStore;
 /// The maximum number of headers in a request.
 pub(super) const HEADERS_MAX: usize = 200;
 /// The backoff when the process has no file descriptors left, or no connection can be evicted for a new one.
-const RETRY_MS: u64 = 100;
-/// Each port accepts this many connections even from the reserve of file descriptors, so that a crowded port blocks no other.
+const ACCEPT_BACKOFF_MS: u64 = 100;
+/// Each port accepts this many connections even from the reserve of file descriptors, so that a crowded port cannot
+/// block the others.
 const CONNECTIONS_MIN: usize = 8;
 /// How long the graceful shutdown of a connection that has timed out may take.
-const OVERDUE_GRACE_MS: u64 = 1_000;
+const TIMEOUT_GRACE_MS: u64 = 1_000;
 
 /// How long an idle connection stays open at shutdown, which is longer than a round trip around the world.
 ///
 /// A request that is in transit when the connection closes is lost, and its client cannot know whether it was executed.
 /// Within this time, a busy client receives a response with `Connection: close` and moves elsewhere.
-const LAST_REQUEST_MS: u64 = 500;
+const IDLE_CLOSE_DELAY_MS: u64 = 500;
 
 /// The request handler of a port.
 pub(super) trait RequestHandler: Send + Sync + 'static {
@@ -87,7 +88,7 @@ struct Connections {
     tasks: JoinSet<()>,
     activities: HashMap<Id, Activity>,
     /// The number of connections when the limit was last logged as reached.
-    warned_at: Option<usize>,
+    warned_at_count: Option<usize>,
 }
 
 impl RequestHandler for Arc<ServerState> {
@@ -102,8 +103,8 @@ impl RequestHandler for Arc<ServerState> {
 
 impl<S: ObjectStore> S3Server<S> {
     /// Serves the listeners until `shutdown` completes, and then for [`S3ServerConfig::shutdown_delay_ms`], during
-    /// which responses ask clients to close their connections. After that, no connections are accepted, idle ones are
-    /// closed, and requests in progress have [`S3ServerConfig::shutdown_grace_ms`] to finish. Dropping the future
+    /// which responses instruct clients to close their connections. After that, no connections are accepted, idle ones
+    /// are closed, and requests in progress have [`S3ServerConfig::shutdown_grace_ms`] to finish. Dropping the future
     /// aborts all connections immediately.
     pub async fn serve(&self, listeners: Vec<TcpListener>, shutdown: impl Future<Output = ()>) {
         let ports = listeners.into_iter().map(Port::from);
@@ -141,7 +142,7 @@ fn serve_stream(state: &Arc<ServerState>, stream: Stream, stopped: oneshot::Rece
 /// Serves the ports as [`S3Server::serve`] does.
 pub(super) async fn serve(handler: Arc<dyn RequestHandler>, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
     let (start_draining, draining) = watch::channel(false);
-    let mut loops = spawn_listeners(&handler, ports, draining);
+    let mut listeners = spawn_listeners(&handler, ports, draining);
     shutdown.await;
     let delay_ms = handler.config().shutdown_delay_ms;
     if delay_ms > 0 {
@@ -149,7 +150,7 @@ pub(super) async fn serve(handler: Arc<dyn RequestHandler>, ports: Vec<Port>, sh
         sleep(Duration::from_millis(delay_ms)).await;
     }
     drop(start_draining);
-    while loops.join_next().await.is_some() {}
+    while listeners.join_next().await.is_some() {}
 }
 
 fn spawn_listeners(
@@ -157,12 +158,12 @@ fn spawn_listeners(
     ports: Vec<Port>,
     draining: watch::Receiver<bool>,
 ) -> JoinSet<()> {
-    let mut loops = JoinSet::new();
+    let mut listeners = JoinSet::new();
     for port in ports {
         let connections = Connections::new(Arc::clone(handler), port.certificates, draining.clone());
-        loops.spawn(connections.accept(port.listener));
+        listeners.spawn(connections.accept(port.listener));
     }
-    loops
+    listeners
 }
 
 /// Performs the TLS handshake if the port uses TLS, and then serves the connection.
@@ -173,11 +174,11 @@ async fn handshake_and_serve(
     activity: Activity,
     shutdown: BoxFuture<'static, ()>,
 ) {
-    let (mut peer, shutdown) = (Peer::of(&stream), shutdown.shared());
+    let (mut peer, shutdown) = (Peer::from_stream(&stream), shutdown.shared());
     let stream: Stream = match certificates {
         None => Box::new(stream),
         Some(certificates) => {
-            // Boxed, so that a connection does not keep the state of the handshake.
+            // The future is boxed, so that a connection does not keep the state of the handshake.
             let handshake = Box::pin(before_first_request(
                 certificates.accept(stream),
                 &activity,
@@ -196,7 +197,8 @@ async fn handshake_and_serve(
     }
 }
 
-/// Runs a step that precedes the first request of a connection. Returns `None` if the connection must be closed instead.
+/// Runs a step that precedes the first request of a connection. Returns `None` if the connection must be closed
+/// instead.
 pub(super) async fn before_first_request<T>(
     step: impl Future<Output = T>,
     activity: &Activity,
@@ -207,7 +209,7 @@ pub(super) async fn before_first_request<T>(
         // The timeout for the first request is already running.
         () = activity.timed_out() => None,
         () = activity.evicted() => None,
-        () = async { shutdown.await; sleep(Duration::from_millis(LAST_REQUEST_MS)).await } => None,
+        () = async { shutdown.await; sleep(Duration::from_millis(IDLE_CLOSE_DELAY_MS)).await } => None,
     }
 }
 
@@ -219,11 +221,11 @@ pub(super) fn serve_requests(
     activity: Activity,
     shutdown: BoxFuture<'static, ()>,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(drive(handler, connection, peer, activity, shutdown))
+    Box::pin(drive_connection(handler, connection, peer, activity, shutdown))
 }
 
 // The compiler cannot prove that this future is `Send` if it names the trait object in `Stream`.
-async fn drive(
+async fn drive_connection(
     handler: Arc<dyn RequestHandler>,
     connection: impl Transport + 'static,
     peer: Peer,
@@ -231,10 +233,10 @@ async fn drive(
     shutdown: impl Future<Output = ()>,
 ) {
     let config = handler.config();
-    let builder = builder(config);
+    let builder = http_builder(config);
     let interim = Interim::default();
     let socket = interim.socket(Socket::new(connection, activity.clone()));
-    let service = Requests {
+    let service = RequestService {
         handler: Arc::clone(&handler),
         peer,
         activity: activity.clone(),
@@ -251,15 +253,15 @@ async fn drive(
     .await;
 }
 
-/// The requests of one connection.
-struct Requests {
+/// The service that handles the requests of one connection.
+struct RequestService {
     handler: Arc<dyn RequestHandler>,
     peer: Peer,
     activity: Activity,
     interim: Interim,
 }
 
-impl Service<Request<Incoming>> for Requests {
+impl Service<Request<Incoming>> for RequestService {
     type Response = Response<OpenBody<ResponseBody>>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
@@ -271,10 +273,10 @@ impl Service<Request<Incoming>> for Requests {
         let interim = self.interim.for_request(&request);
         Box::pin(async move {
             let version = request.version();
-            let open = activity.open(version);
+            let open = activity.open_request(version);
             let responding = handler.respond_to(request, &activity);
             let response = match interim {
-                Some(interim) => interim.until(responding).await,
+                Some(interim) => interim.send_until(responding).await,
                 None => responding.await,
             };
             Ok(prepare_response(response, version, &activity, open))
@@ -294,7 +296,8 @@ pub(super) fn prepare_response(
             .headers_mut()
             .insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    // The library caches its own date until the clock passes it, so it would keep that of a clock that was ahead.
+    // The library caches its `Date` header until the clock passes it, so it would keep the date of a clock that was
+    // ahead.
     let now = Timestamp::from_ms(
         u64::try_from(clock::system().seconds())
             .unwrap_or(0)
@@ -318,16 +321,16 @@ pub(super) async fn supervise<C: Future>(
         // A connection error affects only that client, which sees it too, so it is not logged.
         _ = connection.as_mut() => return,
         () = activity.evicted() => return,
-        () = activity.timed_out() => OVERDUE_GRACE_MS,
+        () = activity.timed_out() => TIMEOUT_GRACE_MS,
         () = shutdown => {
             activity.close_gracefully();
             // HTTP/2 reports to the client which requests were accepted, so it needs no delay.
-            let last_ms = if activity.has_streams() { 0 } else { LAST_REQUEST_MS };
-            let last_ms = last_ms.min(config.shutdown_grace_ms);
-            if timeout(Duration::from_millis(last_ms), connection.as_mut()).await.is_ok() {
+            let delay_ms = if activity.is_http2() { 0 } else { IDLE_CLOSE_DELAY_MS };
+            let delay_ms = delay_ms.min(config.shutdown_grace_ms);
+            if timeout(Duration::from_millis(delay_ms), connection.as_mut()).await.is_ok() {
                 return;
             }
-            config.shutdown_grace_ms - last_ms
+            config.shutdown_grace_ms - delay_ms
         }
     };
     close_gracefully(connection.as_mut());
@@ -346,7 +349,7 @@ impl Connections {
             draining,
             tasks: JoinSet::new(),
             activities: HashMap::new(),
-            warned_at: None,
+            warned_at_count: None,
         }
     }
 
@@ -363,12 +366,12 @@ impl Connections {
                     }
                     Err(_) => break,
                 },
-                Some(ended) = self.tasks.join_next_with_id() => {
-                    self.remove_finished(ended);
+                Some(joined) = self.tasks.join_next_with_id() => {
+                    self.remove_finished(joined);
                     continue;
                 }
                 accepted = listener.accept(), if waiting.is_none() => accepted,
-                () = sleep(Duration::from_millis(RETRY_MS)), if waiting.is_some() => {
+                () = sleep(Duration::from_millis(ACCEPT_BACKOFF_MS)), if waiting.is_some() => {
                     self.evict_connection();
                     continue;
                 }
@@ -378,7 +381,7 @@ impl Connections {
                 Err(error) if is_connection_error(&error) => {}
                 Err(_) => {
                     self.evict_connection();
-                    sleep(Duration::from_millis(RETRY_MS)).await;
+                    sleep(Duration::from_millis(ACCEPT_BACKOFF_MS)).await;
                 }
             }
         }
@@ -402,7 +405,7 @@ impl Connections {
         let stream = match self.tasks.len() {
             _ if !self.has_capacity() => return Err(stream),
             ..CONNECTIONS_MIN => stream,
-            _ => outside_reserve(stream)?,
+            _ => move_outside_reserve(stream)?,
         };
         self.spawn_connection(stream);
         Ok(())
@@ -420,9 +423,15 @@ impl Connections {
             activity.close_gracefully();
         }
         let (handler, certificates) = (self.handler.clone(), self.certificates.clone());
-        let (mut stopped, watched) = (self.draining.clone(), activity.clone());
+        let (mut stopped, task_activity) = (self.draining.clone(), activity.clone());
         let shutdown = Box::pin(async move { while stopped.changed().await.is_ok() {} });
-        let connection = Box::pin(handshake_and_serve(handler, stream, certificates, watched, shutdown));
+        let connection = Box::pin(handshake_and_serve(
+            handler,
+            stream,
+            certificates,
+            task_activity,
+            shutdown,
+        ));
         let downloads = self.handler.config().downloads.clone();
         let task = self
             .tasks
@@ -430,18 +439,18 @@ impl Connections {
         self.activities.insert(task.id(), activity);
     }
 
-    fn remove_finished(&mut self, ended: Result<(Id, ()), JoinError>) {
-        let id = ended.map_or_else(|error| error.id(), |(id, ())| id);
+    fn remove_finished(&mut self, joined: Result<(Id, ()), JoinError>) {
+        let id = joined.map_or_else(|error| error.id(), |(id, ())| id);
         self.activities.remove(&id);
         // Rearm the warning once the connections have halved, so that it is logged per overload and not per client.
-        self.warned_at = self.warned_at.filter(|count| self.tasks.len() > count / 2);
+        self.warned_at_count = self.warned_at_count.filter(|count| self.tasks.len() > count / 2);
     }
 
     /// Closes the best candidate for eviction. If there is none, the new connection has to wait.
     fn evict_connection(&mut self) {
         let connections = self.tasks.len();
-        if self.warned_at.is_none() {
-            self.warned_at = Some(connections);
+        if self.warned_at_count.is_none() {
+            self.warned_at_count = Some(connections);
             warn!(
                 connections,
                 "connection limit reached; closing the longest-idle connections to accept new ones"
@@ -451,13 +460,13 @@ impl Connections {
             .activities
             .values()
             .filter_map(|activity| Some((activity.eviction_priority()?, activity)));
-        if let Some((_, activity)) = candidates.max_by_key(|(rank, _)| *rank) {
+        if let Some((_, activity)) = candidates.max_by_key(|(priority, _)| *priority) {
             activity.evict();
         }
     }
 }
 
-fn builder(config: &S3ServerConfig) -> Builder<TokioExecutor> {
+fn http_builder(config: &S3ServerConfig) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()

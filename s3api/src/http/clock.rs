@@ -97,12 +97,12 @@ pub(crate) fn parse_http(text: &str) -> Option<Timestamp> {
 /// Parses a date in the compact or the HTTP format, ignoring a wrong day of the week.
 pub(crate) fn parse_any(text: &str) -> Option<WallTime> {
     const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
-    let of_http = || {
+    let from_http = || {
         let (_, date) = text.split_once(", ")?;
-        let found = DAYS.iter().find_map(|day| parse_http(&format!("{day}, {date}")))?;
-        i64::try_from(found.seconds()).ok().map(WallTime)
+        let time = DAYS.iter().find_map(|day| parse_http(&format!("{day}, {date}")))?;
+        i64::try_from(time.seconds()).ok().map(WallTime)
     };
-    parse_compact(text).or_else(of_http)
+    parse_compact(text).or_else(from_http)
 }
 
 /// Formats a time as an HTTP date.
@@ -135,8 +135,8 @@ pub(crate) fn push_iso(text: &mut String, time: WallTime, end: &str) {
     let time = OffsetDateTime::from_unix_timestamp(time.0.clamp(SECONDS_RANGE.0, SECONDS_RANGE.1));
     let time = time.unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let (year, month, day) = time.to_calendar_date();
-    push_two(text, i64::from(year / 100));
-    push_two(text, i64::from(year % 100));
+    push_two_digits(text, i64::from(year / 100));
+    push_two_digits(text, i64::from(year % 100));
     let rest = [
         ("-", u8::from(month)),
         ("-", day),
@@ -144,15 +144,15 @@ pub(crate) fn push_iso(text: &mut String, time: WallTime, end: &str) {
         (":", time.minute()),
         (":", time.second()),
     ];
-    for (before, number) in rest {
-        text.push_str(before);
-        push_two(text, i64::from(number));
+    for (separator, number) in rest {
+        text.push_str(separator);
+        push_two_digits(text, i64::from(number));
     }
     text.push_str(end);
 }
 
 /// Appends a number below 100 as two digits. `format!` is too slow for the thousands of numbers in a listing.
-fn push_two(text: &mut String, number: i64) {
+fn push_two_digits(text: &mut String, number: i64) {
     for digit in [number / 10 % 10, number % 10] {
         text.push(char::from(b'0' + digit.unsigned_abs() as u8));
     }
@@ -160,8 +160,9 @@ fn push_two(text: &mut String, number: i64) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::{prop_assert_eq, proptest};
+
+    use super::*;
 
     /// The number of seconds from the epoch to the year 10000.
     const SECONDS: u64 = 253_402_300_800;
@@ -184,8 +185,8 @@ mod tests {
         for zone in ["+0000", "-0000"] {
             assert_eq!(parse_http(&format!("Fri, 24 May 2013 00:00:00 {zone}")), expected);
         }
-        for wrong in ["Fri, 24 May 2013 00:00:00 +0100", "+0000", " GMT"] {
-            assert_eq!(parse_http(wrong), None);
+        for invalid in ["Fri, 24 May 2013 00:00:00 +0100", "+0000", " GMT"] {
+            assert_eq!(parse_http(invalid), None);
         }
     }
 
@@ -203,7 +204,7 @@ mod tests {
         ] {
             assert_eq!(parse_iso(text).map(iso).as_deref(), Some(expected), "{text}");
         }
-        for wrong in [
+        for invalid in [
             "",
             "2026-13-01",
             "2026-01-32",
@@ -211,7 +212,7 @@ mod tests {
             "2026-01-31x",
             "31.01.2026",
         ] {
-            assert_eq!(parse_iso(wrong), None, "{wrong}");
+            assert_eq!(parse_iso(invalid), None, "{invalid}");
         }
     }
 
@@ -226,7 +227,7 @@ mod tests {
             let time = WallTime(day * 86_400 + 45_296);
             assert_eq!(parse_iso(&iso(time)), Some(time));
         }
-        let wrong = [
+        let invalid = [
             "",
             "20130524T000000",
             "20131324T000000Z",
@@ -236,7 +237,7 @@ mod tests {
             "20130524T+10000Z",
             "2013052\u{e9}T00000Z",
         ];
-        for text in wrong {
+        for text in invalid {
             assert_eq!(parse_compact(text), None, "{text}");
         }
         for day in ["Fri", "Mon"] {

@@ -27,7 +27,7 @@ pub(crate) struct S3Error {
 /// drift apart.
 macro_rules! codes {
     ($($name:ident, $status:ident, $message:literal;)*) => {
-        /// The error codes of S3 and K2V that we use.
+        /// The error codes of S3 and K2V that the server uses.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub(crate) enum Code { $($name,)* }
 
@@ -166,8 +166,8 @@ impl S3Error {
 
     /// Creates a `NotImplemented` error for a feature that cannot be ignored because it changes the meaning of the
     /// request.
-    pub(crate) fn not_implemented(what: &str) -> S3Error {
-        S3Error::with(Code::NotImplemented, format!("{what} is not implemented."))
+    pub(crate) fn not_implemented(feature: &str) -> S3Error {
+        S3Error::with(Code::NotImplemented, format!("{feature} is not implemented."))
     }
 
     /// Creates an `InvalidArgument` error with the name and value of the argument.

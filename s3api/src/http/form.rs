@@ -38,24 +38,24 @@ pub(crate) struct Form {
 
 /// Extracts the multipart boundary from the `Content-Type` header.
 pub(crate) fn boundary(headers: &HeaderMap) -> Result<String, S3Error> {
-    let no_form = || {
+    let not_a_form = || {
         let condition = "Bucket POST must be of the enclosure-type multipart/form-data";
         S3Error::new(Code::PreconditionFailed).field("Condition", condition)
     };
-    let kind = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let kind = kind.ok_or_else(no_form)?;
-    let name = kind.split(';').next().unwrap_or_default().trim();
+    let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let content_type = content_type.ok_or_else(not_a_form)?;
+    let name = content_type.split(';').next().unwrap_or_default().trim();
     if !name.eq_ignore_ascii_case("multipart/form-data") {
-        return Err(no_form());
+        return Err(not_a_form());
     }
-    let boundary = parameter(kind, "boundary").filter(|boundary| !boundary.is_empty());
+    let boundary = parameter(content_type, "boundary").filter(|boundary| !boundary.is_empty());
     boundary.ok_or_else(|| Code::MalformedPOSTRequest.into())
 }
 
 impl Form {
     /// Reads a form up to its file.
     pub(crate) async fn read(boundary: &str, source: ByteSource) -> Result<Form, S3Error> {
-        let mut parts = Parts {
+        let mut parts = PartReader {
             source,
             // A delimiter starts with a line break, except at the very start of the body. Prepend one to avoid the
             // special case.
@@ -68,11 +68,11 @@ impl Form {
         let mut fields = Fields::new();
         parts.read_until(&delimiter).await?;
         loop {
-            if parts.is_last().await? {
+            if parts.is_closing_delimiter().await? {
                 return Err(Code::IncorrectNumberOfFilesInPostRequest.into());
             }
-            let head = text(parts.read_until(b"\r\n\r\n").await?)?;
-            let disposition = head.lines().find_map(|line| {
+            let part_headers = into_text(parts.read_until(b"\r\n\r\n").await?)?;
+            let disposition = part_headers.lines().find_map(|line| {
                 let (name, value) = line.split_once(':')?;
                 name.trim().eq_ignore_ascii_case("content-disposition").then_some(value)
             });
@@ -88,29 +88,29 @@ impl Form {
                     file: parts.boxed(),
                 });
             }
-            let value = text(parts.read_until(&delimiter).await?)?;
-            let joined = fields.get(&name).map(|before| format!("{before},{value}"));
+            let value = into_text(parts.read_until(&delimiter).await?)?;
+            let joined = fields.get(&name).map(|previous| format!("{previous},{value}"));
             fields.insert(name, joined.unwrap_or(value));
         }
     }
 }
 
-fn text(bytes: BytesMut) -> Result<String, S3Error> {
+fn into_text(bytes: BytesMut) -> Result<String, S3Error> {
     String::from_utf8(bytes.into()).map_err(|_| Code::MalformedPOSTRequest.into())
 }
 
 /// Extracts the file name. Some libraries send a non-ASCII name as `filename*=CHARSET''PERCENT-ENCODED`.
 fn file_name(disposition: &str) -> Option<String> {
-    let coded = parameter(disposition, "filename*").and_then(|coded| {
-        let (_, name) = coded.split_once("''")?;
+    let encoded = parameter(disposition, "filename*").and_then(|encoded| {
+        let (_, name) = encoded.split_once("''")?;
         String::from_utf8(decode_bytes(name)).ok()
     });
-    let name = coded.or_else(|| parameter(disposition, "filename"))?;
+    let name = encoded.or_else(|| parameter(disposition, "filename"))?;
     name.rsplit(['/', '\\']).next().map(str::to_owned)
 }
 
 /// Extracts a parameter from a header value such as `form-data; name="key"`.
-fn parameter(header: &str, wanted: &str) -> Option<String> {
+fn parameter(header: &str, parameter_name: &str) -> Option<String> {
     let (_, mut rest) = header.split_once(';')?;
     loop {
         let (name, value) = rest.split_once('=')?;
@@ -125,7 +125,7 @@ fn parameter(header: &str, wanted: &str) -> Option<String> {
                 (value.get(..end)?.trim().to_owned(), value.get(end..)?)
             }
         };
-        if name.trim().eq_ignore_ascii_case(wanted) {
+        if name.trim().eq_ignore_ascii_case(parameter_name) {
             return Some(value);
         }
         (_, rest) = after.split_once(';')?;
@@ -133,7 +133,7 @@ fn parameter(header: &str, wanted: &str) -> Option<String> {
 }
 
 /// Splits a body at its delimiters. As a `Stream`, it yields the rest of the current part.
-struct Parts {
+struct PartReader {
     source: ByteSource,
     /// Input that has been received but not consumed.
     buffer: BytesMut,
@@ -144,14 +144,14 @@ struct Parts {
     ended: bool,
 }
 
-impl Parts {
+impl PartReader {
     /// Consumes the input up to and including `end`, and returns the bytes before `end`.
     async fn read_until(&mut self, end: &[u8]) -> Result<BytesMut, S3Error> {
         let mut searched = 0;
         loop {
             let rest = self.buffer.get(searched..).unwrap_or_default();
-            if let Some(found) = memmem::find(rest, end) {
-                let chunk = self.buffer.split_to(searched + found);
+            if let Some(position) = memmem::find(rest, end) {
+                let chunk = self.buffer.split_to(searched + position);
                 self.buffer.advance(end.len());
                 self.consumed += chunk.len() + end.len();
                 return Ok(chunk);
@@ -162,7 +162,7 @@ impl Parts {
     }
 
     /// Whether the delimiter that was just consumed closes the form.
-    async fn is_last(&mut self) -> Result<bool, S3Error> {
+    async fn is_closing_delimiter(&mut self) -> Result<bool, S3Error> {
         while self.buffer.len() < 2 {
             self.read_more().await?;
         }
@@ -180,7 +180,7 @@ impl Parts {
     }
 }
 
-impl Stream for Parts {
+impl Stream for PartReader {
     type Item = Result<Bytes, BodyError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -188,12 +188,12 @@ impl Stream for Parts {
             if self.ended {
                 return Poll::Ready(None);
             }
-            let found = memmem::find(&self.buffer, &self.delimiter);
-            self.ended = found.is_some();
+            let position = memmem::find(&self.buffer, &self.delimiter);
+            self.ended = position.is_some();
             // Bytes that could be the start of the delimiter stay buffered until more input arrives.
-            let certain = found.unwrap_or((self.buffer.len() + 1).saturating_sub(self.delimiter.len()));
-            if certain > 0 {
-                return Poll::Ready(Some(Ok(self.buffer.split_to(certain).freeze())));
+            let content_bytes = position.unwrap_or((self.buffer.len() + 1).saturating_sub(self.delimiter.len()));
+            if content_bytes > 0 {
+                return Poll::Ready(Some(Ok(self.buffer.split_to(content_bytes).freeze())));
             }
             if !self.ended {
                 match ready!(self.source.as_mut().poll_next(cx)) {
@@ -208,9 +208,10 @@ impl Stream for Parts {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use futures_util::stream::iter;
     use proptest::prelude::{any, prop_assert_eq, proptest};
+
+    use super::*;
 
     async fn read(body: &[u8], step: usize) -> Result<(Fields, Option<String>, Vec<u8>), Code> {
         let chunks: Vec<_> = body
@@ -251,9 +252,9 @@ mod tests {
 
     #[tokio::test]
     async fn truncated_malformed_and_oversized_forms_are_rejected() {
-        let whole = body(b"hello");
-        for end in 0..whole.len() - "--\r\n".len() {
-            assert!(read(&whole[..end], 7).await.is_err(), "{end}");
+        let complete = body(b"hello");
+        for end in 0..complete.len() - "--\r\n".len() {
+            assert!(read(&complete[..end], 7).await.is_err(), "{end}");
         }
         assert_eq!(
             read(b"--x-y--", 9).await,
@@ -274,7 +275,7 @@ mod tests {
         assert_eq!(parameter("a; b=c; d=\"e;f=g\"", "D").as_deref(), Some("e;f=g"));
         assert_eq!(parameter("a; d=\"e;f=g\"", "f"), None);
         assert_eq!(parameter("a; b=\"c", "b"), None);
-        let coded = "form-data; name=\"file\"; filename*=utf-8''a%20%C3%A9";
-        assert_eq!(file_name(coded).as_deref(), Some("a \u{e9}"));
+        let encoded = "form-data; name=\"file\"; filename*=utf-8''a%20%C3%A9";
+        assert_eq!(file_name(encoded).as_deref(), Some("a \u{e9}"));
     }
 }

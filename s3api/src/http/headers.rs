@@ -15,8 +15,10 @@ const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
 /// The value of a header as text; `None` if it is absent or empty.
 pub(crate) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>, S3Error> {
     // A PUT looks up about forty headers and has about ten. A linear scan is faster than parsing and hashing each name.
-    let found = headers.keys().find(|found| found.as_str().eq_ignore_ascii_case(name));
-    let Some(value) = found.and_then(|found| headers.get(found)) else {
+    let header_name = headers
+        .keys()
+        .find(|header_name| header_name.as_str().eq_ignore_ascii_case(name));
+    let Some(value) = header_name.and_then(|header_name| headers.get(header_name)) else {
         return Ok(None);
     };
     let text = std::str::from_utf8(value.as_bytes())
@@ -34,17 +36,17 @@ pub(crate) fn write_condition(headers: &HeaderMap) -> Result<WriteCondition, S3E
 
 /// Parses the preconditions of a read. `prefix` is `x-amz-copy-source-` for the source of a copy, and otherwise empty.
 pub(crate) fn read_condition(headers: &HeaderMap, prefix: &str) -> Result<ReadCondition, S3Error> {
-    let named = |name| match prefix {
+    let prefixed = |name| match prefix {
         "" => Cow::Borrowed(name),
         prefix => Cow::Owned([prefix, name].concat()),
     };
     let date = |name| {
         // RFC 9110 requires an invalid date to be ignored.
-        text(headers, &named(name)).map(|text| text.and_then(clock::parse_http))
+        text(headers, &prefixed(name)).map(|text| text.and_then(clock::parse_http))
     };
     Ok(ReadCondition {
-        if_match: etags(headers, &named("if-match"))?,
-        if_none_match: etags(headers, &named("if-none-match"))?,
+        if_match: etags(headers, &prefixed("if-match"))?,
+        if_none_match: etags(headers, &prefixed("if-none-match"))?,
         if_modified_since: date("if-modified-since")?,
         if_unmodified_since: date("if-unmodified-since")?,
     })
@@ -85,34 +87,34 @@ pub(crate) fn checksum(headers: &HeaderMap) -> Result<Option<Checksum>, S3Error>
     let names = headers
         .keys()
         .filter_map(|name| name.as_str().strip_prefix(CHECKSUM_PREFIX));
-    let known = |name: &str| {
+    let is_known = |name: &str| {
         let algorithm = Algorithm::ALL
             .iter()
             .any(|algorithm| algorithm.header().strip_prefix(CHECKSUM_PREFIX) == Some(name));
         algorithm || ["algorithm", "mode", "type"].contains(&name)
     };
-    if names.into_iter().any(|name| !known(name)) {
+    if names.into_iter().any(|name| !is_known(name)) {
         let text = "The algorithm type you specified in x-amz-checksum- header is invalid.";
         return Err(S3Error::with(Code::InvalidRequest, text));
     }
-    let mut found = None;
+    let mut checksum = None;
     for algorithm in Algorithm::ALL {
         let Some(value) = text(headers, algorithm.header())? else {
             continue;
         };
-        if found.is_some() {
+        if checksum.is_some() {
             let text = "Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed.";
             return Err(S3Error::with(Code::InvalidRequest, text));
         }
-        let wrong = || {
+        let invalid = || {
             S3Error::with(
                 Code::InvalidRequest,
                 format!("Value for {} header is invalid.", algorithm.header()),
             )
         };
-        found = Some(Checksum::from_base64(algorithm, value).ok_or_else(wrong)?);
+        checksum = Some(Checksum::from_base64(algorithm, value).ok_or_else(invalid)?);
     }
-    Ok(found)
+    Ok(checksum)
 }
 
 /// Parses the checksum algorithm in the header `name`.
@@ -132,14 +134,15 @@ pub(crate) fn checksum_kind(headers: &HeaderMap) -> Result<Option<ChecksumKind>,
     let Some(value) = text(headers, "x-amz-checksum-type")? else {
         return Ok(None);
     };
-    let wrong = || S3Error::with(Code::InvalidRequest, "Value for x-amz-checksum-type header is invalid.");
-    ChecksumKind::parse(value).map(Some).ok_or_else(wrong)
+    let invalid = || S3Error::with(Code::InvalidRequest, "Value for x-amz-checksum-type header is invalid.");
+    ChecksumKind::parse(value).map(Some).ok_or_else(invalid)
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use super::{Code, Etag, EtagSet, HeaderMap, checksum, content_md5, etags};
     use hyper::header::HeaderValue;
+
+    use super::{Code, Etag, EtagSet, HeaderMap, checksum, content_md5, etags};
 
     pub(crate) fn headers(list: &[(&'static str, &str)]) -> HeaderMap {
         let mut map = HeaderMap::new();
@@ -151,12 +154,12 @@ pub(crate) mod tests {
 
     #[test]
     fn etag_lists_accept_wildcard_quoted_bare_and_weak_forms() {
-        let set = |text| etags(&headers(&[("if-match", text)]), "if-match").unwrap();
-        let of = |tags: &[&str]| Some(EtagSet::Of(tags.iter().map(|tag| Etag::parse(tag)).collect()));
-        assert_eq!(set("*"), Some(EtagSet::Any));
-        assert_eq!(set("\"a\""), of(&["a"]));
-        assert_eq!(set("a"), of(&["a"]));
-        assert_eq!(set("\"a\", W/\"b\""), of(&["a", "b"]));
+        let parse = |text| etags(&headers(&[("if-match", text)]), "if-match").unwrap();
+        let set_of = |tags: &[&str]| Some(EtagSet::Of(tags.iter().map(|tag| Etag::parse(tag)).collect()));
+        assert_eq!(parse("*"), Some(EtagSet::Any));
+        assert_eq!(parse("\"a\""), set_of(&["a"]));
+        assert_eq!(parse("a"), set_of(&["a"]));
+        assert_eq!(parse("\"a\", W/\"b\""), set_of(&["a", "b"]));
         assert_eq!(etags(&HeaderMap::new(), "if-match"), Ok(None));
     }
 

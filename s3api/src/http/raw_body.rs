@@ -60,9 +60,9 @@ enum Progress {
 /// What happens to the connection after the response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KeepAlive {
-    /// It can carry another request.
+    /// The connection can carry another request.
     Reuse,
-    /// It must be closed, because the next request could not be read reliably.
+    /// The connection must be closed, because the next request could not be read reliably.
     Close,
 }
 

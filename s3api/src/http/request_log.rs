@@ -92,8 +92,8 @@ struct Collected {
 
 impl RequestDetails {
     /// Records whether the bucket of the request has CORS rules.
-    pub(crate) fn cors(&self, has_cors: bool) {
-        self.change(|collected| collected.has_cors = Some(has_cors));
+    pub(crate) fn record_cors(&self, has_cors: bool) {
+        self.update(|collected| collected.has_cors = Some(has_cors));
     }
 
     /// Whether the bucket of the request has CORS rules; `None` if the request ended before its bucket was looked up.
@@ -101,9 +101,9 @@ impl RequestDetails {
         self.collected.lock().unwrap_or_else(PoisonError::into_inner).has_cors
     }
 
-    /// Records whether the bucket of the request allows local reads.
-    pub(crate) fn local_reads(&self, are_allowed: bool) {
-        self.change(|collected| collected.has_local_reads = are_allowed);
+    /// Records whether the bucket of the request allows local reads, which a node serves without a quorum.
+    pub(crate) fn record_local_reads(&self, are_allowed: bool) {
+        self.update(|collected| collected.has_local_reads = are_allowed);
     }
 
     pub(crate) fn has_local_reads(&self) -> bool {
@@ -112,31 +112,31 @@ impl RequestDetails {
     }
 
     /// Records the name of the operation.
-    pub(crate) fn operation(&self, name: &'static str) {
-        self.change(|collected| collected.operation = Some(name));
+    pub(crate) fn record_operation(&self, name: &'static str) {
+        self.update(|collected| collected.operation = Some(name));
     }
 
     /// Records the target and the authenticated caller.
-    pub(crate) fn request(&self, target: &Target, caller: &Caller) {
+    pub(crate) fn record_request(&self, target: &Target, caller: &Caller) {
         let access_key = match caller {
             Caller::Key(key) => Some(key.clone()),
             Caller::Anonymous => None,
         };
-        self.change(|collected| (collected.target, collected.access_key) = (Some(target.clone()), access_key));
+        self.update(|collected| (collected.target, collected.access_key) = (Some(target.clone()), access_key));
     }
 
     /// Records an anonymous request for `path` on the website of `bucket`.
-    pub(crate) fn website_request(&self, bucket: &BucketName, path: &str) {
+    pub(crate) fn record_website_request(&self, bucket: &BucketName, path: &str) {
         let path = format!("/{bucket}{path}");
         if let Ok(target) = Target::parse(&path, "", None) {
-            self.request(&target, &Caller::Anonymous);
+            self.record_request(&target, &Caller::Anonymous);
         }
-        self.change(|collected| collected.path = Some(path));
+        self.update(|collected| collected.path = Some(path));
     }
 
     /// Records the error code.
-    pub(super) fn error(&self, code: &'static str) {
-        self.change(|collected| collected.error = Some(code));
+    pub(super) fn record_error(&self, code: &'static str) {
+        self.update(|collected| collected.error = Some(code));
     }
 
     /// The name of the operation, or `none` if it is not known yet.
@@ -145,28 +145,34 @@ impl RequestDetails {
         collected.operation.unwrap_or("none")
     }
 
-    fn change(&self, change: impl FnOnce(&mut Collected)) {
-        change(&mut self.collected.lock().unwrap_or_else(PoisonError::into_inner));
+    fn update(&self, update: impl FnOnce(&mut Collected)) {
+        update(&mut self.collected.lock().unwrap_or_else(PoisonError::into_inner));
     }
 }
 
 /// The access log entry of a request in progress. It is written when it is dropped.
 pub(crate) struct LogEntry {
     record: RequestRecord,
-    since: Instant,
+    started: Instant,
     raw_body: RawBody,
     log: RequestLog,
 }
 
 impl LogEntry {
     /// Starts the entry for a request. `path` starts with the bucket, even in a virtual-hosted request.
-    pub(crate) fn begin(parts: &Parts, path: &str, began: WallTime, raw_body: RawBody, log: RequestLog) -> LogEntry {
+    pub(crate) fn begin(
+        parts: &Parts,
+        path: &str,
+        received_at: WallTime,
+        raw_body: RawBody,
+        log: RequestLog,
+    ) -> LogEntry {
         let text = |name: &str| {
             let value = parts.headers.get(name)?;
             Some(String::from_utf8_lossy(value.as_bytes()).into_owned())
         };
         let record = RequestRecord {
-            began,
+            began: received_at,
             took: Duration::ZERO,
             address: parts.extensions.get::<Peer>().and_then(|peer| peer.address),
             forwarded_for: text("x-forwarded-for"),
@@ -186,7 +192,7 @@ impl LogEntry {
         };
         LogEntry {
             record,
-            since: now(),
+            started: now(),
             raw_body,
             log,
         }
@@ -231,7 +237,7 @@ impl Body for LoggedBody {
 impl Drop for LogEntry {
     fn drop(&mut self) {
         let mut record = self.record.clone();
-        self.raw_body.details.change(|collected| {
+        self.raw_body.details.update(|collected| {
             record.operation = collected.operation.unwrap_or("none");
             record.access_key = collected.access_key.take().map(|key| key.0);
             let target = collected.target.as_ref();
@@ -243,7 +249,7 @@ impl Drop for LogEntry {
             }
         });
         record.received_bytes = self.raw_body.received_bytes();
-        record.took = now().saturating_duration_since(self.since);
+        record.took = now().saturating_duration_since(self.started);
         (self.log)(record);
     }
 }

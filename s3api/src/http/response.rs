@@ -106,8 +106,8 @@ impl S3Response {
 
     fn into_response(self, context: ResponseContext) -> Response<ResponseBody> {
         let (length, body) = match self.content {
-            Content::Empty => (Some(0), empty()),
-            Content::Absent(length) => (Some(length), empty()),
+            Content::Empty => (Some(0), empty_body()),
+            Content::Absent(length) => (Some(length), empty_body()),
             Content::Short(bytes) => (Some(bytes.len() as u64), buffered_body(bytes)),
             Content::Stream(stream, length) => (Some(length), streamed_body(stream)),
             Content::Chunked(stream) => (None, streamed_body(stream)),
@@ -116,8 +116,8 @@ impl S3Response {
         let mut response = Response::new(body);
         *response.status_mut() = self.status;
         *response.headers_mut() = self.headers;
-        let lengthless = [StatusCode::NO_CONTENT, StatusCode::NOT_MODIFIED].contains(&self.status);
-        if let Some(length) = length.filter(|_| !lengthless) {
+        let omits_length = [StatusCode::NO_CONTENT, StatusCode::NOT_MODIFIED].contains(&self.status);
+        if let Some(length) = length.filter(|_| !omits_length) {
             response.headers_mut().insert(CONTENT_LENGTH, length.into());
         }
         response
@@ -157,7 +157,7 @@ impl ResponseContext {
         if let Err(error) = result
             && error.code != Code::NotModified
         {
-            details.error(error.code.name());
+            details.record_error(error.code.name());
         }
         match result {
             Ok(response) => {
@@ -184,8 +184,8 @@ impl ResponseContext {
 
 fn error_response(error: S3Error, context: &ResponseContext) -> S3Response {
     let status = error.code.status();
-    let bodiless = context.method == Method::HEAD || error.code == Code::NotModified;
-    let mut response = if bodiless {
+    let omits_body = context.method == Method::HEAD || error.code == Code::NotModified;
+    let mut response = if omits_body {
         S3Response::empty(status)
     } else {
         S3Response {
@@ -209,7 +209,7 @@ fn streamed_body(stream: impl Stream<Item = Result<Bytes, StoreError>> + Send + 
     StreamBody::new(stream.map(to_frame)).boxed_unsync()
 }
 
-fn empty() -> ResponseBody {
+fn empty_body() -> ResponseBody {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 

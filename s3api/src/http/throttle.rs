@@ -11,22 +11,22 @@ use tokio::time::{Sleep, sleep};
 pub(crate) struct Throttle {
     /// Counts a chunk of this many bytes, and returns how long the next one must wait.
     charge: Box<dyn FnMut(u64) -> Duration + Send>,
-    pause: Option<Pin<Box<Sleep>>>,
+    delay: Option<Pin<Box<Sleep>>>,
 }
 
 impl Throttle {
     pub(crate) fn new(charge: impl FnMut(u64) -> Duration + Send + 'static) -> Throttle {
         Throttle {
             charge: Box::new(charge),
-            pause: None,
+            delay: None,
         }
     }
 
-    /// Ready when the next chunk may be transferred.
+    /// Returns `Ready` when the next chunk may be transferred.
     pub(crate) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if let Some(pause) = &mut self.pause {
-            ready!(pause.as_mut().poll(cx));
-            self.pause = None;
+        if let Some(delay) = &mut self.delay {
+            ready!(delay.as_mut().poll(cx));
+            self.delay = None;
         }
         Poll::Ready(())
     }
@@ -34,6 +34,6 @@ impl Throttle {
     /// Records a transferred chunk.
     pub(crate) fn record(&mut self, bytes: usize) {
         let wait = (self.charge)(bytes as u64);
-        self.pause = (!wait.is_zero()).then(|| Box::pin(sleep(wait)));
+        self.delay = (!wait.is_zero()).then(|| Box::pin(sleep(wait)));
     }
 }

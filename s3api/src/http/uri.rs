@@ -40,7 +40,7 @@ impl Query {
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0
             .iter()
-            .find(|(found, _)| found == name)
+            .find(|(candidate, _)| candidate == name)
             .map(|(_, value)| value.as_str())
     }
 
@@ -62,7 +62,7 @@ impl Query {
     /// Parses a parameter as an integer from 0 to `max`; `None` if it is absent or empty.
     pub(crate) fn number(&self, name: &str, max: u32) -> Result<Option<u32>, S3Error> {
         let Some(text) = self.text(name) else { return Ok(None) };
-        let wrong = || {
+        let invalid = || {
             S3Error::argument(
                 name,
                 text,
@@ -73,7 +73,7 @@ impl Query {
             .ok()
             .filter(|&number| number <= max)
             .map(Some)
-            .ok_or_else(wrong)
+            .ok_or_else(invalid)
     }
 }
 
@@ -162,9 +162,9 @@ pub(crate) fn decode_bytes(text: &str) -> Vec<u8> {
     let mut decoded = Vec::with_capacity(bytes.len());
     let mut rest = bytes;
     while let [first, tail @ ..] = rest {
-        let coded = (*first == b'%').then(|| tail.get(..2).and_then(hex_byte)).flatten();
-        decoded.push(coded.unwrap_or(*first));
-        rest = if coded.is_some() {
+        let escaped = (*first == b'%').then(|| tail.get(..2).and_then(hex_byte)).flatten();
+        decoded.push(escaped.unwrap_or(*first));
+        rest = if escaped.is_some() {
             tail.get(2..).unwrap_or_default()
         } else {
             tail
@@ -177,11 +177,11 @@ fn hex_byte(digits: &[u8]) -> Option<u8> {
     crate::object::unhex::<1>(std::str::from_utf8(digits).ok()?).map(|[byte]| byte)
 }
 
-/// Percent-encodes as signatures require: every byte except letters, digits, `-._~` and the bytes in `kept`.
-pub(crate) fn encode(bytes: &[u8], kept: &[u8]) -> String {
+/// Percent-encodes as signatures require: every byte except letters, digits, `-._~` and the bytes in `unreserved`.
+pub(crate) fn encode(bytes: &[u8], unreserved: &[u8]) -> String {
     let mut encoded = String::with_capacity(bytes.len());
     for &byte in bytes {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || kept.contains(&byte) {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || unreserved.contains(&byte) {
             encoded.push(char::from(byte));
         } else {
             // Writing to a string cannot fail.
@@ -193,8 +193,9 @@ pub(crate) fn encode(bytes: &[u8], kept: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::{any, prop_assert_eq, proptest};
+
+    use super::*;
 
     fn target(path: &str) -> Result<Target, Code> {
         Target::parse(path, "localhost:3900", Some("s3.example.com")).map_err(|error| error.code)
@@ -277,8 +278,8 @@ mod tests {
             let bucket = BucketName::parse("bucket").unwrap();
             let object = Target::Object(bucket, ObjectKey::parse(key.as_str()).unwrap());
             prop_assert_eq!(target(&format!("/bucket/{}", encode(key.as_bytes(), b"/"))), Ok(object));
-            let coded = |text: &str| encode(text.as_bytes(), b"");
-            let pairs = parameters.iter().map(|(name, value)| format!("{}={}", coded(name), coded(value)));
+            let encoded = |text: &str| encode(text.as_bytes(), b"");
+            let pairs = parameters.iter().map(|(name, value)| format!("{}={}", encoded(name), encoded(value)));
             let query = Query::parse(&pairs.collect::<Vec<_>>().join("&"));
             prop_assert_eq!(query.ok(), Some(Query(parameters)));
         }
@@ -286,8 +287,8 @@ mod tests {
 
     #[test]
     fn percent_encoding_round_trips() {
-        let all: Vec<u8> = (0..=255).collect();
-        assert_eq!(decode_bytes(&encode(&all, b"/")), all);
+        let all_bytes: Vec<u8> = (0..=255).collect();
+        assert_eq!(decode_bytes(&encode(&all_bytes, b"/")), all_bytes);
         assert_eq!(encode("a b/\u{e9}~".as_bytes(), b""), "a%20b%2F%C3%A9~");
     }
 }

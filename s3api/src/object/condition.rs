@@ -65,12 +65,12 @@ pub enum ReadVerdict {
 }
 
 impl WriteCondition {
-    /// No condition.
+    /// Creates a condition that always holds.
     pub fn none() -> WriteCondition {
         WriteCondition::default()
     }
 
-    /// Only if there is no object yet.
+    /// Creates a condition that holds only if the key has no object.
     pub fn create() -> WriteCondition {
         WriteCondition {
             if_match: None,
@@ -78,7 +78,7 @@ impl WriteCondition {
         }
     }
 
-    /// Only if the current object is `etag`.
+    /// Creates a condition that holds only if the current object has this ETag.
     pub fn replace(etag: Etag) -> WriteCondition {
         WriteCondition {
             if_match: Some(EtagSet::Of(vec![etag])),
@@ -97,47 +97,57 @@ impl WriteCondition {
     pub fn holds(&self, current: Option<&Etag>) -> Result<(), ConditionError> {
         match (&self.if_match, current) {
             (Some(_), None) => return Err(ConditionError::Missing),
-            (Some(wanted), Some(etag)) if !wanted.contains(etag) => return Err(ConditionError::Mismatch),
+            (Some(required), Some(etag)) if !required.contains(etag) => return Err(ConditionError::Mismatch),
             (Some(_) | None, _) => {}
         }
         match (&self.if_none_match, current) {
-            (Some(unwanted), Some(etag)) if unwanted.contains(etag) => Err(ConditionError::Mismatch),
+            (Some(excluded), Some(etag)) if excluded.contains(etag) => Err(ConditionError::Mismatch),
             (Some(_) | None, _) => Ok(()),
         }
     }
 }
 
 impl ReadCondition {
-    /// Like [`judge_at`](Self::judge_at), but treats every date as being in the past.
+    /// Like [`evaluate_at`](Self::evaluate_at), but treats every date as being in the past.
+    pub fn evaluate(&self, object: &ObjectInfo) -> ReadVerdict {
+        self.evaluate_at(Timestamp::from_ms(u64::MAX), object)
+    }
+
+    #[doc(hidden)]
     pub fn judge(&self, object: &ObjectInfo) -> ReadVerdict {
-        self.judge_at(Timestamp::from_ms(u64::MAX), object)
+        self.evaluate(object)
     }
 
     /// Evaluates the condition at the time `now`, in the order of RFC 9110, section 13.2.2.
     ///
     /// Like S3, it ignores an `If-Modified-Since` in the future. The exception is the object's own modification time,
     /// which can come from a node whose clock is ahead.
-    pub fn judge_at(&self, now: Timestamp, object: &ObjectInfo) -> ReadVerdict {
+    pub fn evaluate_at(&self, now: Timestamp, object: &ObjectInfo) -> ReadVerdict {
         // HTTP dates have a resolution of one second, so a modification within the same second does not count as later.
         let modified = object.modified.seconds();
-        let stale = match (&self.if_match, self.if_unmodified_since) {
-            (Some(wanted), _) => !wanted.contains(&object.etag),
+        let has_failed = match (&self.if_match, self.if_unmodified_since) {
+            (Some(required), _) => !required.contains(&object.etag),
             (None, Some(limit)) => modified > limit.seconds(),
             (None, None) => false,
         };
-        if stale {
+        if has_failed {
             return ReadVerdict::Failed;
         }
-        let known = match (&self.if_none_match, self.if_modified_since) {
-            (Some(unwanted), _) => unwanted.contains(&object.etag),
+        let is_unmodified = match (&self.if_none_match, self.if_modified_since) {
+            (Some(excluded), _) => excluded.contains(&object.etag),
             (None, Some(limit)) => (modified..=now.seconds().max(modified)).contains(&limit.seconds()),
             (None, None) => false,
         };
-        if known {
+        if is_unmodified {
             ReadVerdict::NotModified
         } else {
             ReadVerdict::Send
         }
+    }
+
+    #[doc(hidden)]
+    pub fn judge_at(&self, now: Timestamp, object: &ObjectInfo) -> ReadVerdict {
+        self.evaluate_at(now, object)
     }
 
     /// Whether the read is unconditional.
@@ -189,12 +199,12 @@ mod tests {
             WriteCondition::replace(a.clone()).holds(None),
             Err(ConditionError::Missing)
         );
-        let anything = WriteCondition {
+        let any_object = WriteCondition {
             if_match: Some(EtagSet::Any),
             if_none_match: None,
         };
-        assert_eq!(anything.holds(None), Err(ConditionError::Missing));
-        assert_eq!(anything.holds(Some(&a)), Ok(()));
+        assert_eq!(any_object.holds(None), Err(ConditionError::Missing));
+        assert_eq!(any_object.holds(Some(&a)), Ok(()));
     }
 
     #[test]
@@ -289,19 +299,19 @@ mod tests {
             ),
         ];
         for (condition, verdict) in cases {
-            assert_eq!(condition.judge(&object), verdict, "{condition:?}");
+            assert_eq!(condition.evaluate(&object), verdict, "{condition:?}");
             let now = Timestamp::from_ms(20_000);
-            assert_eq!(condition.judge_at(now, &object), verdict, "{condition:?}");
+            assert_eq!(condition.evaluate_at(now, &object), verdict, "{condition:?}");
         }
         // A date in the future is ignored, unless it is the object's modification time.
         let since = |seconds| ReadCondition {
             if_modified_since: at(seconds),
             ..ReadCondition::default()
         };
-        let evaluate_at = |now: u64, seconds| since(seconds).judge_at(Timestamp::from_ms(now * 1000), &object);
-        assert_eq!(evaluate_at(20, 20), ReadVerdict::NotModified);
-        assert_eq!(evaluate_at(20, 21), ReadVerdict::Send);
-        assert_eq!(evaluate_at(5, 10), ReadVerdict::NotModified);
-        assert_eq!(evaluate_at(5, 11), ReadVerdict::Send);
+        let verdict_at = |now: u64, seconds| since(seconds).evaluate_at(Timestamp::from_ms(now * 1000), &object);
+        assert_eq!(verdict_at(20, 20), ReadVerdict::NotModified);
+        assert_eq!(verdict_at(20, 21), ReadVerdict::Send);
+        assert_eq!(verdict_at(5, 10), ReadVerdict::NotModified);
+        assert_eq!(verdict_at(5, 11), ReadVerdict::Send);
     }
 }

@@ -1,7 +1,10 @@
 //! Object Lock: the retention and the legal hold of one version.
 //!
 //! A write carries the requested lock in its metadata. The store applies the bucket's default retention if
-//! the write has no retention, and returns the lock in the metadata of reads. A copy never inherits the lock of its source.
+//! the write has no retention, and returns the lock in the metadata of reads. A copy never inherits the lock of its
+//! source.
+//!
+//! The lock is part of [`Metadata::beside`], the internal metadata that the server stores with an object.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +13,8 @@ use crate::error::StoreError;
 
 /// The header with the retention mode, and its name in [`Metadata::beside`].
 pub const MODE: &str = "x-amz-object-lock-mode";
-/// The header with the end of the retention. In [`Metadata::beside`], its value is in milliseconds since the Unix epoch.
+/// The header with the end of the retention. In [`Metadata::beside`], its value is in milliseconds since the Unix
+/// epoch.
 pub const RETAIN_UNTIL: &str = "x-amz-object-lock-retain-until-date";
 /// The header with the status of the legal hold, and its name in [`Metadata::beside`].
 pub const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
@@ -80,7 +84,7 @@ impl Mode {
 
 impl Lock {
     /// The lock in an object's metadata.
-    pub fn of(metadata: &Metadata) -> Lock {
+    pub fn from_metadata(metadata: &Metadata) -> Lock {
         let value = |name: &str| metadata.beside.get(name).map(String::as_str);
         let mode = value(MODE).and_then(Mode::parse);
         let until = value(RETAIN_UNTIL).and_then(|ms| ms.parse().ok().map(Timestamp::from_ms));
@@ -90,15 +94,25 @@ impl Lock {
         }
     }
 
+    #[doc(hidden)]
+    pub fn of(metadata: &Metadata) -> Lock {
+        Lock::from_metadata(metadata)
+    }
+
     /// Removes the lock from an object's metadata and returns it.
-    pub fn take(metadata: &mut Metadata) -> Lock {
-        let lock = Lock::of(metadata);
-        Lock::default().put(metadata);
+    pub fn take_from(metadata: &mut Metadata) -> Lock {
+        let lock = Lock::from_metadata(metadata);
+        Lock::default().write_to(metadata);
         lock
     }
 
+    #[doc(hidden)]
+    pub fn take(metadata: &mut Metadata) -> Lock {
+        Lock::take_from(metadata)
+    }
+
     /// Replaces the lock in an object's metadata.
-    pub fn put(&self, metadata: &mut Metadata) {
+    pub fn write_to(&self, metadata: &mut Metadata) {
         let values = [
             (MODE, self.retention.map(|retention| retention.mode.name().to_owned())),
             (
@@ -115,6 +129,11 @@ impl Lock {
         }
     }
 
+    #[doc(hidden)]
+    pub fn put(&self, metadata: &mut Metadata) {
+        self.write_to(metadata);
+    }
+
     /// Whether there is neither a retention nor a legal hold.
     pub fn is_none(&self) -> bool {
         *self == Lock::default()
@@ -122,7 +141,7 @@ impl Lock {
 
     /// Fails with [`StoreError::ObjectLocked`] if the version must not be deleted at the time `now`.
     pub fn check_delete(&self, now: Timestamp, bypass: Bypass) -> Result<(), StoreError> {
-        match self.legal_hold || self.binding_retention(now, bypass).is_some() {
+        match self.legal_hold || self.effective_retention(now, bypass).is_some() {
             true => Err(StoreError::ObjectLocked),
             false => Ok(()),
         }
@@ -136,7 +155,7 @@ impl Lock {
             LockChange::Retention(retention, bypass) => {
                 let extends =
                     |old: Retention| retention.is_some_and(|new| new.mode == old.mode && new.until >= old.until);
-                match self.binding_retention(now, bypass).is_none_or(extends) {
+                match self.effective_retention(now, bypass).is_none_or(extends) {
                     true => Ok(Lock { retention, ..self }),
                     false => Err(StoreError::ObjectLocked),
                 }
@@ -144,7 +163,7 @@ impl Lock {
         }
     }
 
-    fn binding_retention(&self, now: Timestamp, bypass: Bypass) -> Option<Retention> {
+    fn effective_retention(&self, now: Timestamp, bypass: Bypass) -> Option<Retention> {
         let is_bypassed = |mode| mode == Mode::Governance && bypass == Bypass::Governance;
         self.retention
             .filter(|retention| now < retention.until && !is_bypassed(retention.mode))

@@ -81,13 +81,16 @@ pub struct Metadata {
     pub storage_class: Option<String>,
     /// The `x-amz-meta-…` headers; names in lower case, without the prefix.
     pub user: BTreeMap<String, String>,
-    /// All other attributes, such as tags, the ACL and encryption parameters, by lower-case header name
-    /// (`x-amz-tagging`).
+    /// The internal metadata: all other attributes, such as tags, the ACL and encryption parameters, by lower-case
+    /// header name (`x-amz-tagging`).
     pub beside: BTreeMap<String, String>,
 }
 
-/// A change to [`Metadata::beside`]: the new value of each header, or `None` to remove it.
-pub type BesideChange = BTreeMap<String, Option<String>>;
+/// A change to the internal metadata ([`Metadata::beside`]): the new value of each header, or `None` to remove it.
+pub type InternalMetadataChange = BTreeMap<String, Option<String>>;
+
+#[doc(hidden)]
+pub use InternalMetadataChange as BesideChange;
 
 /// The attributes of an object, without its content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -135,8 +138,8 @@ impl ObjectKey {
 }
 
 impl Metadata {
-    /// Applies a change to [`beside`](Self::beside).
-    pub fn change(&mut self, change: &BesideChange) {
+    /// Applies a change to the internal metadata ([`beside`](Self::beside)).
+    pub fn change(&mut self, change: &InternalMetadataChange) {
         for (name, value) in change {
             match value {
                 Some(value) => self.beside.insert(name.clone(), value.clone()),
@@ -174,7 +177,7 @@ impl Etag {
         Etag(format!("{}-{parts}", hex(&md5)))
     }
 
-    /// Parses an ETag from a request or a stored row, with or without quotes.
+    /// Parses an ETag from a request or from storage, with or without quotes.
     pub fn parse(text: &str) -> Etag {
         let text = text.trim();
         let bare = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
@@ -245,8 +248,9 @@ impl Digests {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::{any, prop_assert_eq, proptest};
+
+    use super::*;
 
     proptest! {
         #[test]
@@ -260,10 +264,10 @@ mod tests {
     proptest! {
         #[test]
         fn etag_round_trips_with_and_without_quotes(md5 in any::<[u8; 16]>(), parts in 1..10_000_usize) {
-            for (tag, of_bytes) in [(Etag::of_md5(md5), Some(md5)), (Etag::of_parts(md5, parts), None)] {
+            for (tag, expected_md5) in [(Etag::of_md5(md5), Some(md5)), (Etag::of_parts(md5, parts), None)] {
                 prop_assert_eq!(&Etag::parse(&tag.to_string()), &tag);
                 prop_assert_eq!(&Etag::parse(tag.as_str()), &tag);
-                prop_assert_eq!(tag.md5(), of_bytes);
+                prop_assert_eq!(tag.md5(), expected_md5);
             }
         }
     }

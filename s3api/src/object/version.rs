@@ -1,4 +1,4 @@
-//! Version IDs.
+//! Version IDs. A store reports the ID of an object in its internal metadata, [`Metadata::beside`].
 
 use std::fmt;
 
@@ -16,8 +16,8 @@ const NULL: &str = "null";
 /// Identifies one version of a key. The text is opaque, and its order is not the order of the versions.
 ///
 /// In a bucket that has ever had versioning, a store puts the ID into the metadata of every
-/// [`ObjectInfo`](super::ObjectInfo) that it returns, including the results of writes. The S3 server never passes an ID in
-/// the metadata of a write or a copy.
+/// [`ObjectInfo`](super::ObjectInfo) that it returns, including the results of writes. The S3 server never passes an ID
+/// in the metadata of a write or a copy.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct VersionId(String);
 
@@ -45,13 +45,23 @@ impl VersionId {
     }
 
     /// The ID in an object's metadata; `None` in a bucket that never had versioning.
-    pub fn of(metadata: &Metadata) -> Option<VersionId> {
+    pub fn from_metadata(metadata: &Metadata) -> Option<VersionId> {
         VersionId::parse(metadata.beside.get(VERSION_ID)?)
     }
 
+    #[doc(hidden)]
+    pub fn of(metadata: &Metadata) -> Option<VersionId> {
+        VersionId::from_metadata(metadata)
+    }
+
     /// Records the ID in an object's metadata.
-    pub fn put(&self, metadata: &mut Metadata) {
+    pub fn write_to(&self, metadata: &mut Metadata) {
         metadata.beside.insert(VERSION_ID.to_owned(), self.0.clone());
+    }
+
+    #[doc(hidden)]
+    pub fn put(&self, metadata: &mut Metadata) {
+        self.write_to(metadata);
     }
 }
 

@@ -1,8 +1,8 @@
-//! Splits a query into tokens.
+//! Splits a search query ([`super`]) into tokens.
 
 use super::{InvalidQuery, Operator};
 
-/// Longer symbols come before their prefixes.
+/// The operators and parentheses. Longer symbols come before their prefixes.
 const SYMBOLS: [(&str, Kind); 9] = [
     ("!=", Kind::Operator(Operator::NotEqual)),
     ("<>", Kind::Operator(Operator::NotEqual)),
@@ -40,13 +40,14 @@ pub(super) enum Kind {
 pub(super) fn token_at(query: &str, offset: usize) -> Result<Token<'_>, InvalidQuery> {
     let rest = query.split_at(offset).1.trim_start();
     let offset = query.len() - rest.len();
-    let (kind, length) = read(rest).map_err(|(within, problem)| InvalidQuery::at(query, offset + within, problem))?;
+    let (kind, length) =
+        read_token(rest).map_err(|(error_offset, problem)| InvalidQuery::at(query, offset + error_offset, problem))?;
     let source = rest.split_at(length).0;
     Ok(Token { kind, offset, source })
 }
 
 /// The token that `text` starts with and its length, or the offset and description of an error.
-fn read(text: &str) -> Result<(Kind, usize), (usize, String)> {
+fn read_token(text: &str) -> Result<(Kind, usize), (usize, String)> {
     if let Some((symbol, kind)) = SYMBOLS.iter().find(|(symbol, _)| text.starts_with(symbol)) {
         return Ok((kind.clone(), symbol.len()));
     }
@@ -54,7 +55,7 @@ fn read(text: &str) -> Result<(Kind, usize), (usize, String)> {
     let (word, rest) = text.split_at(text.find(|character| !is_in_word(character)).unwrap_or(text.len()));
     match rest.chars().next() {
         Some(quote @ ('"' | '\'' | '`')) if word.is_empty() || word.ends_with('.') => {
-            let (content, length) = quoted(rest, quote).map_err(|problem| (word.len(), problem))?;
+            let (content, length) = read_quoted(rest, quote).map_err(|problem| (word.len(), problem))?;
             let kind = match word.is_empty() && quote != '`' {
                 true => Kind::Text(content),
                 false => Kind::Name(format!("{word}{content}")),
@@ -70,9 +71,9 @@ fn read(text: &str) -> Result<(Kind, usize), (usize, String)> {
     }
 }
 
-/// The content and the length of the quoted text that `text` starts with. Double quotes enclose a JSON string. The other
-/// quotes are escaped by doubling them, as in SQL.
-fn quoted(text: &str, quote: char) -> Result<(String, usize), String> {
+/// The content and the length of the quoted text that `text` starts with. Double quotes enclose a JSON string. The
+/// other quotes are escaped by doubling them, as in SQL.
+fn read_quoted(text: &str, quote: char) -> Result<(String, usize), String> {
     let mut characters = text.char_indices().skip(1).peekable();
     let mut content = String::new();
     while let Some((offset, character)) = characters.next() {

@@ -16,9 +16,9 @@ use crate::http::uri;
 use crate::object::Timestamp;
 use crate::tags;
 
-/// The longest query.
+/// The maximum length of a query.
 pub const QUERY_MAX_BYTES: usize = 2 << 10;
-/// The most comparisons in a query, and the deepest nesting of its parentheses.
+/// The maximum number of comparisons in a query, and the maximum nesting depth of its parentheses.
 pub const QUERY_MAX_TERMS: usize = 32;
 
 const CONTENT_TYPE: &str = "content-type";
@@ -51,7 +51,7 @@ pub trait Attributes {
     fn size(&self) -> u64;
     /// The modification time.
     fn modified(&self) -> Timestamp;
-    /// A stored header, by its lower-case name: the content type, user metadata or an entry of
+    /// A stored header, by its lower-case name: the content type, user metadata or an entry of the internal metadata,
     /// [`Metadata::beside`](crate::object::Metadata::beside).
     fn header(&self, name: &str) -> Option<&str>;
 }
@@ -164,17 +164,18 @@ impl Field {
         }
     }
 
-    /// The order of the object's attribute relative to `literal`; `None` if the attribute is missing or of another type.
+    /// The order of the object's attribute relative to `literal`; `None` if the attribute is missing or of another
+    /// type.
     fn compare(&self, object: &impl Attributes, literal: &Literal) -> Option<Ordering> {
         let compare_text = |text: &str| match literal {
-            Literal::Text(wanted) => Some(text.cmp(wanted)),
-            Literal::Number(wanted) => Some(Decimal::parse(text)?.cmp(wanted)),
+            Literal::Text(operand) => Some(text.cmp(operand)),
+            Literal::Number(operand) => Some(Decimal::parse(text)?.cmp(operand)),
             Literal::Time(_) => None,
         };
         match (self, literal) {
-            (Field::Size, Literal::Number(wanted)) => Some(Decimal::from(object.size()).cmp(wanted)),
+            (Field::Size, Literal::Number(operand)) => Some(Decimal::from(object.size()).cmp(operand)),
             // Listings show whole seconds, and a time that was copied from one must compare as equal.
-            (Field::Modified, Literal::Time(wanted)) => Some((object.modified().seconds() * 1000).cmp(&wanted.ms())),
+            (Field::Modified, Literal::Time(operand)) => Some((object.modified().seconds() * 1000).cmp(&operand.ms())),
             (Field::Size | Field::Modified, _) => None,
             (Field::Key, _) => compare_text(object.key()),
             (Field::Header(_), _) if object.header(CUSTOMER_ALGORITHM).is_some() => None,
@@ -182,13 +183,14 @@ impl Field {
                 let default = (name == CONTENT_TYPE).then_some(DEFAULT_CONTENT_TYPE);
                 compare_text(object.header(name).or(default)?)
             }
-            (Field::Tag(name), _) => compare_text(&tag(object.header(tags::HEADER)?, name)?),
+            (Field::Tag(name), _) => compare_text(&tag_value(object.header(tags::HEADER)?, name)?),
         }
     }
 }
 
-/// The value of one tag in [encoded](tags::Tags::encode) tags. It runs for every scanned object, so it avoids allocations.
-fn tag<'t>(encoded: &'t str, name: &str) -> Option<Cow<'t, str>> {
+/// The value of one tag in [encoded](tags::Tags::encode) tags. It runs for every scanned object, so it avoids
+/// allocations.
+fn tag_value<'t>(encoded: &'t str, name: &str) -> Option<Cow<'t, str>> {
     let decode = |text: &'t str| match text.bytes().any(|byte| matches!(byte, b'%' | b'+')) {
         true => uri::decode(&text.replace('+', " ")).ok().map(Cow::Owned),
         false => Some(Cow::Borrowed(text)),
@@ -219,20 +221,20 @@ impl Decimal {
     /// Parses an optional sign, up to 20 digits, and up to 18 decimal places.
     fn parse(text: &str) -> Option<Decimal> {
         let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
-        let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, "0"));
-        if !(1..=20).contains(&whole.len()) || !(1..=Self::SCALE).contains(&fraction.len()) {
+        let (integer, fraction) = unsigned.split_once('.').unwrap_or((unsigned, "0"));
+        if !(1..=20).contains(&integer.len()) || !(1..=Self::SCALE).contains(&fraction.len()) {
             return None;
         }
         let padding = std::iter::repeat_n('0', Self::SCALE - fraction.len());
-        let mut digits = whole.chars().chain(fraction.chars()).chain(padding);
+        let mut digits = integer.chars().chain(fraction.chars()).chain(padding);
         let units = digits.try_fold(0, |units, digit| Some(units * 10 + i128::from(digit.to_digit(10)?)))?;
         Some(Decimal(if text.starts_with('-') { -units } else { units }))
     }
 }
 
 impl From<u64> for Decimal {
-    fn from(whole: u64) -> Decimal {
-        Decimal(i128::from(whole) * 10_i128.pow(Self::SCALE as u32))
+    fn from(integer: u64) -> Decimal {
+        Decimal(i128::from(integer) * 10_i128.pow(Self::SCALE as u32))
     }
 }
 

@@ -1,10 +1,10 @@
 //! A recursive-descent parser for queries.
 //!
 //! ```text
-//! query = ["WHERE"] any
-//! any   = all {"OR" all}
-//! all   = term {"AND" term}
-//! term  = "(" any ")" | field operator value
+//! query = ["WHERE"] or
+//! or    = and {"OR" and}
+//! and   = term {"AND" term}
+//! term  = "(" or ")" | field operator value
 //! ```
 
 use super::lexer::{Kind, Token, token_at};
@@ -41,7 +41,7 @@ pub(super) fn parse(query: &str) -> Result<Expression, InvalidQuery> {
         depth: 0,
     };
     parser.skip_keyword("WHERE")?;
-    let root = parser.any()?;
+    let root = parser.or_expression()?;
     match parser.next.kind == Kind::End {
         true => Ok(root),
         false if parser.is_keyword("ORDER") => Err(parser.error("ORDER BY is not supported; results are in key order")),
@@ -50,15 +50,15 @@ pub(super) fn parse(query: &str) -> Result<Expression, InvalidQuery> {
 }
 
 impl Parser<'_> {
-    fn any(&mut self) -> Result<Expression, InvalidQuery> {
-        let mut terms = vec![self.all()?];
+    fn or_expression(&mut self) -> Result<Expression, InvalidQuery> {
+        let mut terms = vec![self.and_expression()?];
         while self.skip_keyword("OR")? {
-            terms.push(self.all()?);
+            terms.push(self.and_expression()?);
         }
         Ok(single_or(terms, Expression::Any))
     }
 
-    fn all(&mut self) -> Result<Expression, InvalidQuery> {
+    fn and_expression(&mut self) -> Result<Expression, InvalidQuery> {
         let mut terms = vec![self.term()?];
         while self.skip_keyword("AND")? {
             terms.push(self.term()?);
@@ -75,7 +75,7 @@ impl Parser<'_> {
             return Err(self.error(format!("parentheses are nested more than {QUERY_MAX_TERMS} deep")));
         }
         self.advance()?;
-        let inner = self.any()?;
+        let inner = self.or_expression()?;
         if self.next.kind != Kind::Close {
             return Err(self.expected("AND, OR or a closing parenthesis"));
         }

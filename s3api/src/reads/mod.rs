@@ -1,4 +1,5 @@
-//! Read modes, as the S3 server and a store exchange them.
+//! Read modes, as the S3 server and a store exchange them. A bucket can allow *local reads*, which one replica serves
+//! without a quorum and which may be stale; see `docs/use/read-modes.md`.
 //!
 //! A store that has only one kind of read can ignore this module: a linearizable read meets every mode.
 
@@ -44,7 +45,7 @@ pub struct Observed<T> {
 }
 
 impl<T> Observed<T> {
-    /// The result of a linearizable read for which the store has no position.
+    /// The result of a linearizable read for which the store has no [position](SessionToken::Position).
     pub fn linearizable(result: Result<T, StoreError>) -> Self {
         Observed {
             result,

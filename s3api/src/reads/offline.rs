@@ -1,8 +1,9 @@
-//! Marks the requests that a site without a quorum may serve.
+//! Marks the requests that may be served *offline*: from local replicas, by a site that cannot reach a quorum.
 //!
-//! Such a request needs its bucket, the bucket's settings and possibly an access key before it reads the object. The scope
-//! travels with the request's task, and allows the store to use local copies for those lookups, if the bucket's
-//! [`Consistency`](crate::settings::consistency::Consistency) allows it. No other request is ever authorised by stale data.
+//! Such a request needs its bucket, the bucket's settings and possibly an access key before it reads the object. The
+//! mark travels with the request's task, and allows the store to use local copies for those lookups, if the bucket's
+//! [`Consistency`](crate::settings::consistency::Consistency) allows it. No other request is ever authorised by stale
+//! data.
 
 use crate::bucket::BucketName;
 use crate::task_context;
@@ -26,7 +27,7 @@ pub(crate) struct Offline {
 
 impl Offline {
     /// The state of an anonymous read in a bucket with one of these names, unless there are none.
-    pub(crate) fn of(names: Vec<BucketName>) -> Option<Offline> {
+    pub(crate) fn for_buckets(names: Vec<BucketName>) -> Option<Offline> {
         let is_signed = false;
         (!names.is_empty()).then_some(Offline {
             candidate: Candidate { names, is_signed },
@@ -37,7 +38,7 @@ impl Offline {
 
 /// Runs an anonymous read of an object in a bucket with one of these names. Without names, it is not served offline.
 pub async fn scope<F: Future>(names: Vec<BucketName>, read: F) -> F::Output {
-    task_context::with_field(|context| &mut context.offline, Offline::of(names), read)
+    task_context::with_field(|context| &mut context.offline, Offline::for_buckets(names), read)
         .await
         .0
 }
@@ -57,7 +58,8 @@ pub fn enter(limit_ms: u64) {
     with_scope(|scope| scope.limit_ms = Some(limit_ms));
 }
 
-/// The staleness limit in milliseconds, if the current request uses local copies. They must not be cached for other requests.
+/// The staleness limit in milliseconds, if the current request uses local copies. They must not be cached for other
+/// requests.
 pub fn limit_ms() -> Option<u64> {
     with_scope(|scope| scope.limit_ms).flatten()
 }

@@ -1,4 +1,4 @@
-//! Session tokens.
+//! Session tokens, with which a client ensures that a [local read](super) is no older than its last read or write.
 
 use std::fmt;
 use std::str::FromStr;
@@ -51,13 +51,13 @@ impl FromStr for SessionToken {
 
 /// Runs a write, and also returns the token that the store [recorded](record_write), or else [`SessionToken::Quorum`].
 pub async fn with_write_token<F: Future>(write: F) -> (F::Output, SessionToken) {
-    let (output, token) = task_context::with_field(|context| &mut context.written, None, write).await;
+    let (output, token) = task_context::with_field(|context| &mut context.write_token, None, write).await;
     (output, token.unwrap_or(SessionToken::Quorum))
 }
 
 /// Records the token of the write that the current task has just committed.
 pub fn record_write(token: SessionToken) {
-    task_context::with(|context| context.written = Some(token));
+    task_context::with(|context| context.write_token = Some(token));
 }
 
 #[cfg(test)]

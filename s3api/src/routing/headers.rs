@@ -24,7 +24,7 @@ pub(crate) const IF_MODIFIED: &str = "x-amz-if-match-last-modified-time";
 /// The preconditions of a delete, other than the ETag.
 pub(crate) const DELETE_CONDITIONS: &[&str] = &[IF_SIZE, IF_MODIFIED];
 
-/// The lock of a new version.
+/// The headers that set the Object Lock of a new version.
 pub(crate) const LOCK: &[&str] = &[MODE, RETAIN_UNTIL, LEGAL_HOLD];
 pub(crate) const BYPASS_GOVERNANCE: &str = "x-amz-bypass-governance-retention";
 pub(crate) const LOCK_ENABLED: &str = "x-amz-bucket-object-lock-enabled";
@@ -50,8 +50,9 @@ pub(crate) const OWNERSHIP: &str = "x-amz-object-ownership";
 pub(crate) const OBJECT_OWNERSHIP: &[&str] = &[OWNERSHIP];
 
 pub(crate) const TRANSITION_SIZE: &str = "x-amz-transition-default-minimum-object-size";
-/// The size below which lifecycle rules do not change the storage class.
+/// The header with the size below which lifecycle rules do not change the storage class.
 pub(crate) const TRANSITIONS: &[&str] = &[TRANSITION_SIZE];
 
-/// The owner of a bucket can always change its policy, so there is nothing to confirm.
+/// The header that confirms a policy that locks its author out. It has no effect, because the owner of a bucket can
+/// always change its policy.
 pub(crate) const SELF_LOCKOUT: &[&str] = &["x-amz-confirm-remove-self-bucket-access"];

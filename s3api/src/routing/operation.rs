@@ -1,8 +1,8 @@
 //! How an S3 operation is selected, and which of its headers and parameters are supported.
 //!
 //! A request matches the first row of [`TABLE`] with its method, scope and selectors. Headers and parameters that S3
-//! does not define (see [`service_model`]) are ignored. Those that S3 defines but the row does not list are rejected, unless
-//! their value has no effect. Headers in the query of a presigned URL are treated as headers.
+//! does not define (see [`service_model`]) are ignored. Those that S3 defines but the row does not list are rejected,
+//! unless their value has no effect. Headers in the query of a presigned URL are treated as headers.
 
 use hyper::Method;
 use hyper::header::HeaderMap;
@@ -87,14 +87,14 @@ pub enum Handler {
 /// An S3 operation: one row of the routing table.
 #[derive(Debug, Clone, Copy)]
 pub struct Operation {
-    /// Its name in the S3 API.
+    /// The operation's name in the S3 API.
     pub name: &'static str,
     /// The HTTP method.
     pub method: &'static str,
-    /// The kind of resource that it addresses.
+    /// The kind of resource that the operation addresses.
     pub scope: Scope,
-    /// The parameters (`name` or `name=value`) and headers (`@name`) that distinguish it from other operations with the
-    /// same method and scope.
+    /// The parameters (`name` or `name=value`) and headers (`@name`) that distinguish the operation from other
+    /// operations with the same method and scope.
     pub selectors: &'static [&'static str],
     /// The level of support.
     pub support: Support,
@@ -128,7 +128,7 @@ pub(super) fn no_op_values(header: &str) -> &'static [&'static str] {
 
 impl Operation {
     /// Selects the operation of a request.
-    pub(crate) fn of(
+    pub(crate) fn from_request(
         method: &Method,
         target: &Target,
         query: &Query,
@@ -140,7 +140,7 @@ impl Operation {
             Target::Object(..) => Scope::Object,
         };
         let has_query = query.iter().next().is_some();
-        let selected = |selector: &str| match selector.strip_prefix('@') {
+        let is_selected = |selector: &str| match selector.strip_prefix('@') {
             Some(header) => headers.contains_key(header),
             None if !has_query => false,
             None => match selector.split_once('=') {
@@ -151,7 +151,7 @@ impl Operation {
         TABLE
             .iter()
             .filter(|row| row.scope == scope && row.method == method.as_str())
-            .find(|row| row.selectors.iter().all(|selector| selected(selector)))
+            .find(|row| row.selectors.iter().all(|selector| is_selected(selector)))
             .ok_or_else(|| S3Error::new(Code::MethodNotAllowed).field("Method", method.as_str()))
     }
 
@@ -182,22 +182,22 @@ impl Operation {
     fn check_selectors(&self, query: &Query) -> Result<(), S3Error> {
         let mut names: Vec<&str> = query.iter().map(|(name, _)| name).collect();
         names.retain(|name| service_model::is_selector(name));
-        let Some(stray) = names.iter().copied().find(|name| !self.supports_parameter(name)) else {
+        let Some(unsupported) = names.iter().copied().find(|name| !self.supports_parameter(name)) else {
             return Ok(());
         };
         if names.iter().all(|name| !self.supports_parameter(name)) {
             let error = S3Error::new(Code::MethodNotAllowed).field("Method", self.method);
-            return Err(error.field("ResourceType", stray));
+            return Err(error.field("ResourceType", unsupported));
         }
         names.sort_unstable();
         let text = format!("Conflicting query string parameters: {}", names.join(", "));
-        Err(S3Error::argument("ResourceType", stray, text))
+        Err(S3Error::argument("ResourceType", unsupported, text))
     }
 
     fn check_parameter(&self, name: &str, value: &str) -> Result<(), S3Error> {
         // Parameters that start with `x-` belong to the signature, are headers, or are always ignored by S3.
-        let foreign = name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("x-"));
-        if foreign || self.supports_parameter(name) {
+        let is_extension = name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("x-"));
+        if is_extension || self.supports_parameter(name) {
             return Ok(());
         }
         if name == "versionId" {
@@ -244,7 +244,7 @@ impl Operation {
             ));
         }
         let no_ops = no_op_values(name);
-        if no_ops.iter().any(|same| same.eq_ignore_ascii_case(value)) {
+        if no_ops.iter().any(|no_op| no_op.eq_ignore_ascii_case(value)) {
             return Ok(());
         }
         let header = format!("header {name} of {}", self.name);
@@ -279,10 +279,11 @@ const MISPLACED: [(&str, &str, &str); 3] = [
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use hyper::header::HeaderValue;
 
-    fn of(method: Method, path: &str, headers: &[(&'static str, &str)]) -> (&'static str, Result<(), Code>) {
+    use super::*;
+
+    fn route(method: Method, path: &str, headers: &[(&'static str, &str)]) -> (&'static str, Result<(), Code>) {
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
         let query = Query::parse(query).unwrap();
         let target = Target::parse(path, "", None).unwrap();
@@ -290,7 +291,7 @@ mod tests {
         for (name, value) in headers {
             map.insert(*name, HeaderValue::from_bytes(value.as_bytes()).unwrap());
         }
-        let row = Operation::of(&method, &target, &query, &map).unwrap();
+        let row = Operation::from_request(&method, &target, &query, &map).unwrap();
         (row.name, row.check(&query, &map).map_err(|error| error.code))
     }
 
@@ -313,53 +314,56 @@ mod tests {
             (Method::GET, "/bucket?versioning", "GetBucketVersioning"),
         ];
         for (method, path, name) in cases {
-            assert_eq!(of(method, path, &[]), (name, Ok(())), "{path}");
+            assert_eq!(route(method, path, &[]), (name, Ok(())), "{path}");
         }
         let source = [("x-amz-copy-source", "/a/b")];
-        assert_eq!(of(Method::PUT, "/bucket/key", &source), ("CopyObject", Ok(())));
+        assert_eq!(route(Method::PUT, "/bucket/key", &source), ("CopyObject", Ok(())));
         assert_eq!(
-            of(Method::PUT, "/bucket/key?partNumber=1&uploadId=2", &source),
+            route(Method::PUT, "/bucket/key?partNumber=1&uploadId=2", &source),
             ("UploadPartCopy", Ok(()))
         );
     }
 
     #[test]
     fn input_that_s3_does_not_define_is_ignored() {
-        let clients = [
+        let undefined = [
             ("x-amz-api-version", "2006-03-01"),
             ("x-amz-hello", "1"),
             ("x-amz-meta-a", "1"),
         ];
-        assert_eq!(of(Method::PUT, "/bucket", &clients), ("CreateBucket", Ok(())));
+        assert_eq!(route(Method::PUT, "/bucket", &undefined), ("CreateBucket", Ok(())));
         assert_eq!(
-            of(Method::PUT, "/bucket/key?customer=7", &clients),
+            route(Method::PUT, "/bucket/key?customer=7", &undefined),
             ("PutObject", Ok(()))
         );
-        assert_eq!(of(Method::GET, "/bucket/key?customer", &clients), ("GetObject", Ok(())));
-        let lifecycle = of(Method::GET, "/bucket?lifecycle&withUpdatedAt=true", &[]);
+        assert_eq!(
+            route(Method::GET, "/bucket/key?customer", &undefined),
+            ("GetObject", Ok(()))
+        );
+        let lifecycle = route(Method::GET, "/bucket?lifecycle&withUpdatedAt=true", &[]);
         assert_eq!(lifecycle, ("GetBucketLifecycleConfiguration", Ok(())));
-        assert_eq!(of(Method::GET, "/bucket?list-type=1", &[]), ("ListObjects", Ok(())));
+        assert_eq!(route(Method::GET, "/bucket?list-type=1", &[]), ("ListObjects", Ok(())));
         // S3 defines this header, but not for this operation.
         assert_eq!(
-            of(Method::GET, "/bucket/key", &[("x-amz-acl", "public-read")]).1,
+            route(Method::GET, "/bucket/key", &[("x-amz-acl", "public-read")]).1,
             Ok(())
         );
     }
 
     #[test]
     fn headers_that_s3_defines_are_honoured_or_rejected() {
-        let put = |name, value| of(Method::PUT, "/bucket/key", &[(name, value)]).1;
+        let put = |name, value| route(Method::PUT, "/bucket/key", &[(name, value)]).1;
         let rejected = Err(Code::NotImplemented);
         assert_eq!(put("x-amz-object-lock-mode", "COMPLIANCE"), Ok(()));
         assert_eq!(put("x-amz-object-lock-event-hold", "ON"), rejected);
         assert_eq!(put("x-amz-object-lock-event-hold", "maybe"), Err(Code::InvalidArgument));
-        let bucket = |name, value| of(Method::PUT, "/bucket", &[(name, value)]).1;
+        let bucket = |name, value| route(Method::PUT, "/bucket", &[(name, value)]).1;
         assert_eq!(bucket("x-amz-bucket-namespace", "account-regional"), rejected);
     }
 
     #[test]
     fn header_values_without_effect_are_accepted() {
-        let put = |name, value| of(Method::PUT, "/bucket/key", &[(name, value)]).1;
+        let put = |name, value| route(Method::PUT, "/bucket/key", &[(name, value)]).1;
         for (name, value) in [
             ("x-amz-tagging", ""),
             ("x-amz-object-lock-event-hold", "OFF"),
@@ -367,21 +371,21 @@ mod tests {
         ] {
             assert_eq!(put(name, value), Ok(()), "{name}: {value}");
         }
-        let bucket = |name, value| of(Method::PUT, "/bucket", &[(name, value)]).1;
+        let bucket = |name, value| route(Method::PUT, "/bucket", &[(name, value)]).1;
         assert_eq!(bucket("x-amz-bucket-namespace", "global"), Ok(()));
         for directive in ["COPY", "EXCLUDE"] {
             let copy = [
                 ("x-amz-copy-source", "/a/b"),
                 ("x-amz-object-annotation-directive", directive),
             ];
-            assert_eq!(of(Method::PUT, "/bucket/key", &copy), ("CopyObject", Ok(())));
+            assert_eq!(route(Method::PUT, "/bucket/key", &copy), ("CopyObject", Ok(())));
         }
     }
 
     /// Otherwise these requests would overwrite an object, or delete an object or a bucket.
     #[test]
     fn unknown_selectors_do_not_fall_back_to_another_operation() {
-        let error_of = |method, path| of(method, path, &[]).1.unwrap_err();
+        let error_of = |method, path| route(method, path, &[]).1.unwrap_err();
         for path in [
             "/bucket?somethingNew",
             "/bucket/key?somethingNew",
@@ -415,11 +419,11 @@ mod tests {
     #[test]
     fn no_row_hides_another() {
         for (position, row) in TABLE.iter().enumerate() {
-            let before = TABLE
+            let earlier = TABLE
                 .iter()
                 .take(position)
                 .filter(|other| other.method == row.method && other.scope == row.scope);
-            for other in before {
+            for other in earlier {
                 let hides = other.selectors.iter().all(|selector| row.selectors.contains(selector));
                 assert!(!hides, "{} hides {}", other.name, row.name);
             }

@@ -10,7 +10,7 @@ const FILE: &str = include_str!("service-model.txt");
 /// Parameters in the URIs of operations that do not act as selectors: S3 ignores them in other operations.
 const NOT_SELECTING: [&str; 4] = ["list-type", "select-type", "session", "renameObject"];
 
-static MODEL: LazyLock<ServiceModel> = LazyLock::new(ServiceModel::read);
+static MODEL: LazyLock<ServiceModel> = LazyLock::new(ServiceModel::parse);
 
 #[derive(Default)]
 struct ServiceModel {
@@ -45,20 +45,21 @@ pub(super) fn is_value(header: &str, value: &str) -> bool {
 }
 
 /// The headers that S3 defines for an operation.
-pub(super) fn headers_of(operation: &str) -> impl Iterator<Item = &'static str> {
+pub(super) fn headers_for(operation: &str) -> impl Iterator<Item = &'static str> {
     let all = MODEL.headers.iter();
-    all.filter(move |(owner, _)| *owner == operation).map(|(_, name)| *name)
+    all.filter(move |(candidate, _)| *candidate == operation)
+        .map(|(_, name)| *name)
 }
 
 impl ServiceModel {
-    fn read() -> ServiceModel {
+    fn parse() -> ServiceModel {
         let mut model = ServiceModel::default();
         let mut operation = "";
         for words in lines() {
             match words.as_slice() {
-                ["operation", name, _, address, _] => {
+                ["operation", name, _, uri, _] => {
                     operation = name;
-                    model.selectors.extend(selectors(address));
+                    model.selectors.extend(selectors(uri));
                 }
                 ["headers", names @ ..] => model.headers.extend(names.iter().map(|name| (operation, *name))),
                 ["parameters", names @ ..] => model.parameters.extend(names.iter().map(|name| (operation, *name))),
@@ -77,8 +78,8 @@ impl ServiceModel {
 }
 
 /// The parameter names in the query of an operation's URI.
-fn selectors(address: &'static str) -> impl Iterator<Item = &'static str> {
-    let query = address.split_once('?').map_or("", |(_, query)| query);
+fn selectors(uri: &'static str) -> impl Iterator<Item = &'static str> {
+    let query = uri.split_once('?').map_or("", |(_, query)| query);
     let names = query.split('&').filter_map(|pair| pair.split('=').next());
     names.filter(|name| !name.is_empty())
 }
@@ -89,7 +90,7 @@ fn lines() -> Vec<Vec<&'static str>> {
     for line in FILE.lines().filter(|line| !line.starts_with('#')) {
         let words = line.split_whitespace();
         match lines.last_mut().filter(|_| line.starts_with(' ')) {
-            Some(before) => before.extend(words),
+            Some(previous) => previous.extend(words),
             None => lines.push(words.collect()),
         }
     }
@@ -152,9 +153,9 @@ mod tests {
 
     #[test]
     fn every_operation_of_s3_has_its_row() {
-        let mut found = 0;
+        let mut checked = 0;
         for words in lines() {
-            let ["operation", name, method, address, _] = words.as_slice() else {
+            let ["operation", name, method, uri, _] = words.as_slice() else {
                 continue;
             };
             if WITHOUT_ROW.contains(name) {
@@ -162,21 +163,21 @@ mod tests {
             }
             let row = TABLE.iter().find(|row| row.name == *name);
             let row = row.unwrap_or_else(|| panic!("the S3 operation {name} has no row in the table"));
-            let scope = match address.split('?').next() {
+            let scope = match uri.split('?').next() {
                 Some("/") => Scope::Service,
                 Some("/{Bucket}") => Scope::Bucket,
                 _ => Scope::Object,
             };
             assert_eq!((row.method, row.scope), (*method, scope), "{name}");
-            for selector in selectors(address).filter(|selector| *selector != "select-type") {
+            for selector in selectors(uri).filter(|selector| *selector != "select-type") {
                 assert!(row.supports_parameter(selector), "{name} is selected by {selector}");
             }
-            found += 1;
+            checked += 1;
         }
-        let others = TABLE.iter().filter(|row| row.name != "PostObject");
+        let s3_rows = TABLE.iter().filter(|row| row.name != "PostObject");
         assert_eq!(
-            found,
-            others.count(),
+            checked,
+            s3_rows.count(),
             "the table has a row for an operation that S3 does not define"
         );
     }
@@ -185,14 +186,14 @@ mod tests {
     fn rows_list_only_parameters_and_headers_that_s3_defines() {
         for row in TABLE.iter().filter(|row| row.name != "PostObject") {
             for name in row.parameters {
-                let ours = (row.name, *name) == ("ListParts", "encoding-type");
-                assert!(is_parameter(row.name, name) || ours, "{}: {name}", row.name);
+                let is_extension = (row.name, *name) == ("ListParts", "encoding-type");
+                assert!(is_parameter(row.name, name) || is_extension, "{}: {name}", row.name);
             }
             for name in row.headers.iter().copied().flatten() {
                 assert!(is_header(row.name, name), "{}: {name}", row.name);
             }
             let is_implemented = matches!(row.support, Support::Full(_));
-            for name in headers_of(row.name).filter(|name| is_implemented && !name.starts_with("x-amz-")) {
+            for name in headers_for(row.name).filter(|name| is_implemented && !name.starts_with("x-amz-")) {
                 assert!(STANDARD_HEADERS.contains(&name), "{}: {name} is new", row.name);
             }
         }
@@ -205,18 +206,18 @@ mod tests {
                 continue;
             };
             let code = Code::ALL.iter().find(|code| code.name() == *name);
-            let ours = code.map(|code| code.status().as_u16().to_string());
+            let actual = code.map(|code| code.status().as_u16().to_string());
             let expected = (!UNSUPPORTED_ERRORS.contains(name)).then(|| (*status).to_owned());
-            assert_eq!(ours, expected, "{name}");
+            assert_eq!(actual, expected, "{name}");
         }
     }
 
     #[test]
     fn storage_classes_are_those_of_s3() {
-        let mut ours = [STORAGE_CLASSES.as_slice(), UNSUPPORTED_CLASSES.as_slice()].concat();
-        let mut theirs = MODEL.values["x-amz-storage-class"].clone();
-        ours.sort_unstable();
-        theirs.sort_unstable();
-        assert_eq!(ours, theirs);
+        let mut classified = [STORAGE_CLASSES.as_slice(), UNSUPPORTED_CLASSES.as_slice()].concat();
+        let mut in_model = MODEL.values["x-amz-storage-class"].clone();
+        classified.sort_unstable();
+        in_model.sort_unstable();
+        assert_eq!(classified, in_model);
     }
 }

@@ -199,7 +199,7 @@ fn rank(support: Support) -> usize {
 fn rejected_headers() -> String {
     let mut rejecting: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for row in TABLE.iter().filter(|row| matches!(row.support, Support::Full(_))) {
-        for name in service_model::headers_of(row.name).filter(|name| !row.honours_header(name)) {
+        for name in service_model::headers_for(row.name).filter(|name| !row.honours_header(name)) {
             rejecting.entry(name).or_default().push(row.name);
         }
     }

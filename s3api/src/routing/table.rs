@@ -8,13 +8,15 @@ use super::operation::Scope::{self, Bucket, Object, Service};
 use super::operation::Support::{self, AsIs, Fixed, Full, Refused};
 use super::operation::{Handler, Operation};
 
+/// A list of parameters or headers. In the table, `with` takes the supported parameters, and then the groups of
+/// supported headers.
 type Names = &'static [&'static str];
 
 const NONE: Names = &[];
-const BUCKETS: Names = &["prefix", "max-buckets", "continuation-token", "bucket-region"];
+const LIST_BUCKETS: Names = &["prefix", "max-buckets", "continuation-token", "bucket-region"];
 const ID: Names = &["id"];
 const TOKEN: Names = &["continuation-token"];
-const VERSIONS: Names = &[
+const LIST_VERSIONS: Names = &[
     "prefix",
     "delimiter",
     "max-keys",
@@ -22,8 +24,8 @@ const VERSIONS: Names = &[
     "key-marker",
     "version-id-marker",
 ];
-const VERSION_1: Names = &["prefix", "delimiter", "max-keys", "encoding-type", "marker"];
-const VERSION_2: Names = &[
+const LIST_V1: Names = &["prefix", "delimiter", "max-keys", "encoding-type", "marker"];
+const LIST_V2: Names = &[
     "prefix",
     "delimiter",
     "max-keys",
@@ -32,7 +34,7 @@ const VERSION_2: Names = &[
     "start-after",
     "fetch-owner",
 ];
-const UPLOADS: Names = &[
+const LIST_UPLOADS: Names = &[
     "prefix",
     "delimiter",
     "encoding-type",
@@ -40,7 +42,7 @@ const UPLOADS: Names = &[
     "upload-id-marker",
     "max-uploads",
 ];
-const PARTS: Names = &["max-parts", "part-number-marker", "encoding-type"];
+const LIST_PARTS: Names = &["max-parts", "part-number-marker", "encoding-type"];
 const VERSION: Names = &["versionId"];
 const ANNOTATION: Names = &["annotationName", "versionId"];
 const ANNOTATIONS: Names = &[
@@ -75,7 +77,7 @@ const CHECKSUM: Names = &[
 const CHECKSUM_CHOICE: Names = &["x-amz-checksum-algorithm"];
 const CHECKSUM_TYPE: Names = &["x-amz-checksum-type"];
 const CHECKSUM_MODE: Names = &["x-amz-checksum-mode"];
-const STORED: Names = &["x-amz-storage-class", "x-amz-website-redirect-location"];
+const STORAGE: Names = &["x-amz-storage-class", "x-amz-website-redirect-location"];
 const SOURCE: Names = &[
     "x-amz-copy-source",
     "x-amz-copy-source-if-match",
@@ -127,7 +129,7 @@ impl Operation {
 /// All S3 operations. The first matching row is used, so rows with more selectors come first.
 #[rustfmt::skip] // One line for each operation.
 pub const TABLE: &[Operation] = &[
-    row("ListBuckets", "GET", Service, NONE, Full(Handler::ListBuckets)).with(BUCKETS, &[]),
+    row("ListBuckets", "GET", Service, NONE, Full(Handler::ListBuckets)).with(LIST_BUCKETS, &[]),
 
     row("GetBucketAbac", "GET", Bucket, &["abac"], Fixed),
     row("GetBucketAccelerateConfiguration", "GET", Bucket, &["accelerate"], Fixed),
@@ -159,10 +161,10 @@ pub const TABLE: &[Operation] = &[
     row("GetObjectLockConfiguration", "GET", Bucket, &["object-lock"], Full(Handler::GetObjectLockConfiguration)),
     row("GetPublicAccessBlock", "GET", Bucket, &["publicAccessBlock"], Full(Handler::PublicAccessBlock)),
     row("CreateSession", "GET", Bucket, &["session"], Refused),
-    row("ListObjectVersions", "GET", Bucket, &["versions"], Full(Handler::ListObjectVersions)).with(VERSIONS, &[ATTRIBUTES]),
-    row("ListMultipartUploads", "GET", Bucket, &["uploads"], Full(Handler::ListMultipartUploads)).with(UPLOADS, &[]),
-    row("ListObjectsV2", "GET", Bucket, &["list-type=2"], Full(Handler::ListObjectsV2)).with(VERSION_2, &[ATTRIBUTES]),
-    row("ListObjects", "GET", Bucket, NONE, Full(Handler::ListObjects)).with(VERSION_1, &[ATTRIBUTES]),
+    row("ListObjectVersions", "GET", Bucket, &["versions"], Full(Handler::ListObjectVersions)).with(LIST_VERSIONS, &[ATTRIBUTES]),
+    row("ListMultipartUploads", "GET", Bucket, &["uploads"], Full(Handler::ListMultipartUploads)).with(LIST_UPLOADS, &[]),
+    row("ListObjectsV2", "GET", Bucket, &["list-type=2"], Full(Handler::ListObjectsV2)).with(LIST_V2, &[ATTRIBUTES]),
+    row("ListObjects", "GET", Bucket, NONE, Full(Handler::ListObjects)).with(LIST_V1, &[ATTRIBUTES]),
     row("HeadBucket", "HEAD", Bucket, NONE, Full(Handler::HeadBucket)),
 
     row("PutBucketAbac", "PUT", Bucket, &["abac"], Refused),
@@ -225,7 +227,7 @@ pub const TABLE: &[Operation] = &[
     row("GetObjectRetention", "GET", Object, &["retention"], Full(Handler::GetObjectRetention)).with(VERSION, &[]),
     row("GetObjectTagging", "GET", Object, &["tagging"], Full(Handler::Tagging)).with(VERSION, &[]),
     row("GetObjectTorrent", "GET", Object, &["torrent"], Refused),
-    row("ListParts", "GET", Object, &["uploadId"], Full(Handler::ListParts)).with(PARTS, &[CUSTOMER_ENCRYPTION]),
+    row("ListParts", "GET", Object, &["uploadId"], Full(Handler::ListParts)).with(LIST_PARTS, &[CUSTOMER_ENCRYPTION]),
     row("GetObject", "GET", Object, NONE, Full(Handler::GetObject))
         .with(RESPONSE, &[CHECKSUM_MODE, CUSTOMER_ENCRYPTION]),
     row("HeadObject", "HEAD", Object, NONE, Full(Handler::HeadObject))
@@ -244,9 +246,9 @@ pub const TABLE: &[Operation] = &[
     row("UploadPart", "PUT", Object, &["uploadId", "partNumber"], Full(Handler::UploadPart))
         .with(NONE, &[CHECKSUM, CUSTOMER_ENCRYPTION]),
     row("CopyObject", "PUT", Object, &["@x-amz-copy-source"], Full(Handler::CopyObject))
-        .with(NONE, &[STORED, GRANTS, TAGS, SOURCE, DIRECTIVES, CHECKSUM_CHOICE, ENCRYPTION,
+        .with(NONE, &[STORAGE, GRANTS, TAGS, SOURCE, DIRECTIVES, CHECKSUM_CHOICE, ENCRYPTION,
             CUSTOMER_ENCRYPTION, SOURCE_ENCRYPTION, LOCK]),
-    row("PutObject", "PUT", Object, NONE, Full(Handler::PutObject)).with(NONE, &[STORED, GRANTS, TAGS, CHECKSUM,
+    row("PutObject", "PUT", Object, NONE, Full(Handler::PutObject)).with(NONE, &[STORAGE, GRANTS, TAGS, CHECKSUM,
         ENCRYPTION, CUSTOMER_ENCRYPTION, LOCK]),
 
     row("AbortMultipartUpload", "DELETE", Object, &["uploadId"], Full(Handler::AbortMultipartUpload)),
@@ -256,7 +258,7 @@ pub const TABLE: &[Operation] = &[
     row("DeleteObject", "DELETE", Object, NONE, Full(Handler::DeleteObject)).with(VERSION, &[BYPASS, MFA, DELETE_CONDITIONS]),
 
     row("CreateMultipartUpload", "POST", Object, &["uploads"], Full(Handler::CreateMultipartUpload))
-        .with(NONE, &[STORED, GRANTS, TAGS, CHECKSUM_CHOICE, CHECKSUM_TYPE, ENCRYPTION,
+        .with(NONE, &[STORAGE, GRANTS, TAGS, CHECKSUM_CHOICE, CHECKSUM_TYPE, ENCRYPTION,
             CUSTOMER_ENCRYPTION, LOCK]),
     row("CompleteMultipartUpload", "POST", Object, &["uploadId"], Full(Handler::CompleteMultipartUpload))
         .with(NONE, &[CHECKSUM, CHECKSUM_TYPE, OBJECT_SIZE, CUSTOMER_ENCRYPTION]),

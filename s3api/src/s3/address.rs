@@ -1,9 +1,9 @@
 //! The object or version that a request addresses.
 //!
-//! A request without a version ID uses the store's methods for the current version. The futures of the other methods are
-//! boxed on the paths that every read takes, so that they do not enlarge those requests.
+//! A request without a version ID uses the store's methods for the current version. The futures of the other methods
+//! are boxed on the paths that every read takes, so that they do not enlarge those requests.
 
-use super::consistency::ModalRead;
+use super::consistency::ReadWithMode;
 use crate::body::Body;
 use crate::bucket::BucketInfo;
 use crate::encryption::CustomerKey;
@@ -12,7 +12,7 @@ use crate::http::error::S3Error;
 use crate::object::condition::WriteCondition;
 use crate::object::lock::Bypass;
 use crate::object::version::VersionId;
-use crate::object::{BesideChange, ObjectInfo, ObjectKey};
+use crate::object::{InternalMetadataChange, ObjectInfo, ObjectKey};
 use crate::store::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
 use crate::store::erased::{AnyReader, AnyStore};
 use crate::store::versions::ObjectVersion;
@@ -61,24 +61,27 @@ impl<'a> Address<'a> {
         }
     }
 
-    /// Like [`head_with_key`](Self::head_with_key), in the request's read mode if it has one.
+    /// Like [`head_with_key`](Self::head_with_key), in the request's [read mode](crate::reads) if it has one.
     pub(crate) async fn head_in_mode(
         self,
         store: &AnyStore,
         customer_key: Option<&CustomerKey>,
-        modal: Option<&ModalRead>,
+        read_with_mode: Option<&ReadWithMode>,
     ) -> Result<ObjectInfo, StoreError> {
-        let Some(modal) = modal else {
+        let Some(read_with_mode) = read_with_mode else {
             return self.head_with_key(store, customer_key).await;
         };
-        modal.record(Box::pin(store.head_object_with(self.bucket, self.key, customer_key, modal.guarantee)).await)
+        read_with_mode.record(
+            Box::pin(store.head_object_with(self.bucket, self.key, customer_key, read_with_mode.guarantee)).await,
+        )
     }
 
-    pub(crate) async fn change_beside(
+    /// Changes the internal metadata, such as the tags or the ACL.
+    pub(crate) async fn change_internal_metadata(
         self,
         store: &AnyStore,
         origin: &Origin,
-        change: BesideChange,
+        change: InternalMetadataChange,
     ) -> Result<ObjectInfo, StoreError> {
         match self.by_id() {
             None => store.change_beside(origin, self.bucket, self.key, change).await,

@@ -1,4 +1,4 @@
-//! How long caches may keep the responses of a content-addressed bucket.
+//! How long caches may keep the responses of a [content-addressed bucket](crate::settings::content_addressing).
 
 use super::request::S3Request;
 use crate::access::Rules;
@@ -18,15 +18,15 @@ pub(crate) enum Route {
 
 /// The `Cache-Control` of a content-addressed object that was stored without one.
 ///
-/// A shared cache serves a response to anyone who requests its URL, also after a presigned URL has expired. It may therefore
-/// store only responses that every anonymous caller would get.
-pub(super) fn of_content_addressed(request: &S3Request, rules: &Rules) -> &'static str {
+/// A shared cache serves a response to anyone who requests its URL, also after a presigned URL has expired. It may
+/// therefore store only responses that every anonymous caller would get.
+pub(super) fn cache_control(request: &S3Request, rules: &Rules) -> &'static str {
     let is_anonymous = match request.context.route {
         Route::Api => request.caller == Caller::Anonymous,
         Route::Website => true,
         Route::WebsiteSubstitute => return "no-cache",
     };
-    let policy = rules.known_policy();
+    let policy = rules.parsed_policy();
     match is_anonymous && !policy.is_some_and(|policy| policy.distinguishes_anonymous_readers()) {
         true => "max-age=31536000, immutable",
         false => "private, max-age=31536000, immutable",

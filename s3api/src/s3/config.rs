@@ -125,7 +125,7 @@ pub struct RequestMetrics {
 
 impl RequestMetrics {
     /// The metrics of a request that started at `started`.
-    pub(crate) fn of(raw_body: &RawBody, response: &Response<ResponseBody>, started: Instant) -> RequestMetrics {
+    pub(crate) fn new(raw_body: &RawBody, response: &Response<ResponseBody>, started: Instant) -> RequestMetrics {
         // A streamed body has no size hint, but its `Content-Length` gives the length.
         let declared = || response.headers().get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
         let sent_bytes = response.body().size_hint().exact().or_else(declared);

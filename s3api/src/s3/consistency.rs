@@ -1,4 +1,4 @@
-//! The read mode of a request, and the headers that report how it was served.
+//! The read mode of a request ([`crate::reads`]), and the headers that report how it was served.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -24,10 +24,10 @@ use crate::task_context;
 /// The header with which clients of Tigris request a linearizable read.
 const TIGRIS_CONSISTENT: &str = "x-tigris-consistent";
 /// The headers with which a request chooses its mode. They are also accepted as query parameters.
-const CHOICE: [&str; 3] = [CONSISTENCY, TIGRIS_CONSISTENT, SESSION];
+const MODE_HEADERS: [&str; 3] = [CONSISTENCY, TIGRIS_CONSISTENT, SESSION];
 
-/// A GET or HEAD of a current version in a bucket that allows local reads.
-pub(crate) struct ModalRead {
+/// A GET or HEAD of a current version in a bucket that allows local reads: its guarantee, and how it was served.
+pub(crate) struct ReadWithMode {
     pub(crate) guarantee: Guarantee,
     /// The token and the staleness, once the store has reported them.
     outcome: OnceLock<(SessionToken, Option<Duration>)>,
@@ -38,29 +38,30 @@ fn requested_mode(headers: &HeaderMap) -> Result<Option<ReadMode>, S3Error> {
     if headers::text(headers, TIGRIS_CONSISTENT)?.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         return Ok(Some(ReadMode::Linearizable));
     }
-    parsed(headers, CONSISTENCY)
+    parse_header(headers, CONSISTENCY)
 }
 
 /// Whether a query parameter chooses the mode.
-pub(super) fn is_choice(name: &str) -> bool {
-    CHOICE.iter().any(|choice| choice.eq_ignore_ascii_case(name))
+pub(super) fn is_mode_parameter(name: &str) -> bool {
+    MODE_HEADERS.iter().any(|header| header.eq_ignore_ascii_case(name))
 }
 
 /// Removes the headers with which a request chooses its mode.
-pub(crate) fn remove_choice(headers: &mut HeaderMap) {
-    for name in CHOICE {
+pub(crate) fn remove_mode_headers(headers: &mut HeaderMap) {
+    for name in MODE_HEADERS {
         headers.remove(name);
     }
 }
 
-/// The bucket of a request that a site without a quorum may serve: a read of a current version that need not be linearizable.
+/// The bucket of a request that a site without a quorum may serve: a read of a current version that need not be
+/// linearizable.
 pub(crate) fn offline_bucket(parts: &Parts, target: &Target, query: &Query) -> Option<BucketName> {
     let Target::Object(bucket, _) = target else { return None };
     let is_read = || {
-        let operation = Operation::of(&parts.method, target, query, &parts.headers);
+        let operation = Operation::from_request(&parts.method, target, query, &parts.headers);
         operation.is_ok_and(|operation| matches!(operation.name, "GetObject" | "HeadObject"))
     };
-    let mode = || match query.iter().any(|(name, _)| is_choice(name)) {
+    let mode = || match query.iter().any(|(name, _)| is_mode_parameter(name)) {
         true => requested_mode(&with_query_headers(parts.headers.clone(), query)?),
         false => requested_mode(&parts.headers),
     };
@@ -77,14 +78,17 @@ pub(crate) async fn with_token(
     details: RequestDetails,
 ) -> Result<S3Response, S3Error> {
     let result = write.await;
-    let token = task_context::with(|context| context.written)
+    let token = task_context::with(|context| context.write_token)
         .flatten()
         .unwrap_or(SessionToken::Quorum);
     let token = details.has_local_reads().then(|| token.to_string());
     Ok(result?.opt_header(HeaderName::from_static(SESSION), token))
 }
 
-fn parsed<T: std::str::FromStr<Err = &'static str>>(headers: &HeaderMap, name: &str) -> Result<Option<T>, S3Error> {
+fn parse_header<T: std::str::FromStr<Err = &'static str>>(
+    headers: &HeaderMap,
+    name: &str,
+) -> Result<Option<T>, S3Error> {
     let parse = |text: &str| {
         let invalid = |reason| S3Error::argument(name, text, format!("Invalid {name}: {reason}."));
         text.parse().map_err(invalid)
@@ -92,10 +96,15 @@ fn parsed<T: std::str::FromStr<Err = &'static str>>(headers: &HeaderMap, name: &
     headers::text(headers, name)?.map(parse).transpose()
 }
 
-impl ModalRead {
-    /// Returns `None` if the bucket allows only linearizable reads, whatever the request chooses.
-    pub(crate) fn of(headers: &HeaderMap, settings: &Settings, is_head: bool) -> Result<Option<ModalRead>, S3Error> {
-        let (requested, token) = (requested_mode(headers)?, parsed(headers, SESSION)?);
+impl ReadWithMode {
+    /// Determines the guarantee of a read. Returns `None` if the bucket allows only linearizable reads, whatever the
+    /// request chooses.
+    pub(crate) fn from_request(
+        headers: &HeaderMap,
+        settings: &Settings,
+        is_head: bool,
+    ) -> Result<Option<ReadWithMode>, S3Error> {
+        let (requested, token) = (requested_mode(headers)?, parse_header(headers, SESSION)?);
         let consistency = settings.consistency();
         let guarantee = match (requested.unwrap_or(consistency.mode), settings.content_addressing()) {
             (ReadMode::Linearizable, _) => Guarantee::Linearizable,
@@ -111,7 +120,7 @@ impl ModalRead {
             return Err(S3Error::with(Code::ServiceUnavailable, message));
         }
         let outcome = OnceLock::new();
-        Ok((consistency.allows_local_reads()).then_some(ModalRead { guarantee, outcome }))
+        Ok((consistency.allows_local_reads()).then_some(ReadWithMode { guarantee, outcome }))
     }
 
     /// Records how the store served the read, and returns the result.

@@ -67,9 +67,10 @@ impl RequestContext {
         self.settings.get().cloned().unwrap_or_default()
     }
 
-    /// Records the source of a copy, before the write is authorised. `named` is the bucket in the request, which can be an alias.
-    pub(super) fn set_copy_source(&self, bucket: &BucketInfo, named: &BucketName, key: &ObjectKey) {
-        let mut names = vec![&bucket.name, named];
+    /// Records the source of a copy, before the write is authorised. `requested_name` is the bucket in the request,
+    /// which can be an alias.
+    pub(super) fn set_copy_source(&self, bucket: &BucketInfo, requested_name: &BucketName, key: &ObjectKey) {
+        let mut names = vec![&bucket.name, requested_name];
         names.dedup();
         let sources = names.iter().map(|name| format!("{name}/{}", key.as_str()));
         // A request has one source.

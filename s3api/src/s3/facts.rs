@@ -1,7 +1,7 @@
-//! The values of the condition keys for one action of a request.
+//! The values of the policy condition keys (the *facts*) for one action of a request.
 //!
-//! A key has a value only if AWS defines it for the action, and if the operation acts on the header or parameter. Otherwise a
-//! client could satisfy a condition with input that has no effect.
+//! A key has a value only if AWS defines it for the action, and if the operation acts on the header or parameter.
+//! Otherwise a client could satisfy a condition with input that has no effect.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -23,9 +23,9 @@ use crate::tags::{HEADER as TAGGING, OBJECT_TAGS_MAX, Tags};
 
 const PAYLOAD_HASH: &str = "x-amz-content-sha256";
 /// The operations that create an object; a part is not an object yet.
-const CREATING: [&str; 4] = ["PutObject", "CopyObject", "CompleteMultipartUpload", "PostObject"];
+const CREATING_OPERATIONS: [&str; 4] = ["PutObject", "CopyObject", "CompleteMultipartUpload", "PostObject"];
 /// The operations whose headers describe a new object.
-const DESCRIBING: [&str; 4] = ["PutObject", "CopyObject", "CreateMultipartUpload", "PostObject"];
+const DESCRIBING_OPERATIONS: [&str; 4] = ["PutObject", "CopyObject", "CreateMultipartUpload", "PostObject"];
 
 /// Values for one object that do not come from the headers or the query.
 #[derive(Clone, Copy, Default)]
@@ -54,16 +54,16 @@ pub(super) struct RequestFacts<'c> {
 impl Facts for RequestFacts<'_> {
     fn values(&self, key: &Key) -> Vec<Cow<'_, str>> {
         let source = match key {
-            // The effect of a statement decides where this key exists.
+            // Whether this key exists for an action depends on the effect of the statement, so the policy decides that.
             Key::ExistingTag(tag) => {
                 let tags = self
                     .object
-                    .map(|object| self.existing_tags.get_or_init(|| Tags::of(&object.metadata)));
+                    .map(|object| self.existing_tags.get_or_init(|| Tags::from_metadata(&object.metadata)));
                 return borrowed(tags.and_then(|tags| tags.get(tag)));
             }
             Key::Known(_) | Key::RequestTag(_) if !self.defines(key) => return Vec::new(),
             Key::RequestTag(tag) => return borrowed(self.new_tags().get(tag)),
-            Key::Known(known) => known.source,
+            Key::Known(known_key) => known_key.source,
         };
         let context = &self.request.context;
         let names = || self.caller_name.into_iter().chain(self.caller());
@@ -78,7 +78,7 @@ impl Facts for RequestFacts<'_> {
             Source::Tls => boolean(context.peer.secure),
             Source::TlsVersion => borrowed(context.peer.tls_version),
             Source::Never => boolean(false),
-            Source::Creation => boolean(CREATING.contains(&context.operation.name)),
+            Source::Creation => boolean(CREATING_OPERATIONS.contains(&context.operation.name)),
             Source::RetainUntil => owned(self.retain_until().map(clock::iso_ms)),
             Source::RetentionDays => {
                 let remaining_s = |until: Timestamp| until.seconds().saturating_sub_signed(context.now.seconds());
@@ -93,11 +93,11 @@ impl Facts for RequestFacts<'_> {
             Source::CallerName => borrowed(names()),
             Source::CallerArn => owned(names().map(|name| format!("arn:aws:iam:::user/{name}"))),
             Source::CallerKind => borrowed([self.caller().map_or("Anonymous", |_| "User")]),
-            Source::SignaturePlace => borrowed(self.signature().map(|signature| signature.place)),
+            Source::AuthType => borrowed(self.signature().map(|signature| signature.auth_type)),
             Source::SignatureVersion => borrowed(self.signature().map(|signature| signature.version)),
             Source::SignatureAge => {
-                let signed = self.signature().and_then(|signature| clock::parse_any(signature.date?));
-                owned(signed.map(|signed| (context.now.seconds() - signed.seconds()).max(0) * 1000))
+                let signed_at = self.signature().and_then(|signature| clock::parse_any(signature.date?));
+                owned(signed_at.map(|signed_at| (context.now.seconds() - signed_at.seconds()).max(0) * 1000))
             }
         }
     }
@@ -109,9 +109,9 @@ impl Facts for RequestFacts<'_> {
 
 /// How a request was signed.
 struct Signature<'c> {
-    place: &'static str,
+    auth_type: &'static str,
     version: &'static str,
-    /// Presigned URLs and forms of Version 2 have no date.
+    /// The signing time. Presigned URLs and forms of Version 2 have none.
     date: Option<&'c str>,
 }
 
@@ -139,35 +139,35 @@ impl<'c> RequestFacts<'c> {
     /// The tags that the request gives an object. Invalid tags count as none, and the operation rejects them.
     pub(super) fn new_tags(&self) -> &Tags {
         let context = &self.request.context;
-        let of_upload = || context.upload.get().map(|upload| &upload.tags);
-        let in_header = || {
+        let from_upload = || context.upload.get().map(|upload| &upload.tags);
+        let from_header = || {
             let text = self
                 .header(TAGGING)
-                .filter(|_| DESCRIBING.contains(&context.operation.name));
+                .filter(|_| DESCRIBING_OPERATIONS.contains(&context.operation.name));
             let tags = text.and_then(Tags::decode);
             tags.and_then(|tags| tags.checked(OBJECT_TAGS_MAX).ok())
                 .unwrap_or_default()
         };
-        let known = context.new_tags.get().or_else(of_upload);
-        known.unwrap_or_else(|| self.header_tags.get_or_init(in_header))
+        let recorded = context.new_tags.get().or_else(from_upload);
+        recorded.unwrap_or_else(|| self.header_tags.get_or_init(from_header))
     }
 
-    /// Whether the key exists for the action. A write that also sets an ACL or tags needs further `Put` actions, which have the
-    /// keys of the write.
+    /// Whether the key exists for the action. A write that also sets an ACL or tags needs further `Put` actions, which
+    /// have the keys of the write.
     fn defines(&self, key: &Key) -> bool {
-        let of_operation = || actions::of_operation(self.request.context.operation.name);
-        key.exists_for(self.action) || (self.action.starts_with("Put") && key.exists_for(of_operation()))
+        let operation_action = || actions::for_operation(self.request.context.operation.name);
+        key.exists_for(self.action) || (self.action.starts_with("Put") && key.exists_for(operation_action()))
     }
 
     fn parameter(&self, name: &str) -> Option<&str> {
-        let sent = self.request.query.get(name);
-        let sent = sent.filter(|_| self.request.context.operation.parameters.contains(&name));
+        let in_query = self.request.query.get(name);
+        let in_query = in_query.filter(|_| self.request.context.operation.parameters.contains(&name));
         match name {
-            "prefix" => self.entry.prefix.or(sent),
-            "delimiter" => sent,
+            "prefix" => self.entry.prefix.or(in_query),
+            "delimiter" => in_query,
             "versionId" => self.entry.version_id,
             // Operations ignore the other parameters if they are empty.
-            _ => sent.filter(|value| !value.is_empty()),
+            _ => in_query.filter(|value| !value.is_empty()),
         }
     }
 
@@ -176,12 +176,12 @@ impl<'c> RequestFacts<'c> {
         let operation = self.request.context.operation;
         let is_effective = match name {
             IF_MATCH if operation.name == "DeleteObjects" => return self.entry.etag,
-            IF_MATCH => operation.name == "DeleteObject" || CREATING.contains(&operation.name),
+            IF_MATCH => operation.name == "DeleteObject" || CREATING_OPERATIONS.contains(&operation.name),
             // Values other than `*` let a write replace the object, so they do not guarantee a creation.
             "if-none-match" => {
                 let condition = headers::write_condition(&self.request.headers).ok()?;
                 let only_creates = condition.if_none_match == WriteCondition::create().if_none_match;
-                return (only_creates && CREATING.contains(&operation.name)).then_some("*");
+                return (only_creates && CREATING_OPERATIONS.contains(&operation.name)).then_some("*");
             }
             _ if LOCK.contains(&name) && self.request.context.new_lock.get().is_some() => {
                 let mut values = self.request.context.new_lock.get()?.iter();
@@ -194,7 +194,7 @@ impl<'c> RequestFacts<'c> {
             _ if UPLOAD_HEADERS.contains(&name) && operation.selectors.contains(&"uploadId") => {
                 return self.request.context.upload.get()?.headers.get(name);
             }
-            _ if UPLOAD_HEADERS.contains(&name) && DESCRIBING.contains(&operation.name) => true,
+            _ if UPLOAD_HEADERS.contains(&name) && DESCRIBING_OPERATIONS.contains(&operation.name) => true,
             _ => operation.headers.iter().any(|group| group.contains(&name)),
         };
         self.header(name).filter(|_| is_effective)
@@ -215,11 +215,11 @@ impl<'c> RequestFacts<'c> {
         }
     }
 
-    /// Uses only the headers and parameters that authentication used.
+    /// How the request was signed, according to only the headers and parameters that authentication used.
     fn signature(&self) -> Option<Signature<'c>> {
         self.caller()?;
         let (query, date) = (&self.request.query, self.header("x-amz-date"));
-        let (place, is_version_4, date) = match self.header(AUTHORIZATION.as_str()) {
+        let (auth_type, is_version_4, date) = match self.header(AUTHORIZATION.as_str()) {
             // Forms of Version 4 must have the date as a field, and those of Version 2 have none.
             _ if self.request.context.operation.is_form() => ("POST", date.is_some(), date),
             Some(text) => (
@@ -231,7 +231,11 @@ impl<'c> RequestFacts<'c> {
             None => ("REST-QUERY-STRING", false, None),
         };
         let version = if is_version_4 { "AWS4-HMAC-SHA256" } else { "AWS" };
-        Some(Signature { place, version, date })
+        Some(Signature {
+            auth_type,
+            version,
+            date,
+        })
     }
 }
 

@@ -69,7 +69,7 @@ impl S3Request {
         let placeholder = UnreadBody {
             raw_body: self.body.raw_body.clone(),
             payload: Payload::Unsigned,
-            idle: self.body.idle,
+            idle_timeout: self.body.idle_timeout,
         };
         std::mem::replace(&mut self.body, placeholder)
     }
@@ -115,14 +115,14 @@ pub(crate) fn with_query_headers(mut headers: HeaderMap, query: &Query) -> Resul
     for (name, value) in query.iter() {
         let name = name.to_ascii_lowercase();
         let is_s3_header = name.starts_with("x-amz-") && !SIGNATURE_PARAMETERS.contains(&name.as_str());
-        let is_header = is_s3_header || consistency::is_choice(&name);
+        let is_header = is_s3_header || consistency::is_mode_parameter(&name);
         if !is_header || name == "x-amz-sdk-checksum-algorithm" || is_empty_body_checksum(&name, value) {
             continue;
         }
         let invalid = || S3Error::argument(&name, value, "The header in the query is not valid");
         let header = HeaderName::try_from(&name).map_err(|_| invalid())?;
         let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
-        if headers.get(&header).is_some_and(|sent| *sent != value) {
+        if headers.get(&header).is_some_and(|in_header| *in_header != value) {
             return Err(invalid());
         }
         headers.insert(header, value);

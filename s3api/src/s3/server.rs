@@ -19,7 +19,7 @@ use crate::store::erased::AnyStore;
 pub(crate) struct ServerState {
     pub(crate) store: AnyStore,
     pub(crate) config: S3ServerConfig,
-    /// Makes the request IDs of this process differ from those of other processes.
+    /// A random offset that makes the request IDs of this process differ from those of other processes.
     seed: u64,
     requests: AtomicU64,
     pub(crate) unsupported_log: UnsupportedLog,

@@ -18,24 +18,24 @@ pub(crate) struct UnsupportedLog(Mutex<BTreeSet<String>>);
 
 impl UnsupportedLog {
     /// Logs the message of a `NotImplemented` error with the client's user agent, unless it has been logged before.
-    pub(crate) fn log(&self, refusal: &str, program: Option<&HeaderValue>) {
-        let refusal = truncate(refusal);
-        if self.is_new(&refusal) {
-            let program = program.map_or_else(String::new, |name| {
+    pub(crate) fn log(&self, message: &str, user_agent: Option<&HeaderValue>) {
+        let message = truncate(message);
+        if self.is_new(&message) {
+            let user_agent = user_agent.map_or_else(String::new, |name| {
                 String::from_utf8_lossy(name.as_bytes()).into_owned()
             });
             // Fields are quoted and escaped, so a client cannot forge a log line.
             warn!(
-                program = truncate(&program),
-                refusal,
+                program = truncate(&user_agent),
+                refusal = message,
                 "a client requested a feature that is not implemented and received 501 (logged once; docs/reference/s3-compatibility.md lists the supported features)"
             );
         }
     }
 
-    fn is_new(&self, refusal: &str) -> bool {
+    fn is_new(&self, message: &str) -> bool {
         let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        logged.len() < MESSAGES_MAX && logged.insert(refusal.to_owned())
+        logged.len() < MESSAGES_MAX && logged.insert(message.to_owned())
     }
 }
 

@@ -1,7 +1,8 @@
-//! The headers and tags with which a multipart upload was created, by which a policy authorises its parts and its completion.
+//! The headers and tags with which a multipart upload was created, by which a policy authorises its parts and its
+//! completion.
 //!
-//! Most of them follow from the metadata of the upload. Only if they do not, for example because the bucket supplied the
-//! encryption, are the headers stored with the metadata.
+//! Most of them follow from the metadata of the upload. Only if they do not, for example because the bucket supplied
+//! the encryption, are the headers stored with the metadata.
 
 use hyper::header::HeaderMap;
 
@@ -12,37 +13,37 @@ use crate::object::Metadata;
 use crate::routing::headers::LOCK;
 use crate::tags::{Tag, Tags};
 
-/// The entry of [`Metadata::beside`] with the headers. Clients never see it.
+/// The entry of the internal metadata ([`Metadata::beside`]) that stores the headers. Clients never see it.
 const RECORD: &str = "x-trellis-upload-headers";
 
 /// The part of a CreateMultipartUpload request that policies depend on.
 pub(super) struct UploadContext {
-    /// Names and values.
+    /// The names and values of the headers.
     pub(super) headers: Tags,
     pub(super) tags: Tags,
 }
 
 impl UploadContext {
     /// The context of an upload with this metadata.
-    pub(super) fn of(metadata: &Metadata) -> UploadContext {
+    pub(super) fn from_metadata(metadata: &Metadata) -> UploadContext {
         let recorded = metadata.beside.get(RECORD).and_then(|text| Tags::decode(text));
         UploadContext {
-            headers: recorded.unwrap_or_else(|| implied(metadata)),
-            tags: Tags::of(metadata),
+            headers: recorded.unwrap_or_else(|| implied_headers(metadata)),
+            tags: Tags::from_metadata(metadata),
         }
     }
 
-    /// Completes the metadata of a new upload, so that [`UploadContext::of`] returns these headers.
+    /// Completes the metadata of a new upload, so that [`UploadContext::from_metadata`] returns these headers.
     pub(super) fn record(request_headers: &HeaderMap, metadata: &mut Metadata) {
-        let sent = collect(|name| headers::text(request_headers, name).ok().flatten());
-        if sent != implied(metadata) {
-            metadata.beside.insert(RECORD.to_owned(), sent.encode());
+        let sent_headers = collect(|name| headers::text(request_headers, name).ok().flatten());
+        if sent_headers != implied_headers(metadata) {
+            metadata.beside.insert(RECORD.to_owned(), sent_headers.encode());
         }
     }
 }
 
 /// The headers that would give an upload this metadata.
-fn implied(metadata: &Metadata) -> Tags {
+fn implied_headers(metadata: &Metadata) -> Tags {
     let stored = |name: &str| metadata.beside.get(name).map(String::as_str);
     collect(|name| match name {
         ACL => Acl::parse(stored(ACL)?)?.canned_name(),

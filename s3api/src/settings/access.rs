@@ -20,7 +20,7 @@ pub fn is_public(bucket: &BucketInfo, settings: &Settings) -> bool {
 /// The access keys that the bucket policy refers to.
 pub fn keys_in_policy(bucket: &BucketInfo, settings: &Settings) -> BTreeSet<AccessKey> {
     match &settings.rules(bucket).policy {
-        PolicyRule::Known { policy, .. } => policy.keys().map(|key| AccessKey(key.to_owned())).collect(),
+        PolicyRule::Parsed { policy, .. } => policy.keys().map(|key| AccessKey(key.to_owned())).collect(),
         PolicyRule::None | PolicyRule::Unreadable => BTreeSet::new(),
     }
 }
@@ -28,7 +28,7 @@ pub fn keys_in_policy(bucket: &BucketInfo, settings: &Settings) -> BTreeSet<Acce
 /// Describes the statements of a bucket's policy that protect less than they appear to, each with its remedy.
 pub fn policy_warnings(bucket: &BucketInfo, settings: &Settings) -> Vec<String> {
     let rules = settings.rules(bucket);
-    let Some(policy) = rules.known_policy() else {
+    let Some(policy) = rules.parsed_policy() else {
         return Vec::new();
     };
     let mut warnings: Vec<String> = policy.ambiguous_numbers().collect();
@@ -39,7 +39,7 @@ pub fn policy_warnings(bucket: &BucketInfo, settings: &Settings) -> Vec<String> 
 }
 
 impl Rules {
-    pub(super) fn of(settings: &Settings, bucket: &BucketInfo) -> Rules {
+    pub(super) fn from_settings(settings: &Settings, bucket: &BucketInfo) -> Rules {
         let policy = match settings
             .get(Setting::Policy)
             .map(|text| Policy::parse(text, &bucket.name))
@@ -49,7 +49,7 @@ impl Rules {
                 if let Some(names) = settings.get(Setting::PolicyKeys).and_then(Tags::decode) {
                     policy.resolve(&names);
                 }
-                PolicyRule::Known {
+                PolicyRule::Parsed {
                     is_public: policy.is_public(),
                     policy,
                 }

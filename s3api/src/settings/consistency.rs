@@ -1,4 +1,6 @@
 //! The read modes of a bucket, and whether it is content-addressed.
+//!
+//! A *local read* is served by one replica without a quorum, and may be stale; see `docs/use/read-modes.md`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -173,7 +175,7 @@ mod tests {
         }
     }
 
-    fn with(settings: &Settings, consistency: Consistency) -> Settings {
+    fn with_consistency(settings: &Settings, consistency: Consistency) -> Settings {
         settings.changed(&consistency.change(settings)).unwrap()
     }
 
@@ -211,14 +213,14 @@ mod tests {
     #[test]
     fn initial_configuration_is_not_stored() {
         let addressed = ContentAddressing::default().settings();
-        for (new, initial, other) in [
+        for (new_settings, initial, other) in [
             (Settings::default(), Consistency::default(), bounded()),
             (addressed, bounded(), Consistency::default()),
         ] {
-            assert_eq!(new.consistency(), initial);
-            let changed = with(&new, other);
+            assert_eq!(new_settings.consistency(), initial);
+            let changed = with_consistency(&new_settings, other);
             assert_eq!(changed.consistency(), other);
-            assert_eq!(with(&changed, initial), new);
+            assert_eq!(with_consistency(&changed, initial), new_settings);
         }
     }
 

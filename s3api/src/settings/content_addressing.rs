@@ -1,4 +1,5 @@
-//! The rules of content-addressed buckets that do not depend on a request.
+//! The rules of content-addressed buckets that do not depend on a request. In such a bucket, every key ends in the
+//! SHA-256 of its object.
 
 use super::consistency::ContentAddressing;
 use super::lifecycle::Lifecycle;

@@ -58,9 +58,9 @@ struct Rule {
 /// A pattern with at most one `*`, which matches any characters.
 #[derive(Debug, PartialEq, Eq)]
 struct Pattern {
-    start: String,
-    /// What follows the `*`, if there is one.
-    end: Option<String>,
+    prefix: String,
+    /// The text after the `*`, if there is one.
+    suffix: Option<String>,
 }
 
 /// The properties of a cross-origin request that rules match on.
@@ -104,8 +104,8 @@ impl Rule {
         }
         let patterns = |element: &str, texts: &[String]| {
             let pattern = |text: &String| {
-                let many = || format!("{element} \"{text}\" can not have more than one wildcard.");
-                Pattern::parse(text).ok_or_else(|| invalid(many()))
+                let message = || format!("{element} \"{text}\" can not have more than one wildcard.");
+                Pattern::parse(text).ok_or_else(|| invalid(message()))
             };
             texts.iter().map(pattern).collect::<Result<Vec<Pattern>, S3Error>>()
         };
@@ -126,8 +126,8 @@ impl Rule {
         response_headers.extend((!exposed.is_empty()).then(|| (ACCESS_CONTROL_EXPOSE_HEADERS, exposed.join(", "))));
         response_headers.extend(age.map(|seconds| (ACCESS_CONTROL_MAX_AGE, seconds.to_string())));
         let value = |(name, text): (HeaderName, String)| {
-            let wrong = || invalid(format!("\"{text}\" is not a valid HTTP header value."));
-            Ok((name, HeaderValue::from_str(&text).map_err(|_| wrong())?))
+            let invalid_value = || invalid(format!("\"{text}\" is not a valid HTTP header value."));
+            Ok((name, HeaderValue::from_str(&text).map_err(|_| invalid_value())?))
         };
         Ok(Rule {
             origins: patterns("AllowedOrigin", &list("AllowedOrigin"))?,
@@ -144,8 +144,8 @@ impl Rule {
     }
 
     fn allow(&self, request: &CorsRequest) -> Option<HeaderMap> {
-        let named = |header: &String| self.headers.iter().any(|pattern| pattern.matches(header));
-        let matches = self.methods.contains(&request.method) && request.headers.iter().all(named);
+        let is_allowed = |header: &String| self.headers.iter().any(|pattern| pattern.matches(header));
+        let matches = self.methods.contains(&request.method) && request.headers.iter().all(is_allowed);
         let mut origins = self
             .origins
             .iter()
@@ -172,39 +172,39 @@ impl Rule {
 }
 
 impl Pattern {
-    /// Returns `None` if the text has more than one `*`.
+    /// Parses a pattern. Returns `None` if the text has more than one `*`.
     fn parse(text: &str) -> Option<Pattern> {
-        let (start, end) = match text.split_once('*') {
-            Some((start, end)) => (start, Some(end.to_owned())),
+        let (prefix, suffix) = match text.split_once('*') {
+            Some((prefix, suffix)) => (prefix, Some(suffix.to_owned())),
             None => (text, None),
         };
         let pattern = Pattern {
-            start: start.to_owned(),
-            end,
+            prefix: prefix.to_owned(),
+            suffix,
         };
         pattern
-            .end
+            .suffix
             .as_ref()
-            .is_none_or(|end| !end.contains('*'))
+            .is_none_or(|suffix| !suffix.contains('*'))
             .then_some(pattern)
     }
 
     fn matches(&self, text: &str) -> bool {
-        match (text.strip_prefix(&self.start), &self.end) {
-            (Some(rest), Some(end)) => rest.ends_with(end),
+        match (text.strip_prefix(&self.prefix), &self.suffix) {
+            (Some(rest), Some(suffix)) => rest.ends_with(suffix),
             (Some(rest), None) => rest.is_empty(),
             (None, _) => false,
         }
     }
 
     fn is_wildcard(&self) -> bool {
-        self.start.is_empty() && self.end.as_ref().is_some_and(String::is_empty)
+        self.prefix.is_empty() && self.suffix.as_ref().is_some_and(String::is_empty)
     }
 }
 
 impl CorsRequest {
     /// Extracts the CORS properties of a request; `None` if it has no `Origin` header.
-    pub(crate) fn of(method: &Method, headers: &HeaderMap) -> Option<CorsRequest> {
+    pub(crate) fn from_request(method: &Method, headers: &HeaderMap) -> Option<CorsRequest> {
         let text = |name: HeaderName| headers.get(name)?.to_str().ok();
         let origin = text(ORIGIN)?.to_owned();
         let names = text(ACCESS_CONTROL_REQUEST_HEADERS).unwrap_or_default().split(',');
@@ -233,9 +233,9 @@ mod tests {
         Rules::parse(document(text).as_bytes()).unwrap().0
     }
 
-    fn rule(origin: &str, method: &str, more: &str) -> String {
+    fn rule(origin: &str, method: &str, extra_elements: &str) -> String {
         format!(
-            "<CORSRule><AllowedOrigin>{origin}</AllowedOrigin><AllowedMethod>{method}</AllowedMethod>{more}</CORSRule>"
+            "<CORSRule><AllowedOrigin>{origin}</AllowedOrigin><AllowedMethod>{method}</AllowedMethod>{extra_elements}</CORSRule>"
         )
     }
 
@@ -273,18 +273,18 @@ mod tests {
 
     #[test]
     fn first_matching_rule_determines_the_headers() {
-        let more =
+        let extra_elements =
             "<AllowedHeader>X-Amz-*</AllowedHeader><MaxAgeSeconds>7</MaxAgeSeconds><ExposeHeader>ETag</ExposeHeader>";
-        let rules = rules(&(rule("https://a", "PUT", more) + &rule("*", "PUT", "") + &rule("*", "GET", "")));
-        let named = rules.allow(&request("https://a", "PUT", &["x-amz-date", "x-amz-acl"]));
-        assert_eq!(header(&named, ACCESS_CONTROL_ALLOW_ORIGIN), Some("https://a"));
-        assert_eq!(header(&named, ACCESS_CONTROL_ALLOW_CREDENTIALS), Some("true"));
+        let rules = rules(&(rule("https://a", "PUT", extra_elements) + &rule("*", "PUT", "") + &rule("*", "GET", "")));
+        let explicit = rules.allow(&request("https://a", "PUT", &["x-amz-date", "x-amz-acl"]));
+        assert_eq!(header(&explicit, ACCESS_CONTROL_ALLOW_ORIGIN), Some("https://a"));
+        assert_eq!(header(&explicit, ACCESS_CONTROL_ALLOW_CREDENTIALS), Some("true"));
         assert_eq!(
-            header(&named, ACCESS_CONTROL_ALLOW_HEADERS),
+            header(&explicit, ACCESS_CONTROL_ALLOW_HEADERS),
             Some("x-amz-date, x-amz-acl")
         );
-        assert_eq!(header(&named, ACCESS_CONTROL_MAX_AGE), Some("7"));
-        assert_eq!(header(&named, ACCESS_CONTROL_EXPOSE_HEADERS), Some("ETag"));
+        assert_eq!(header(&explicit, ACCESS_CONTROL_MAX_AGE), Some("7"));
+        assert_eq!(header(&explicit, ACCESS_CONTROL_EXPOSE_HEADERS), Some("ETag"));
         let wildcard = rules.allow(&request("https://b", "PUT", &[]));
         assert_eq!(header(&wildcard, ACCESS_CONTROL_ALLOW_ORIGIN), Some("*"));
         assert_eq!(header(&wildcard, ACCESS_CONTROL_ALLOW_CREDENTIALS), None);
@@ -315,10 +315,10 @@ mod tests {
             (rule("*", "GET", "").repeat(101), "limit of 100 rules"),
             (rule("*", "GET", "<MaxAgeSeconds>-1</MaxAgeSeconds>"), "negative"),
         ];
-        for (rules, words) in cases {
+        for (rules, expected) in cases {
             let (code, message) = rejected(&rules);
             assert_eq!(code, Code::InvalidRequest, "{message}");
-            assert!(message.contains(words), "{message}");
+            assert!(message.contains(expected), "{message}");
         }
         for rules in [
             "",
@@ -331,10 +331,10 @@ mod tests {
 
     #[test]
     fn stored_document_parses_to_the_same_rules() {
-        let more = "<ID> a&lt;b </ID><AllowedHeader>x-AMZ-a</AllowedHeader><MaxAgeSeconds>0</MaxAgeSeconds>";
-        let (rules, stored) = Rules::parse(document(&rule("", "GET", more)).as_bytes()).unwrap();
-        let (again, same) = Rules::parse(stored.as_bytes()).unwrap();
-        assert_eq!((again, &same), (rules, &stored));
+        let extra_elements = "<ID> a&lt;b </ID><AllowedHeader>x-AMZ-a</AllowedHeader><MaxAgeSeconds>0</MaxAgeSeconds>";
+        let (rules, stored) = Rules::parse(document(&rule("", "GET", extra_elements)).as_bytes()).unwrap();
+        let (reparsed, stored_again) = Rules::parse(stored.as_bytes()).unwrap();
+        assert_eq!((reparsed, &stored_again), (rules, &stored));
         assert!(
             stored.contains("<AllowedHeader>x-AMZ-a</AllowedHeader>") && stored.contains("<ID> a&lt;b </ID>"),
             "{stored}"

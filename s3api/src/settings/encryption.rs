@@ -188,14 +188,14 @@ mod tests {
     #[test]
     fn defaults_round_trip_through_storage_and_xml() {
         let algorithm = "<SSEAlgorithm>aws:kms</SSEAlgorithm>";
-        let sent = [
+        let rules = [
             by_default("<SSEAlgorithm>AES256</SSEAlgorithm>"),
             by_default(&format!("{algorithm}<KMSMasterKeyID>alias/a&amp;b</KMSMasterKeyID>")),
             "<Rule><BlockedEncryptionTypes><EncryptionType>SSE-C</EncryptionType></BlockedEncryptionTypes></Rule>"
                 .into(),
             by_default(algorithm).replace("</Rule>", "<BucketKeyEnabled>true</BucketKeyEnabled></Rule>"),
         ];
-        for rule in sent {
+        for rule in rules {
             let defaults = parse(&rule).unwrap();
             assert_eq!(Defaults::from_stored(&defaults.to_text()), Some(defaults.clone()));
             assert_eq!(Defaults::parse(defaults.document().as_bytes()), Ok(defaults), "{rule}");
@@ -231,8 +231,8 @@ mod tests {
             assert_eq!(method(text).unwrap().key_name(), Some(key));
             assert_eq!(text.parse::<Defaults>().unwrap().to_string(), text);
         }
-        for wrong in ["", "aes256", "aws:kms:", "aws:kmsx", "aws:kms:dsse"] {
-            assert_eq!(method(wrong), Err(InvalidDefaults), "{wrong}");
+        for invalid in ["", "aes256", "aws:kms:", "aws:kmsx", "aws:kms:dsse"] {
+            assert_eq!(method(invalid), Err(InvalidDefaults), "{invalid}");
         }
     }
 }

@@ -1,4 +1,6 @@
 //! Which settings make a bucket public.
+//!
+//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use serde::{Deserialize, Serialize};
 
@@ -47,7 +49,7 @@ pub fn public_through(bucket: &BucketInfo, settings: &Settings) -> Vec<PublicThr
     let rules = settings.rules(bucket);
     let mut grants = bucket.grants.iter();
     let by_grant = grants.any(|grant| grant.key.as_str() == EVERYONE && grant.access != Access::None);
-    let by_policy = matches!(rules.policy, PolicyRule::Known { is_public: true, .. });
+    let by_policy = matches!(rules.policy, PolicyRule::Parsed { is_public: true, .. });
     let by_acl = honors_public_acls(bucket, settings) && rules.acl.as_ref().is_some_and(Acl::is_public);
     // Behind a public policy the website adds nothing, but it would serve the whole bucket once that policy is deleted.
     let by_website = serves_website(settings) && (by_policy || website_scope(bucket, settings) == WebsiteScope::Bucket);

@@ -154,7 +154,7 @@ impl Settings {
 
     /// The access rules. `bucket` must be the bucket that these settings belong to.
     pub(crate) fn rules(&self, bucket: &BucketInfo) -> &Rules {
-        self.parsed.rules.get_or_init(|| Rules::of(self, bucket))
+        self.parsed.rules.get_or_init(|| Rules::from_settings(self, bucket))
     }
 
     /// The lifecycle rules, if they are set and this release can parse them.
@@ -209,12 +209,14 @@ impl PartialEq for Parsed {
 
 impl Eq for Parsed {}
 
-/// Generates IDs for the rules of a document that have none. They depend only on the document and the rule's position, so
-/// sending the document again changes nothing. The document is hashed once, however many rules it has.
+/// Generates IDs for the rules of a document that have none. They depend only on the document and the rule's position,
+/// so sending the document again changes nothing. The document is hashed once, however many rules it has.
 fn rule_ids(document: &[u8]) -> impl Fn(usize) -> String {
-    let hashed = std::cell::LazyCell::new(move || Sha256::new().chain_update(document));
+    let document_hash = std::cell::LazyCell::new(move || Sha256::new().chain_update(document));
     move |position| {
-        let digest = Sha256::clone(&hashed).chain_update(position.to_le_bytes()).finalize();
+        let digest = Sha256::clone(&document_hash)
+            .chain_update(position.to_le_bytes())
+            .finalize();
         hex(digest.first_chunk::<16>().map_or(&[], |start| start))
     }
 }

@@ -43,11 +43,16 @@ impl Usage {
 impl Quota {
     /// Reads the quota from a bucket's settings. A quota from a later release that cannot be parsed counts as
     /// unlimited.
-    pub fn of(settings: &Settings) -> Quota {
+    pub fn from_settings(settings: &Settings) -> Quota {
         let document = settings.get(Setting::Quota);
         document
             .and_then(|document| serde_json::from_str(document).ok())
             .unwrap_or_default()
+    }
+
+    #[doc(hidden)]
+    pub fn of(settings: &Settings) -> Quota {
+        Quota::from_settings(settings)
     }
 
     /// Whether there is no limit.
@@ -61,15 +66,16 @@ impl Quota {
         SettingsChange::from([(Setting::Quota, document)])
     }
 
-    /// Checks that a bucket with the usage `held` may grow by `more`. A limit applies only if its quantity grows, so a
+    /// Checks that a bucket with this `usage` may grow by `increase`. A limit applies only if its quantity grows, so a
     /// write that adds nothing is allowed even above the quota.
-    pub fn admits(&self, held: Usage, more: Usage) -> Result<(), ExceededQuota> {
-        let after = held.plus(more);
-        let is_over = |more: u64, after: u64, limit: Option<u64>| limit.filter(|limit| more > 0 && after > *limit);
-        if let Some(limit) = is_over(more.objects, after.objects, self.objects) {
+    pub fn admits(&self, usage: Usage, increase: Usage) -> Result<(), ExceededQuota> {
+        let after = usage.plus(increase);
+        let is_over =
+            |increase: u64, after: u64, limit: Option<u64>| limit.filter(|limit| increase > 0 && after > *limit);
+        if let Some(limit) = is_over(increase.objects, after.objects, self.objects) {
             return Err(ExceededQuota::Objects(limit));
         }
-        is_over(more.bytes, after.bytes, self.bytes).map_or(Ok(()), |limit| Err(ExceededQuota::Bytes(limit)))
+        is_over(increase.bytes, after.bytes, self.bytes).map_or(Ok(()), |limit| Err(ExceededQuota::Bytes(limit)))
     }
 }
 
@@ -77,7 +83,7 @@ impl Quota {
 mod tests {
     use super::*;
 
-    fn held(objects: u64, bytes: u64) -> Usage {
+    fn usage(objects: u64, bytes: u64) -> Usage {
         Usage { objects, bytes }
     }
 
@@ -87,12 +93,12 @@ mod tests {
             objects: Some(3),
             bytes: Some(100),
         };
-        assert_eq!(quota.admits(held(2, 90), held(1, 10)), Ok(()));
-        assert_eq!(quota.admits(held(3, 90), held(1, 0)), Err(ExceededQuota::Objects(3)));
-        assert_eq!(quota.admits(held(2, 90), held(1, 11)), Err(ExceededQuota::Bytes(100)));
-        assert_eq!(quota.admits(held(2, 90), held(0, 11)), Err(ExceededQuota::Bytes(100)));
-        assert_eq!(quota.admits(held(9, 900), held(0, 0)), Ok(()));
-        assert_eq!(Quota::default().admits(held(9, 900), held(9, u64::MAX)), Ok(()));
+        assert_eq!(quota.admits(usage(2, 90), usage(1, 10)), Ok(()));
+        assert_eq!(quota.admits(usage(3, 90), usage(1, 0)), Err(ExceededQuota::Objects(3)));
+        assert_eq!(quota.admits(usage(2, 90), usage(1, 11)), Err(ExceededQuota::Bytes(100)));
+        assert_eq!(quota.admits(usage(2, 90), usage(0, 11)), Err(ExceededQuota::Bytes(100)));
+        assert_eq!(quota.admits(usage(9, 900), usage(0, 0)), Ok(()));
+        assert_eq!(Quota::default().admits(usage(9, 900), usage(9, u64::MAX)), Ok(()));
     }
 
     #[test]
@@ -102,8 +108,8 @@ mod tests {
             bytes: Some(1 << 40),
         };
         let settings = Settings::default().changed(&quota.change()).unwrap();
-        assert_eq!(Quota::of(&settings), quota);
+        assert_eq!(Quota::from_settings(&settings), quota);
         let none = settings.changed(&Quota::default().change()).unwrap();
-        assert!(none.is_empty() && Quota::of(&none).is_none());
+        assert!(none.is_empty() && Quota::from_settings(&none).is_none());
     }
 }

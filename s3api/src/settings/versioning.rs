@@ -1,14 +1,13 @@
 //! The versioning state and the Object Lock configuration of a bucket.
 
+use super::lifecycle::DAY_MS;
+use super::{Setting, Settings};
 use crate::error::StoreError;
 use crate::http::error::{Code, S3Error};
 use crate::http::xml::schema::{choice, group, int, opaque};
 use crate::http::xml::{self, Element, Schema, Writer};
 use crate::object::Timestamp;
 use crate::object::lock::{Mode, Retention};
-
-use super::lifecycle::DAY_MS;
-use super::{Setting, Settings};
 
 /// The longest default retention, in years.
 pub const RETENTION_MAX_YEARS: u32 = 100;
@@ -138,8 +137,8 @@ impl ObjectLock {
 }
 
 impl DefaultRetention {
-    /// The length of the retention in milliseconds. Years include their share of leap days, rounded up to a whole day, so
-    /// that a retention is never shorter than the same number of calendar years.
+    /// The length of the retention in milliseconds. Years include their share of leap days, rounded up to a whole day,
+    /// so that a retention is never shorter than the same number of calendar years.
     pub fn period_ms(&self) -> u64 {
         let days = match self.period {
             Period::Days(days) => u64::from(days),
@@ -200,8 +199,8 @@ impl Settings {
 
     /// Checks that these settings may be replaced by `next`. A store calls this in the same atomic step as the change.
     ///
-    /// Versioning never returns to [`Versioning::Unversioned`]. Object Lock requires [`Versioning::Enabled`] and is never
-    /// removed. Content addressing never changes, and excludes versioning.
+    /// Versioning never returns to [`Versioning::Unversioned`]. Object Lock requires [`Versioning::Enabled`] and is
+    /// never removed. Content addressing never changes, and excludes versioning.
     pub fn check_transition(&self, next: &Settings) -> Result<(), StoreError> {
         self.check_content_addressing(next)?;
         let invalid = |text: &str| Err(StoreError::InvalidBucketState(text.to_owned()));
@@ -209,7 +208,8 @@ impl Settings {
             return invalid("Versioning cannot be removed from a bucket. Suspend it instead.");
         }
         if let Some(document) = next.get(Setting::ObjectLock) {
-            // Callers other than the S3 server build the document themselves, possibly with a period that is out of range.
+            // Callers other than the S3 server build the document themselves, possibly with a period that is out of
+            // range.
             if self.get(Setting::ObjectLock) != Some(document) {
                 ObjectLock::parse(document.as_bytes())
                     .map_err(|error| StoreError::InvalidRequest(error.message.into()))?;

@@ -66,8 +66,8 @@ pub(crate) struct Rule {
     /// The required key prefix.
     pub(crate) prefix: Option<String>,
     /// The error status on which the rule applies. Without one, the rule applies before the object is read.
-    pub(crate) failure: Option<u16>,
-    pub(crate) place: RedirectTarget,
+    pub(crate) error_status: Option<u16>,
+    pub(crate) target: RedirectTarget,
     pub(crate) key: NewKey,
     /// A redirect status, or `200` or `404` to serve the page at the new key without a redirect.
     pub(crate) status: StatusCode,
@@ -76,9 +76,9 @@ pub(crate) struct Rule {
 /// The host and protocol of a redirect.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RedirectTarget {
-    /// `None` keeps the host of the request.
+    /// The new host; `None` keeps the host of the request.
     pub(crate) host: Option<String>,
-    /// `None` keeps the protocol of the request.
+    /// The new protocol; `None` keeps the protocol of the request.
     pub(crate) protocol: Option<String>,
 }
 
@@ -96,42 +96,42 @@ pub(crate) enum NewKey {
 impl Website {
     /// Parses a stored document.
     pub(crate) fn read(document: &str) -> Result<Website, S3Error> {
-        Website::of(&xml::read(document.as_bytes(), &CONFIGURATION)?)
+        Website::from_xml(&xml::read(document.as_bytes(), &CONFIGURATION)?)
     }
 
     /// Validates the body of a request, and returns the document to store.
     pub(crate) fn accept(document: &[u8]) -> Result<String, S3Error> {
         let configuration = xml::read(document, &CONFIGURATION)?;
-        Website::of(&configuration)?;
+        Website::from_xml(&configuration)?;
         Ok(configuration.to_document())
     }
 
-    fn of(configuration: &Element) -> Result<Website, S3Error> {
+    fn from_xml(configuration: &Element) -> Result<Website, S3Error> {
         let rules = configuration.children("RoutingRules");
         let rules: Vec<&Element> = rules.flat_map(|rules| rules.children("RoutingRule")).collect();
         let value = |parent, name| configuration.child(parent)?.text(name).map(str::to_owned);
         let (index, error) = (value("IndexDocument", "Suffix"), value("ErrorDocument", "Key"));
-        let Some(all) = configuration.child("RedirectAllRequestsTo") else {
+        let Some(redirect_all) = configuration.child("RedirectAllRequestsTo") else {
             let index = index.ok_or_else(|| {
                 let text = "A value for IndexDocument Suffix must be provided if RedirectAllRequestsTo is empty";
                 S3Error::argument("IndexDocument", "null", text)
             })?;
-            return Pages::of(index, error, rules).map(Website::Serve);
+            return Pages::from_xml(index, error, rules).map(Website::Serve);
         };
         if index.is_some() || error.is_some() || !rules.is_empty() {
             return Err(invalid(
                 "RedirectAllRequestsTo cannot be provided in conjunction with other Routing Rules.",
             ));
         }
-        if all.text("HostName") == Some("") {
+        if redirect_all.text("HostName") == Some("") {
             return Err(invalid("Valid HostName required in RedirectAllRequestsTo"));
         }
-        place(all).map(Website::RedirectAll)
+        parse_target(redirect_all).map(Website::RedirectAll)
     }
 }
 
 impl Pages {
-    fn of(index: String, error: Option<String>, rules: Vec<&Element>) -> Result<Pages, S3Error> {
+    fn from_xml(index: String, error: Option<String>, rules: Vec<&Element>) -> Result<Pages, S3Error> {
         if index.is_empty() || index.contains('/') {
             let text = "The IndexDocument Suffix is not well formed";
             return Err(S3Error::argument("IndexDocument", &index, text));
@@ -149,7 +149,7 @@ impl Pages {
                 rules.len()
             )));
         }
-        let rules: Result<Vec<Rule>, S3Error> = rules.into_iter().map(Rule::of).collect();
+        let rules: Result<Vec<Rule>, S3Error> = rules.into_iter().map(Rule::from_xml).collect();
         Ok(Pages {
             index,
             error,
@@ -159,9 +159,9 @@ impl Pages {
 }
 
 impl Rule {
-    fn of(rule: &Element) -> Result<Rule, S3Error> {
+    fn from_xml(rule: &Element) -> Result<Rule, S3Error> {
         let condition = |name| rule.child("Condition")?.text(name);
-        let failure = condition("HttpErrorCodeReturnedEquals").map(|code| {
+        let error_status = condition("HttpErrorCodeReturnedEquals").map(|code| {
             let number = code.parse().ok().filter(|number| (400..600).contains(number));
             let text = format!("The provided HTTP error code ({code}) is not valid. Valid codes are 4XX or 5XX.");
             number.ok_or_else(|| invalid(text))
@@ -179,18 +179,18 @@ impl Rule {
         };
         let rule = Rule {
             prefix: condition("KeyPrefixEquals").map(str::to_owned),
-            failure: failure.transpose()?,
-            place: place(redirect)?,
+            error_status: error_status.transpose()?,
+            target: parse_target(redirect)?,
             key,
-            status: status(redirect.text("HttpRedirectCode"))?,
+            status: parse_status(redirect.text("HttpRedirectCode"))?,
         };
-        let leads_nowhere = rule.place == RedirectTarget::default() && rule.key == NewKey::Same;
-        if leads_nowhere {
+        let has_no_effect = rule.target == RedirectTarget::default() && rule.key == NewKey::Same;
+        if has_no_effect {
             let text =
                 "Redirect must contain at least one of Protocol, HostName, ReplaceKeyPrefixWith and ReplaceKeyWith";
             return Err(S3Error::with(Code::MalformedXML, text));
         }
-        if !rule.status.is_redirection() && rule.place != RedirectTarget::default() {
+        if !rule.status.is_redirection() && rule.target != RedirectTarget::default() {
             return Err(invalid(
                 "HostName and Protocol cannot be provided with the HTTP redirect codes 200 and 404, which serve a page of this website.",
             ));
@@ -199,7 +199,7 @@ impl Rule {
     }
 }
 
-fn place(redirect: &Element) -> Result<RedirectTarget, S3Error> {
+fn parse_target(redirect: &Element) -> Result<RedirectTarget, S3Error> {
     let protocol = redirect.text("Protocol").map(str::to_owned);
     if protocol
         .as_ref()
@@ -217,7 +217,7 @@ fn place(redirect: &Element) -> Result<RedirectTarget, S3Error> {
 }
 
 /// Parses `HttpRedirectCode`. `200` and `404` are extensions: AWS accepts only redirects.
-fn status(code: Option<&str>) -> Result<StatusCode, S3Error> {
+fn parse_status(code: Option<&str>) -> Result<StatusCode, S3Error> {
     let Some(code) = code else {
         return Ok(StatusCode::MOVED_PERMANENTLY);
     };
@@ -251,13 +251,13 @@ mod tests {
         format!("<RoutingRule>{content}</RoutingRule>")
     }
 
-    fn with(rules: &str) -> Result<Website, (Code, String)> {
+    fn read_rules(rules: &str) -> Result<Website, (Code, String)> {
         read(&format!("{INDEX}<RoutingRules>{rules}</RoutingRules>"))
     }
 
     #[test]
     fn routing_rules_and_redirect_all_are_parsed() {
-        let Ok(Website::Serve(pages)) = with(&rule(
+        let Ok(Website::Serve(pages)) = read_rules(&rule(
             "<Condition><KeyPrefixEquals>a/</KeyPrefixEquals><HttpErrorCodeReturnedEquals>404</HttpErrorCodeReturnedEquals>\
              </Condition><Redirect><ReplaceKeyWith>b</ReplaceKeyWith><HttpRedirectCode>302</HttpRedirectCode></Redirect>",
         )) else {
@@ -266,41 +266,45 @@ mod tests {
         assert_eq!((pages.index.as_str(), pages.error), ("index.html", None));
         let rule = Rule {
             prefix: Some("a/".to_owned()),
-            failure: Some(404),
-            place: RedirectTarget::default(),
+            error_status: Some(404),
+            target: RedirectTarget::default(),
             key: NewKey::Whole("b".to_owned()),
             status: StatusCode::FOUND,
         };
         assert_eq!(pages.rules, [rule]);
-        let all =
+        let redirect_all =
             "<RedirectAllRequestsTo><HostName>example.org</HostName><Protocol>https</Protocol></RedirectAllRequestsTo>";
-        let place = RedirectTarget {
+        let target = RedirectTarget {
             host: Some("example.org".to_owned()),
             protocol: Some("https".to_owned()),
         };
-        assert_eq!(read(all), Ok(Website::RedirectAll(place)));
+        assert_eq!(read(redirect_all), Ok(Website::RedirectAll(target)));
     }
 
     #[test]
     fn invalid_configurations_are_rejected_with_the_messages_of_aws() {
-        let all = "<RedirectAllRequestsTo><HostName>example.org</HostName></RedirectAllRequestsTo>";
-        let redirect = |content: &str| with(&rule(&format!("<Redirect>{content}</Redirect>")));
-        let to = "<Redirect><HostName>a</HostName></Redirect>";
-        let on = |code: &str| {
+        let redirect_all = "<RedirectAllRequestsTo><HostName>example.org</HostName></RedirectAllRequestsTo>";
+        let redirect = |content: &str| read_rules(&rule(&format!("<Redirect>{content}</Redirect>")));
+        let to_host = "<Redirect><HostName>a</HostName></Redirect>";
+        let on_error = |code: &str| {
             let code = format!("<HttpErrorCodeReturnedEquals>{code}</HttpErrorCodeReturnedEquals>");
-            with(&rule(&format!("<Condition>{code}</Condition>{to}")))
+            read_rules(&rule(&format!("<Condition>{code}</Condition>{to_host}")))
         };
-        let many = rule(to).repeat(51);
+        let many = rule(to_host).repeat(51);
         for (result, code, expected) in [
             (read(""), Code::InvalidArgument, "must be provided"),
-            (read(&format!("{INDEX}{all}")), Code::InvalidRequest, "in conjunction"),
+            (
+                read(&format!("{INDEX}{redirect_all}")),
+                Code::InvalidRequest,
+                "in conjunction",
+            ),
             (
                 read(&INDEX.replace("index", "a/index")),
                 Code::InvalidArgument,
                 "not well formed",
             ),
-            (with(&many), Code::InvalidRequest, "51 routing rules provided"),
-            (with(&rule("")), Code::MalformedXML, ""),
+            (read_rules(&many), Code::InvalidRequest, "51 routing rules provided"),
+            (read_rules(&rule("")), Code::MalformedXML, ""),
             (redirect(""), Code::MalformedXML, "at least one"),
             (
                 redirect("<Protocol>ftp</Protocol>"),
@@ -322,11 +326,11 @@ mod tests {
                 Code::InvalidRequest,
                 "not both",
             ),
-            (on("302"), Code::InvalidRequest, "(302) is not valid"),
+            (on_error("302"), Code::InvalidRequest, "(302) is not valid"),
         ] {
-            let (found, message) = result.unwrap_err();
-            assert!(found == code && message.contains(expected), "{found:?}: {message}");
+            let (actual, message) = result.unwrap_err();
+            assert!(actual == code && message.contains(expected), "{actual:?}: {message}");
         }
-        assert!(with(&rule(to).repeat(50)).is_ok());
+        assert!(read_rules(&rule(to_host).repeat(50)).is_ok());
     }
 }

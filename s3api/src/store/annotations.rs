@@ -3,6 +3,8 @@
 //! Annotations belong to one write of the object, so overwriting or deleting the object removes them. A copy inherits
 //! them unless the request excludes them. If the object is encrypted, each annotation is encrypted under a separate
 //! key.
+//!
+//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -10,7 +12,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::scan::Page;
-use super::{ObjectReader, read_whole};
+use super::{ObjectReader, read_as_body};
 use crate::body::Body;
 use crate::checksum::Algorithm;
 use crate::encryption::{KeyRing, Seal, UnsealError};
@@ -153,18 +155,18 @@ impl AnnotationScan {
 ///
 /// A store calls this with the metadata of the object, before it reads the first chunk of the text.
 pub async fn seal(ring: &impl KeyRing, object: &Metadata, text: Body) -> Result<(Metadata, Body), StoreError> {
-    let Some(Seal { method, .. }) = Seal::of(object).map_err(encryption_error)? else {
+    let Some(Seal { method, .. }) = Seal::from_metadata(object).map_err(encryption_error)? else {
         return Ok((Metadata::default(), text));
     };
     let Some(name) = method.key_name() else {
-        let why = "Objects that are encrypted with customer-provided keys (SSE-C) cannot have annotations.";
-        return Err(StoreError::InvalidRequest(why.to_owned()));
+        let message = "Objects that are encrypted with customer-provided keys (SSE-C) cannot have annotations.";
+        return Err(StoreError::InvalidRequest(message.to_owned()));
     };
-    let wrapping = ring.cluster_key(name, None).await?;
-    let wrapping = wrapping.ok_or_else(|| encryption_error(UnsealError::NoSuchKey(name.to_owned())))?;
-    let (seal, key) = Seal::with_scheme(ring, ring.scheme().await, method, &wrapping);
+    let wrapping_key = ring.cluster_key(name, None).await?;
+    let wrapping_key = wrapping_key.ok_or_else(|| encryption_error(UnsealError::NoSuchKey(name.to_owned())))?;
+    let (seal, key) = Seal::with_scheme(ring, ring.scheme().await, method, &wrapping_key);
     let metadata = Metadata {
-        beside: seal.to_beside(),
+        beside: seal.to_internal_metadata(),
         ..Metadata::default()
     };
     Ok((metadata, text.encrypted(Some(&key))))
@@ -172,7 +174,7 @@ pub async fn seal(ring: &impl KeyRing, object: &Metadata, text: Body) -> Result<
 
 /// Unlocks the reader of an encrypted annotation, so that it returns plaintext.
 pub async fn unlock(ring: &impl KeyRing, text: &mut impl ObjectReader) -> Result<(), StoreError> {
-    if let Some(seal) = Seal::of(&text.info().metadata).map_err(encryption_error)? {
+    if let Some(seal) = Seal::from_metadata(&text.info().metadata).map_err(encryption_error)? {
         text.try_unlock(seal.open(ring, None).await.map_err(encryption_error)?)?;
     }
     Ok(())
@@ -180,15 +182,18 @@ pub async fn unlock(ring: &impl KeyRing, text: &mut impl ObjectReader) -> Result
 
 /// Prepares an annotation for a copy of its object: decrypts the text, then applies [`seal`] with the metadata of the
 /// copy. `checksum` is the checksum algorithm that was requested for the copy.
-pub async fn copied(
+pub async fn prepare_copy(
     ring: &impl KeyRing,
     mut text: impl ObjectReader,
     copy: &Metadata,
     checksum: Option<Algorithm>,
 ) -> Result<(Metadata, Body), StoreError> {
     unlock(ring, &mut text).await?;
-    seal(ring, copy, read_whole(text, checksum)).await
+    seal(ring, copy, read_as_body(text, checksum)).await
 }
+
+#[doc(hidden)]
+pub use prepare_copy as copied;
 
 fn encryption_error(error: UnsealError) -> StoreError {
     match error {

@@ -14,7 +14,7 @@ use crate::body::Body;
 use crate::bucket::{AccessKey, BucketInfo, BucketName, Credential, Delegation};
 use crate::encryption::{CustomerKey, KeyRing};
 use crate::error::StoreError;
-use crate::object::{BesideChange, Metadata, ObjectInfo, ObjectKey};
+use crate::object::{InternalMetadataChange, Metadata, ObjectInfo, ObjectKey};
 use crate::object::{condition::WriteCondition, lock::Bypass, lock::LockChange, version::VersionId};
 use crate::reads::{Guarantee, Observed};
 use crate::settings::{Settings, SettingsChange, consistency::ContentAddressing};
@@ -120,14 +120,14 @@ pub trait ObjectStore: KeyRing + 'static {
         )))
     }
 
-    /// Changes an object's attached metadata ([`Metadata::beside`]), such as its tags or ACL. Its content, ETag and
+    /// Changes an object's internal metadata ([`Metadata::beside`]), such as its tags or ACL. Its content, ETag and
     /// modification time do not change.
     fn change_beside(
         &self,
         _origin: &Origin,
         _bucket: &BucketInfo,
         _key: &ObjectKey,
-        _change: BesideChange,
+        _change: InternalMetadataChange,
     ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send {
         ready(Err(StoreError::Unavailable(
             "this store does not support changing object metadata".to_owned(),
@@ -226,7 +226,7 @@ pub trait ObjectStore: KeyRing + 'static {
         self.head_object(bucket, key)
     }
 
-    /// Like [`get_object`](Self::get_object), in a bucket that allows local reads.
+    /// Like [`get_object`](Self::get_object), in a bucket that allows [local reads](crate::reads).
     fn get_object_with(
         &self,
         bucket: &BucketInfo,
@@ -260,7 +260,7 @@ pub trait ObjectStore: KeyRing + 'static {
     /// Writes an object with the content of `source`. The caller has evaluated the source conditions on that version.
     ///
     /// A store may reuse the stored data, in which case the copy has the ETag and parts of the source. If it rewrites
-    /// the content instead (see [`read_whole`](super::read_whole)), the copy has the ETag of a single-part object.
+    /// the content instead (see [`read_as_body`](super::read_as_body)), the copy has the ETag of a single-part object.
     fn copy_object(
         &self,
         origin: &Origin,
@@ -291,7 +291,7 @@ pub trait ObjectStore: KeyRing + 'static {
     }
 
     /// Stores a part, replacing one of the same number. Prepare the body with
-    /// [`multipart::admit_part`](crate::store::multipart::admit_part) and
+    /// [`multipart::prepare_part`](crate::store::multipart::prepare_part) and
     /// [`multipart::encrypt_part`](crate::store::multipart::encrypt_part).
     fn put_part(
         &self,
@@ -436,7 +436,7 @@ pub trait ObjectStore: KeyRing + 'static {
         origin: &Origin,
         bucket: &BucketInfo,
         object: ObjectVersion<'_>,
-        change: BesideChange,
+        change: InternalMetadataChange,
     ) -> impl Future<Output = Result<ObjectInfo, StoreError>> + Send {
         if_null(object, || self.change_beside(origin, bucket, object.key, change))
     }

@@ -1,7 +1,9 @@
 //! The interface between the K2V API and the store that keeps its items.
 //!
-//! An item is a set of concurrent values under a partition key and a sort key. Causality tokens and seen markers are
-//! opaque text that only the store interprets.
+//! K2V is the key-value API of Garage (see `docs/use/k2v.md`). An *item* is a set of concurrent values under a
+//! partition key and a sort key. A *causality token* identifies the values that a read returned, so that a write can
+//! replace exactly those. A *seen marker* identifies the state of a range that a poll returned. Both are opaque text
+//! that only the store interprets.
 
 use std::time::Duration;
 
@@ -93,7 +95,7 @@ pub struct PartitionCounts {
     pub conflicts: u64,
     /// The number of distinct live values.
     pub values: u64,
-    /// Their total length.
+    /// The total length of the distinct live values.
     pub bytes: u64,
 }
 

@@ -324,19 +324,19 @@ mod tests {
             scans += 1;
             let scan = UploadScan { prefix, from, limit };
             let id = UploadId(String::new());
-            let mut found: Vec<Key> = keys
+            let mut rows: Vec<Key> = keys
                 .iter()
                 .filter(|key| scan.matches(key, &id))
                 .map(|key| Key((*key).to_owned()))
                 .collect();
-            let more = found.len() > limit.min(scan_limit);
-            found.truncate(limit.min(scan_limit));
-            let resume = found
+            let has_more = rows.len() > limit.min(scan_limit);
+            rows.truncate(limit.min(scan_limit));
+            let resume = rows
                 .last()
-                .filter(|_| more)
+                .filter(|_| has_more)
                 .map(|last| UploadBound::Key(Bound::Excluded(last.0.clone())));
-            found.retain(|key| !DELETED.contains(&key.0.as_str()));
-            builder.add_page(Page { entries: found, resume });
+            rows.retain(|key| !DELETED.contains(&key.0.as_str()));
+            builder.add_page(Page { entries: rows, resume });
         }
         let listing = builder.finish();
         let names = listing.entries.iter().map(|entry| entry.name().to_owned()).collect();
@@ -424,12 +424,12 @@ mod tests {
         rows.sort_unstable();
         for delimiter in ["", "/"] {
             for limit in 1..10 {
-                let (wanted, more, _) = list(&KEYS, query("", delimiter, None, limit), 1000);
+                let (expected, expected_truncated, _) = list(&KEYS, query("", delimiter, None, limit), 1000);
                 for scan_limit in 1..5 {
-                    let (found, truncated, _) = list(&rows, query("", delimiter, None, limit), scan_limit);
+                    let (actual, truncated, _) = list(&rows, query("", delimiter, None, limit), scan_limit);
                     assert_eq!(
-                        (&found, truncated),
-                        (&wanted, more),
+                        (&actual, truncated),
+                        (&expected, expected_truncated),
                         "{delimiter:?} {limit} {scan_limit}"
                     );
                 }

@@ -36,5 +36,8 @@ pub mod versions;
 
 pub use crate::body::ByteStream;
 pub use interface::ObjectStore;
-pub use reader::{ObjectReader, read_whole};
+pub use reader::{ObjectReader, read_as_body};
 pub use requests::{CompleteUpload, CopyObject, NewUpload, Origin, PartPage, PartTarget, PutObject, Rest};
+
+#[doc(hidden)]
+pub use read_as_body as read_whole;

@@ -1,6 +1,6 @@
 //! Multipart uploads: the validation and the ETag and checksum computations that all stores share.
 //!
-//! A store keeps an [`UploadInfo`] for each upload and a [`PartInfo`] for each part. [`admit_part`] prepares the body
+//! A store keeps an [`UploadInfo`] for each upload and a [`PartInfo`] for each part. [`prepare_part`] prepares the body
 //! of a part, [`PartInfo::new`] describes the received part, and [`assemble`] validates a completion and describes its
 //! object.
 
@@ -15,6 +15,9 @@ use crate::error::StoreError;
 use crate::object::{Etag, Metadata, OBJECT_MAX_BYTES, ObjectPart, Timestamp};
 
 pub use crate::object::PART_MIN_BYTES;
+
+#[doc(hidden)]
+pub use self::{check_completion as admit_completion, prepare_part as admit_part};
 
 /// The largest part number; the smallest is 1.
 pub const PART_NUMBER_MAX: u16 = 10_000;
@@ -81,17 +84,17 @@ pub struct Assembly {
 /// Makes a part's body compute the upload's checksum algorithm. Fails if the part specifies a different one.
 ///
 /// Call this before reading the first chunk.
-pub fn admit_part(upload: &UploadInfo, body: &mut Body) -> Result<(), StoreError> {
+pub fn prepare_part(upload: &UploadInfo, body: &mut Body) -> Result<(), StoreError> {
     let Some((expected, _)) = upload.checksum else {
         // An upload without a checksum algorithm uses the default of S3.
         body.also_compute(Algorithm::Crc64Nvme);
         return Ok(());
     };
-    match body.announced_algorithm() {
-        Some(named) if named != expected => Err(StoreError::InvalidRequest(format!(
+    match body.declared_algorithm() {
+        Some(declared) if declared != expected => Err(StoreError::InvalidRequest(format!(
             "Checksum Type mismatch occurred, expected checksum Type: {}, actual checksum Type: {}",
             expected.name().to_lowercase(),
-            named.name().to_lowercase()
+            declared.name().to_lowercase()
         ))),
         Some(_) | None => {
             body.also_compute(expected);
@@ -117,17 +120,17 @@ pub fn assemble<'a>(
     let (algorithm, kind) = upload
         .checksum
         .unwrap_or((Algorithm::Crc64Nvme, ChecksumKind::FullObject));
-    if completion.kind.is_some_and(|named| named != kind) {
+    if completion.kind.is_some_and(|declared| declared != kind) {
         let text = format!("The upload was created with the checksum type {}", kind.name());
         return Err(StoreError::InvalidRequest(text));
     }
     let mut parts = Vec::with_capacity(completion.parts.len());
-    for named in &completion.parts {
-        parts.push(find_matching_part(named, &stored)?);
+    for declared in &completion.parts {
+        parts.push(find_matching_part(declared, &stored)?);
     }
     check_sizes(&parts, part_min_bytes)?;
     let size = total_size(&parts)?;
-    if completion.size.is_some_and(|named| named != size) {
+    if completion.size.is_some_and(|declared| declared != size) {
         return Err(StoreError::InvalidRequest(format!(
             "The total size of the parts, {size} bytes, does not match x-amz-mp-object-size"
         )));
@@ -135,7 +138,7 @@ pub fn assemble<'a>(
     let checksum = object_checksum(algorithm, kind, &parts);
     if completion
         .checksum
-        .is_some_and(|named| Some(named) != checksum.map(|checksum| checksum.value))
+        .is_some_and(|declared| Some(declared) != checksum.map(|checksum| checksum.value))
     {
         return Err(StoreError::BadDigest);
     }
@@ -176,16 +179,20 @@ impl PartInfo {
 }
 
 fn find_matching_part<'a>(
-    named: &NamedPart,
+    declared: &NamedPart,
     stored: impl Fn(u16) -> Option<&'a PartInfo>,
 ) -> Result<&'a PartInfo, StoreError> {
-    let wrong = StoreError::InvalidPart { number: named.number };
-    let part = stored(named.number).ok_or(wrong.clone())?;
-    let same_checksum = named.checksum.is_none_or(|checksum| part.checksums.contains(&checksum));
-    if part.etag == named.etag && same_checksum {
+    let invalid_part = StoreError::InvalidPart {
+        number: declared.number,
+    };
+    let part = stored(declared.number).ok_or(invalid_part.clone())?;
+    let same_checksum = declared
+        .checksum
+        .is_none_or(|checksum| part.checksums.contains(&checksum));
+    if part.etag == declared.etag && same_checksum {
         Ok(part)
     } else {
-        Err(wrong)
+        Err(invalid_part)
     }
 }
 
@@ -231,7 +238,7 @@ fn object_checksum(algorithm: Algorithm, kind: ChecksumKind, parts: &[&PartInfo]
         ChecksumKind::FullObject => {
             let ((first, _), rest) = checksums.split_first()?;
             rest.iter()
-                .try_fold(*first, |sum, (next, len)| sum.combine(*next, *len))?
+                .try_fold(*first, |combined, (next, len)| combined.combine(*next, *len))?
         }
         ChecksumKind::Composite => {
             let mut hasher = algorithm.hasher();
@@ -256,7 +263,7 @@ fn describe(algorithm: Algorithm, parts: &[&PartInfo]) -> Vec<ObjectPart> {
 /// Makes a part's body encrypt itself if the upload is encrypted. `id` must be unique among all part writes. The store
 /// persists it, and passes it to [`Stream::Part`] to read the part.
 ///
-/// As with [`admit_part`], call this before reading the first chunk.
+/// As with [`prepare_part`], call this before reading the first chunk.
 pub async fn encrypt_part(
     ring: &impl KeyRing,
     upload: &Metadata,
@@ -264,16 +271,16 @@ pub async fn encrypt_part(
     body: &mut Body,
 ) -> Result<(), StoreError> {
     let customer = body.customer_key.take();
-    let opened = async {
-        match (Seal::of(upload)?, customer) {
+    let unsealed = async {
+        match (Seal::from_metadata(upload)?, customer) {
             (Some(seal), customer) => Ok(Some((seal.open(ring, customer.as_ref()).await?, seal))),
             (None, Some(_)) => Err(UnsealError::NotApplicable),
             (None, None) => Ok(None),
         }
     };
-    let opened = opened.await.map_err(encryption_error)?;
-    if let Some((key, seal)) = opened {
-        body.encryption = Some(Box::new(Encryption::of(
+    let unsealed = unsealed.await.map_err(encryption_error)?;
+    if let Some((key, seal)) = unsealed {
+        body.encryption = Some(Box::new(Encryption::new(
             &key,
             Stream::Part(id),
             seal.response_headers(),
@@ -289,7 +296,7 @@ pub async fn open_upload(
     upload: &Metadata,
     customer: Option<&CustomerKey>,
 ) -> Result<Option<BodyKey>, StoreError> {
-    let Some(seal) = Seal::of(upload).map_err(encryption_error)? else {
+    let Some(seal) = Seal::from_metadata(upload).map_err(encryption_error)? else {
         return Ok(None);
     };
     match seal.open(ring, customer).await {
@@ -304,8 +311,8 @@ pub async fn open_upload(
 ///
 /// [`Scheme::Gcm`] does not store the MD5 of a customer key, so the store must also verify the key itself with
 /// [`open_upload`].
-pub fn admit_completion(upload: &Metadata, has_checksum: bool, completion: &Completion) -> Result<(), StoreError> {
-    let seal = Seal::of(upload).map_err(encryption_error)?;
+pub fn check_completion(upload: &Metadata, has_checksum: bool, completion: &Completion) -> Result<(), StoreError> {
+    let seal = Seal::from_metadata(upload).map_err(encryption_error)?;
     let has_md5 = seal.as_ref().is_some_and(|seal| seal.scheme() == Scheme::Ctr);
     let error = match (seal.map(|seal| seal.method), &completion.customer_md5) {
         (Some(Method::Customer { md5 }), Some(sent)) => (has_md5 && md5 != *sent).then_some(UnsealError::OtherKey),
@@ -353,19 +360,19 @@ mod tests {
 
     async fn part(upload: &UploadInfo, number: u16, bytes: &[u8]) -> PartInfo {
         let mut body = Body::from_bytes(bytes.to_vec());
-        admit_part(upload, &mut body).unwrap();
+        prepare_part(upload, &mut body).unwrap();
         let (_, digests) = body.collect(u64::MAX).await.unwrap();
         PartInfo::new(number, Timestamp::from_ms(0), &digests)
     }
 
     fn completion_of(parts: &[PartInfo]) -> Completion {
-        let named = |part: &PartInfo| NamedPart {
+        let to_named = |part: &PartInfo| NamedPart {
             number: part.number,
             etag: part.etag.clone(),
             checksum: None,
         };
         Completion {
-            parts: parts.iter().map(named).collect(),
+            parts: parts.iter().map(to_named).collect(),
             ..Completion::default()
         }
     }
@@ -380,13 +387,13 @@ mod tests {
     async fn full_object_checksum_equals_the_checksum_of_the_content() {
         let first = vec![7_u8; 5 << 20];
         let last = b"tail".to_vec();
-        let whole = [first.clone(), last.clone()].concat();
+        let content = [first.clone(), last.clone()].concat();
         for algorithm in [Algorithm::Crc32, Algorithm::Crc32c, Algorithm::Crc64Nvme] {
             let upload = upload(Some((algorithm, ChecksumKind::FullObject)));
             let parts = [part(&upload, 2, &first).await, part(&upload, 9, &last).await];
             let assembly = try_assemble(&upload, &parts, &completion_of(&parts)).unwrap();
-            assert_eq!(assembly.checksum.unwrap().value, Checksum::of(algorithm, &whole));
-            assert_eq!(assembly.size, whole.len() as u64);
+            assert_eq!(assembly.checksum.unwrap().value, Checksum::of(algorithm, &content));
+            assert_eq!(assembly.size, content.len() as u64);
             assert_eq!(assembly.parts.len(), 2);
             assert!(assembly.etag.as_str().ends_with("-2"), "{}", assembly.etag);
         }
@@ -420,8 +427,8 @@ mod tests {
     async fn each_invalid_completion_has_its_specific_error() {
         let upload = upload(None);
         let stored = [part(&upload, 1, b"small").await, part(&upload, 2, b"last").await];
-        let good = completion_of(&stored[1..]);
-        assert!(try_assemble(&upload, &stored, &good).is_ok());
+        let valid = completion_of(&stored[1..]);
+        assert!(try_assemble(&upload, &stored, &valid).is_ok());
         let both = completion_of(&stored);
         let small = StoreError::EntityTooSmall { number: 1, size: 5 };
         assert_eq!(try_assemble(&upload, &stored, &both), Err(small.clone()));
@@ -437,42 +444,45 @@ mod tests {
             try_assemble(&upload, &stored, &reversed),
             Err(StoreError::InvalidPartOrder)
         );
-        let mut renamed = good.clone();
+        let mut renamed = valid.clone();
         renamed.parts[0].etag = Etag::parse("other");
         assert_eq!(
             try_assemble(&upload, &stored, &renamed),
             Err(StoreError::InvalidPart { number: 2 })
         );
-        let mut missing = good.clone();
+        let mut missing = valid.clone();
         missing.parts[0].number = 3;
         assert_eq!(
             try_assemble(&upload, &stored, &missing),
             Err(StoreError::InvalidPart { number: 3 })
         );
-        let wrong = Some(Checksum::of(Algorithm::Crc64Nvme, b"other"));
-        let other_sum = Completion {
-            checksum: wrong,
-            ..good.clone()
+        let wrong_checksum = Some(Checksum::of(Algorithm::Crc64Nvme, b"other"));
+        let other_checksum = Completion {
+            checksum: wrong_checksum,
+            ..valid.clone()
         };
-        assert_eq!(try_assemble(&upload, &stored, &other_sum), Err(StoreError::BadDigest));
-        let other_size = Completion { size: Some(5), ..good };
+        assert_eq!(
+            try_assemble(&upload, &stored, &other_checksum),
+            Err(StoreError::BadDigest)
+        );
+        let other_size = Completion { size: Some(5), ..valid };
         assert!(matches!(
             try_assemble(&upload, &stored, &other_size),
             Err(StoreError::InvalidRequest(_))
         ));
-        let nothing = try_assemble(&upload, &stored, &Completion::default());
-        assert!(matches!(nothing, Err(StoreError::InvalidRequest(_))));
+        let no_parts = try_assemble(&upload, &stored, &Completion::default());
+        assert!(matches!(no_parts, Err(StoreError::InvalidRequest(_))));
     }
 
     #[test]
     fn part_must_use_the_checksum_algorithm_of_its_upload() {
         let upload = upload(Some((Algorithm::Sha1, ChecksumKind::Composite)));
-        let mut other = Body::from_bytes("").asking_for(Some(Algorithm::Crc32));
+        let mut other = Body::from_bytes("").with_checksum_algorithm(Some(Algorithm::Crc32));
         assert!(matches!(
-            admit_part(&upload, &mut other),
+            prepare_part(&upload, &mut other),
             Err(StoreError::InvalidRequest(_))
         ));
-        let mut same = Body::from_bytes("").asking_for(Some(Algorithm::Sha1));
-        assert_eq!(admit_part(&upload, &mut same), Ok(()));
+        let mut same = Body::from_bytes("").with_checksum_algorithm(Some(Algorithm::Sha1));
+        assert_eq!(prepare_part(&upload, &mut same), Ok(()));
     }
 }

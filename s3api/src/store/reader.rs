@@ -29,8 +29,8 @@ pub trait ObjectReader: Send + Sync + 'static {
 
 /// Streams an entire object as a body, for a copy that cannot reuse the stored data. The body computes `checksum`, or
 /// else the checksum algorithm of the source.
-pub fn read_whole(source: impl ObjectReader, checksum: Option<Algorithm>) -> Body {
+pub fn read_as_body(source: impl ObjectReader, checksum: Option<Algorithm>) -> Body {
     let algorithm = checksum.or_else(|| source.info().checksum.map(|checksum| checksum.value.algorithm()));
     let size = source.info().size;
-    Body::from_stream(source.read(0..size), size).asking_for(algorithm)
+    Body::from_stream(source.read(0..size), size).with_checksum_algorithm(algorithm)
 }

@@ -1,4 +1,6 @@
 //! Searches: scans of objects with a [filter](crate::query).
+//!
+//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use std::ops::Bound;
 

@@ -38,8 +38,8 @@ pub struct DeleteObject {
     /// delete marker, even if the key does not exist. While versioning is suspended, that marker replaces the null
     /// version.
     pub version: Option<VersionId>,
-    /// Evaluated on the addressed version: the one with the ID, or else the current one. A delete marker counts as
-    /// missing.
+    /// The precondition, which is evaluated on the addressed version: the one with the ID, or else the current one. A
+    /// delete marker counts as missing.
     pub condition: WriteCondition,
     /// The retention that the request overrides.
     pub bypass: Bypass,
@@ -201,7 +201,7 @@ pub(super) async fn delete_null<S: ObjectStore + ?Sized>(
     })
 }
 
-/// The null version is already current, so only the condition has an effect.
+/// Restores the null version. It is already current, so only the condition has an effect.
 pub(super) async fn restore_null<S: ObjectStore + ?Sized>(
     store: &S,
     bucket: &BucketInfo,

@@ -14,7 +14,7 @@ fn put(body: impl Into<Vec<u8>>) -> Request {
     Request::new("PUT", "/bucket/key").body(body)
 }
 
-fn large() -> Vec<u8> {
+fn large_body() -> Vec<u8> {
     (0..300_000_u32).flat_map(|n| n.to_le_bytes()).collect()
 }
 
@@ -26,7 +26,7 @@ async fn assert_nothing_stored(server: &Server) {
 #[tokio::test]
 async fn every_body_encoding_stores_the_same_bytes() {
     let server = Server::start().await;
-    let body = large();
+    let body = large_body();
     let crc = Checksum::of(Algorithm::Crc32, &body).to_base64();
     let sha = Checksum::of(Algorithm::Sha256, &body).to_base64();
     let trailer = Some(("x-amz-checksum-crc32", crc.as_str()));
@@ -49,15 +49,15 @@ async fn every_body_encoding_stores_the_same_bytes() {
     for (index, request) in requests.into_iter().enumerate() {
         let response = request.send(&server).await;
         assert_eq!(response.status, 200, "{index}: {}", response.text());
-        let got = server.get("/bucket/key").await;
-        assert_eq!(got.body.len(), body.len(), "{index}");
-        assert!(got.body == body, "{index}");
-        assert_eq!(got.header("content-encoding"), None, "{index}");
+        let stored = server.get("/bucket/key").await;
+        assert_eq!(stored.body.len(), body.len(), "{index}");
+        assert!(stored.body == body, "{index}");
+        assert_eq!(stored.header("content-encoding"), None, "{index}");
         server.delete("/bucket/key").await.expect(204, "");
     }
-    for coding in [SIGNED, UNSIGNED_TRAILER] {
+    for encoding in [SIGNED, UNSIGNED_TRAILER] {
         put("")
-            .hash(coding)
+            .hash(encoding)
             .chunked(&server, 10, None)
             .send(&server)
             .await
@@ -92,12 +92,12 @@ async fn chunk_framing_is_never_stored_as_content() {
             Some("gzip"),
         ),
     ];
-    for (index, (request, coding)) in decoded.into_iter().enumerate() {
+    for (index, (request, encoding)) in decoded.into_iter().enumerate() {
         request.send(&server).await.expect(200, "");
-        let got = server.get("/bucket/key").await;
+        let stored = server.get("/bucket/key").await;
         assert_eq!(
-            (got.text().as_str(), got.header("content-encoding")),
-            ("hello", coding),
+            (stored.text().as_str(), stored.header("content-encoding")),
+            ("hello", encoding),
             "{index}"
         );
         server.delete("/bucket/key").await.expect(204, "");
@@ -131,8 +131,11 @@ async fn aws_chunked_header_alone_does_not_enable_decoding() {
     for hash in ["UNSIGNED-PAYLOAD", &hex_sha256(b"hello")] {
         let copied = put("hello").hash(hash).header("content-encoding", "aws-chunked");
         copied.send(&server).await.expect(200, "");
-        let got = server.get("/bucket/key").await;
-        assert_eq!((got.text().as_str(), got.header("content-encoding")), ("hello", None));
+        let stored = server.get("/bucket/key").await;
+        assert_eq!(
+            (stored.text().as_str(), stored.header("content-encoding")),
+            ("hello", None)
+        );
         server.delete("/bucket/key").await.expect(204, "");
     }
 }
@@ -144,27 +147,29 @@ async fn altered_bodies_are_not_stored() {
         let middle = request.body.len() / 2;
         request.body[middle] ^= 1;
     };
-    let crc = Checksum::of(Algorithm::Crc32, &large()).to_base64();
+    let crc = Checksum::of(Algorithm::Crc32, &large_body()).to_base64();
     let trailer = Some(("x-amz-checksum-crc32", crc.as_str()));
-    let hash = hex_sha256(&large());
+    let hash = hex_sha256(&large_body());
     let altered = [
-        (put(large()).hash(&hash), "XAmzContentSHA256Mismatch"),
+        (put(large_body()).hash(&hash), "XAmzContentSHA256Mismatch"),
         (
-            put(large())
+            put(large_body())
                 .hash("UNSIGNED-PAYLOAD")
                 .header("x-amz-checksum-crc32", &*crc),
             "BadDigest",
         ),
         (
-            put(large()).hash(SIGNED).chunked(&server, 65_536, None),
+            put(large_body()).hash(SIGNED).chunked(&server, 65_536, None),
             "SignatureDoesNotMatch",
         ),
         (
-            put(large()).hash(SIGNED_TRAILER).chunked(&server, 65_536, trailer),
+            put(large_body()).hash(SIGNED_TRAILER).chunked(&server, 65_536, trailer),
             "SignatureDoesNotMatch",
         ),
         (
-            put(large()).hash(UNSIGNED_TRAILER).chunked(&server, 65_536, trailer),
+            put(large_body())
+                .hash(UNSIGNED_TRAILER)
+                .chunked(&server, 65_536, trailer),
             "BadDigest",
         ),
     ];
@@ -233,10 +238,10 @@ async fn trailers_must_be_signed_and_present() {
 async fn truncated_bodies_are_not_stored() {
     let server = Server::start().await;
     let requests = [
-        put(large()),
-        put(large()).hash("UNSIGNED-PAYLOAD"),
-        put(large()).hash(SIGNED).chunked(&server, 65_536, None),
-        put(large()).hash(UNSIGNED_TRAILER).chunked(&server, 65_536, None),
+        put(large_body()),
+        put(large_body()).hash("UNSIGNED-PAYLOAD"),
+        put(large_body()).hash(SIGNED).chunked(&server, 65_536, None),
+        put(large_body()).hash(UNSIGNED_TRAILER).chunked(&server, 65_536, None),
     ];
     for request in requests {
         let bytes = request.bytes(&server.address.to_string());
@@ -249,19 +254,23 @@ async fn truncated_bodies_are_not_stored() {
         assert_nothing_stored(&server).await;
     }
     // The HTTP body is complete, but its final `aws-chunked` chunk is missing.
-    let cut = put("hello").hash(UNSIGNED_TRAILER).chunked(&server, 10, None);
-    cut.with(|request| request.body.truncate(10))
+    let truncated = put("hello").hash(UNSIGNED_TRAILER).chunked(&server, 10, None);
+    truncated
+        .with(|request| request.body.truncate(10))
         .send(&server)
         .await
         .expect(400, "IncompleteBody");
     let long = put("hello").hash(UNSIGNED_TRAILER).chunked(&server, 10, None);
-    let short = |request: &mut Request| {
+    let understate_length = |request: &mut Request| {
         request
             .headers
             .retain(|(name, _)| name != "x-amz-decoded-content-length");
         *request = request.clone().header("x-amz-decoded-content-length", "4");
     };
-    long.with(short).send(&server).await.expect(400, "IncompleteBody");
+    long.with(understate_length)
+        .send(&server)
+        .await
+        .expect(400, "IncompleteBody");
     assert_nothing_stored(&server).await;
 }
 
@@ -336,19 +345,19 @@ async fn oversized_malformed_or_corrupt_xml_is_rejected() {
     ] {
         delete(invalid).send(&server).await.expect(400, "MalformedXML");
     }
-    let good = "<Delete><Object><Key>a</Key></Object></Delete>";
-    delete(good).send(&server).await.expect(200, "");
-    delete(good)
+    let valid = "<Delete><Object><Key>a</Key></Object></Delete>";
+    delete(valid).send(&server).await.expect(200, "");
+    delete(valid)
         .header("content-md5", "AAAAAAAAAAAAAAAAAAAAAA==")
         .send(&server)
         .await
         .expect(400, "BadDigest");
-    delete(good)
+    delete(valid)
         .header("x-amz-checksum-crc32", "AAAAAA==")
         .send(&server)
         .await
         .expect(400, "BadDigest");
-    delete(good)
+    delete(valid)
         .hash(&hex_sha256(b"other"))
         .send(&server)
         .await

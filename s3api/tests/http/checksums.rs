@@ -4,7 +4,7 @@ use trellis_s3api::checksum::{Algorithm, Checksum, ChecksumKind};
 
 use crate::common::{Request, Response, Server};
 
-const MODE: (&str, &str) = ("x-amz-checksum-mode", "ENABLED");
+const CHECKSUM_MODE: (&str, &str) = ("x-amz-checksum-mode", "ENABLED");
 
 fn checksum(algorithm: Algorithm, bytes: &[u8]) -> String {
     Checksum::of(algorithm, bytes).to_base64()
@@ -16,7 +16,10 @@ fn percent_encode(text: &str) -> String {
 }
 
 async fn head(server: &Server, path: &str) -> Response {
-    Request::new("HEAD", path).header(MODE.0, MODE.1).send(server).await
+    Request::new("HEAD", path)
+        .header(CHECKSUM_MODE.0, CHECKSUM_MODE.1)
+        .send(server)
+        .await
 }
 
 fn checksum_headers(response: &Response, algorithm: Algorithm) -> (Option<&str>, Option<&str>) {
@@ -33,7 +36,7 @@ async fn objects_keep_the_requested_checksum_algorithm() {
         let (name, header, value) = (algorithm.name(), algorithm.header(), checksum(algorithm, b"hello"));
         let expected = (Some(value.as_str()), Some("FULL_OBJECT"));
         let put = |path: &str| Request::new("PUT", path).body("hello");
-        let path = |how: &str| format!("/bucket/{name}/{how}");
+        let path = |variant: &str| format!("/bucket/{name}/{variant}");
         let in_query = format!("{}?{header}={}", path("query"), percent_encode(&value));
         let trailer = Some((header, value.as_str()));
         let unsigned = "STREAMING-UNSIGNED-PAYLOAD-TRAILER";
@@ -42,16 +45,16 @@ async fn objects_keep_the_requested_checksum_algorithm() {
             put(&path("trailer")).hash(unsigned).chunked(&server, 3, trailer),
             put(&in_query).presigned(&server, 60),
         ] {
-            let how = request.path.clone();
+            let variant = request.path.clone();
             let response = request.send(&server).await;
             assert_eq!(
                 (response.status, checksum_headers(&response, algorithm)),
                 (200, expected),
-                "{how}: {}",
+                "{variant}: {}",
                 response.text()
             );
-            let response = head(&server, how.split('?').next().unwrap()).await;
-            assert_eq!(checksum_headers(&response, algorithm), expected, "{how}");
+            let response = head(&server, variant.split('?').next().unwrap()).await;
+            assert_eq!(checksum_headers(&response, algorithm), expected, "{variant}");
         }
         let wrong = checksum(algorithm, b"hallo");
         let rejected = put(&path("wrong")).header(header, &*wrong).send(&server).await;
@@ -91,7 +94,7 @@ async fn parts_have_the_checksum_of_their_upload() {
             .header("x-amz-checksum-algorithm", algorithm.name())
             .header("x-amz-checksum-type", kind.name());
         let initiated = initiate.send(&server).await;
-        if !algorithm.offers(kind) {
+        if !algorithm.supports(kind) {
             initiated.expect(400, "InvalidRequest");
             continue;
         }
@@ -139,13 +142,16 @@ async fn parts_have_the_checksum_of_their_upload() {
             completed.text()
         );
         assert_eq!(completed.element("ChecksumType").as_deref(), Some(kind.name()));
-        let seen = head(&server, &path).await;
+        let response = head(&server, &path).await;
         assert_eq!(
-            checksum_headers(&seen, algorithm),
+            checksum_headers(&response, algorithm),
             (Some(&*expected), Some(kind.name()))
         );
         // A read of one part returns that part's checksum, so the client can verify it separately.
-        let seen = head(&server, &format!("{path}?partNumber=1")).await;
-        assert_eq!(checksum_headers(&seen, algorithm), (Some(&*value), Some(kind.name())));
+        let response = head(&server, &format!("{path}?partNumber=1")).await;
+        assert_eq!(
+            checksum_headers(&response, algorithm),
+            (Some(&*value), Some(kind.name()))
+        );
     }
 }

@@ -23,6 +23,7 @@ pub(crate) const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
 /// A second key, which may not create buckets.
 pub(crate) const GUEST: &str = "GUEST";
 
+/// The API that a server provides, or that a request is signed for. K2V is the key-value API (`docs/use/k2v.md`).
 #[derive(Clone, Copy)]
 pub(crate) enum Service {
     S3,
@@ -63,13 +64,13 @@ impl Server {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = oneshot::channel();
-        let serving = api.clone();
+        let task_api = api.clone();
         #[expect(clippy::disallowed_methods, reason = "this test runs on the real runtime")]
         let task = tokio::spawn(async move {
             let shutdown = async { _ = stopped.await };
             match service {
-                Service::S3 => serving.serve(vec![listener], shutdown).await,
-                Service::K2v => serving.serve_k2v(vec![listener.into()], shutdown).await,
+                Service::S3 => task_api.serve(vec![listener], shutdown).await,
+                Service::K2v => task_api.serve_k2v(vec![listener.into()], shutdown).await,
             }
         });
         Server {
@@ -160,6 +161,7 @@ impl Request {
         self
     }
 
+    /// Adds a header that the signature does not cover.
     pub(crate) fn unsigned(mut self, name: &str, value: impl Into<String>) -> Request {
         self.unsigned.push((name.to_owned(), value.into()));
         self
@@ -181,6 +183,7 @@ impl Request {
         self
     }
 
+    /// Applies an arbitrary change to the request, before it is signed.
     pub(crate) fn with(mut self, change: impl FnOnce(&mut Request)) -> Request {
         change(&mut self);
         self
@@ -215,7 +218,11 @@ impl Request {
             .iter()
             .map(|(name, value)| format!("{name}:{}\n", value.trim()))
             .collect();
-        let request = format!("{}\n{path}\n{query}\n{lines}\n{}\n{hash}", self.method, names(headers));
+        let request = format!(
+            "{}\n{path}\n{query}\n{lines}\n{}\n{hash}",
+            self.method,
+            signed_header_names(headers)
+        );
         let digest = hex(&Sha256::digest(request));
         self.sign_text(&format!("AWS4-HMAC-SHA256\n{}\n{}\n{digest}", self.date, self.scope()))
     }
@@ -241,7 +248,7 @@ impl Request {
             "AWS4-HMAC-SHA256 Credential={}/{}, SignedHeaders={}, Signature={signature}",
             self.key,
             self.scope(),
-            names(&headers)
+            signed_header_names(&headers)
         );
         headers.push(("authorization".to_owned(), authorization));
         headers.extend(self.unsigned.clone());
@@ -338,7 +345,7 @@ impl Request {
     }
 }
 
-fn names(headers: &[(String, String)]) -> String {
+fn signed_header_names(headers: &[(String, String)]) -> String {
     headers
         .iter()
         .map(|(name, _)| name.as_str())
@@ -360,7 +367,7 @@ fn canonical_query(path: &str) -> String {
             }
         })
         .collect();
-    pairs.sort_by(|one, other| one.split_once('=').cmp(&other.split_once('=')));
+    pairs.sort_by(|a, b| a.split_once('=').cmp(&b.split_once('=')));
     pairs.join("&")
 }
 
@@ -410,7 +417,7 @@ impl Response {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers
             .iter()
-            .find(|(found, _)| found == name)
+            .find(|(header_name, _)| header_name == name)
             .map(|(_, value)| value.as_str())
     }
 
@@ -423,9 +430,10 @@ impl Response {
         let text = self.text();
         let (_, rest) = text.split_once(&format!("<{name}>"))?;
         rest.split_once(&format!("</{name}>"))
-            .map(|(inside, _)| inside.to_owned())
+            .map(|(content, _)| content.to_owned())
     }
 
+    /// The text of all XML elements with this name, each up to the first closing tag.
     pub(crate) fn elements(&self, name: &str) -> Vec<String> {
         let text = self.text();
         let tag = format!("<{name}>");
@@ -435,11 +443,12 @@ impl Response {
             .collect()
     }
 
-    /// Status and error code.
+    /// The HTTP status and the S3 error code, which is empty if there is none.
     pub(crate) fn error(&self) -> (u16, String) {
         (self.status, self.element("Code").unwrap_or_default())
     }
 
+    /// Asserts the status and the S3 error code, which is empty for a success, and the fields that every response has.
     #[track_caller]
     pub(crate) fn expect(&self, status: u16, code: &str) {
         assert_eq!(self.error(), (status, code.to_owned()), "{}", self.text());

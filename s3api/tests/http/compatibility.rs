@@ -12,10 +12,10 @@ use crate::common::{GUEST, Request, Server};
 #[test]
 fn compatibility_page_is_up_to_date() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/s3-compatibility.md");
-    let written = std::fs::read_to_string(path).unwrap_or_default();
+    let checked_in = std::fs::read_to_string(path).unwrap_or_default();
     let command = "cargo run -p trellis-s3api --example surface > docs/reference/s3-compatibility.md";
     assert!(
-        written == surface(),
+        checked_in == surface(),
         "docs/reference/s3-compatibility.md is out of date; regenerate it with\n{command}"
     );
 }
@@ -62,15 +62,15 @@ async fn setting_a_default_or_deleting_an_unset_configuration_succeeds() {
         format!("<{root} xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{content}</{root}>")
     };
     let status = |value| format!("<Status>{value}</Status>");
-    let speed = "AccelerateConfiguration";
+    let accelerate = "AccelerateConfiguration";
     let payment = "RequestPaymentConfiguration";
     // The path, a document with the default configuration, its status, and a document that would change the default.
     let cases = [
         (
             "/bucket?accelerate",
-            xml(speed, &status("Suspended")),
+            xml(accelerate, &status("Suspended")),
             200,
-            xml(speed, &status("Enabled")),
+            xml(accelerate, &status("Enabled")),
         ),
         (
             "/bucket?requestPayment",
@@ -97,10 +97,10 @@ async fn setting_a_default_or_deleting_an_unset_configuration_succeeds() {
             ),
         ),
     ];
-    for (path, same, status, change) in cases {
-        let response = server.put(path, same).await;
+    for (path, default_document, status, changed_document) in cases {
+        let response = server.put(path, default_document).await;
         assert_eq!(response.status, status, "{path}: {}", response.text());
-        server.put(path, change).await.expect(501, "NotImplemented");
+        server.put(path, changed_document).await.expect(501, "NotImplemented");
         server.put(path, "<x").await.expect(400, "MalformedXML");
     }
     for name in [
@@ -161,9 +161,9 @@ async fn storage_classes_are_kept_and_shown() {
         Some("DEEP_ARCHIVE")
     );
     let part = server.put(&format!("{path}&partNumber=1"), "part").await;
-    let tag = part.header("etag").unwrap();
+    let etag = part.header("etag").unwrap();
     let parts = format!(
-        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{tag}</ETag></Part></CompleteMultipartUpload>"
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
     );
     server.post(&path, parts).await.expect(200, "");
     for path in ["/bucket", "/bucket?list-type=2"] {
@@ -216,9 +216,12 @@ async fn each_unsupported_feature_is_logged_once_with_the_user_agent() {
     tracing::callsite::rebuild_interest_cache();
     let server = Server::start().await;
     let put = |path: &str, user_agent: &str| Request::new("PUT", path).unsigned("user-agent", user_agent);
-    let lock = |user_agent| put("/bucket/key", user_agent).header("x-amz-write-offset-bytes", "3");
+    let unsupported_put = |user_agent| put("/bucket/key", user_agent).header("x-amz-write-offset-bytes", "3");
     for user_agent in ["first/1.0", "second/1.0"] {
-        lock(user_agent).send(&server).await.expect(501, "NotImplemented");
+        unsupported_put(user_agent)
+            .send(&server)
+            .await
+            .expect(501, "NotImplemented");
     }
     put("/bucket?analytics", "third/1.0")
         .send(&server)
@@ -236,11 +239,11 @@ async fn each_unsupported_feature_is_logged_once_with_the_user_agent() {
     let text = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
     let lines: Vec<&str> = text.lines().filter(|line| line.contains("/1.0\"")).collect();
     assert_eq!(lines.len(), 3, "{text}");
-    for (line, words) in lines.iter().zip([
+    for (line, expected) in lines.iter().zip([
         "program=\"first/1.0\" refusal=\"The header x-amz-write-offset-bytes of PutObject is not implemented.\"",
         "program=\"third/1.0\" refusal=\"PutBucketAnalyticsConfiguration is not implemented.\"",
         "program=\"fourth/1.0\" refusal=\"The parameter x\\nERROR of PutObject is not implemented.\"",
     ]) {
-        assert!(line.contains(" WARN ") && line.contains(words), "{line}");
+        assert!(line.contains(" WARN ") && line.contains(expected), "{line}");
     }
 }

@@ -36,8 +36,8 @@ async fn client_that_writes_before_reading_receives_the_error() {
     let response = write_then_read(&server, &upload("/nothing-here/key").bytes(&host)).await;
     assert_eq!(response.error(), (404, "NoSuchBucket".to_owned()));
     assert_eq!(response.header("connection"), Some("close"));
-    let wrong = upload("/bucket/key").with(|request| request.secret.push('x'));
-    let response = write_then_read(&server, &wrong.bytes(&host)).await;
+    let bad_signature = upload("/bucket/key").with(|request| request.secret.push('x'));
+    let response = write_then_read(&server, &bad_signature.bytes(&host)).await;
     assert_eq!(response.error(), (403, "SignatureDoesNotMatch".to_owned()));
     // A body of unknown length.
     let chunks = format!("{LARGE_BYTES:x}\r\n{}\r\n0\r\n\r\n", "x".repeat(LARGE_BYTES));
@@ -73,10 +73,10 @@ async fn http_2_body_is_drained_after_the_error_response() {
     let (mut client, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream))
         .await
         .unwrap();
-    let (chunks, rest) = mpsc::channel::<Bytes>(1);
-    let body = stream::unfold(rest, async |mut rest| {
-        let chunk = rest.recv().await?;
-        Some((Ok::<_, std::convert::Infallible>(Frame::data(chunk)), rest))
+    let (chunks, receiver) = mpsc::channel::<Bytes>(1);
+    let body = stream::unfold(receiver, async |mut receiver| {
+        let chunk = receiver.recv().await?;
+        Some((Ok::<_, std::convert::Infallible>(Frame::data(chunk)), receiver))
     });
     let uri = format!("http://{}/nothing-here/key", server.address);
     let request = hyper::Request::put(uri).body(StreamBody::new(Box::pin(body))).unwrap();

@@ -8,7 +8,7 @@ use tokio::io::AsyncWriteExt as _;
 use crate::common::{GUEST, KEY, NOW_COMPACT, Request, Response, SECRET, Server};
 use crate::connections::addresses::send_to;
 
-const TYPE: &str = "multipart/form-data; boundary=----WebKitFormBoundaryAbC";
+const FORM_CONTENT_TYPE: &str = "multipart/form-data; boundary=----WebKitFormBoundaryAbC";
 
 /// A form with a file `notes.txt`, as a browser sends it.
 pub(crate) fn form(fields: &[(&str, &str)], file: &[u8]) -> Request {
@@ -22,7 +22,7 @@ pub(crate) fn form(fields: &[(&str, &str)], file: &[u8]) -> Request {
     let body = [start.as_bytes(), head.as_bytes(), file, end].concat();
     Request::new("POST", "/bucket")
         .anonymous()
-        .unsigned("content-type", TYPE)
+        .unsigned("content-type", FORM_CONTENT_TYPE)
         .body(body)
 }
 
@@ -34,10 +34,10 @@ fn policy(conditions: &str) -> String {
 
 /// Posts a form with Signature Version 4. Its policy has `conditions`, and an exact match for every other field.
 async fn post(server: &Server, fields: &[(&str, &str)], conditions: &str, file: &str) -> Response {
-    signed(fields, conditions, file).send(server).await
+    signed_form(fields, conditions, file).send(server).await
 }
 
-pub(crate) fn signed(fields: &[(&str, &str)], conditions: &str, file: &str) -> Request {
+pub(crate) fn signed_form(fields: &[(&str, &str)], conditions: &str, file: &str) -> Request {
     signed_by(KEY, fields, conditions, file)
 }
 
@@ -60,11 +60,11 @@ fn signed_with(credential: String, fields: &[(&str, &str)], conditions: &str, fi
     let unconstrained = fields
         .iter()
         .filter(|(name, _)| !conditions.contains(&format!("${name}\"")));
-    let mut named: Vec<String> = unconstrained
+    let mut all_conditions: Vec<String> = unconstrained
         .map(|(name, value)| format!("[\"eq\",\"${name}\",\"{value}\"]"))
         .collect();
-    named.extend((!conditions.is_empty()).then(|| conditions.to_owned()));
-    let policy = policy(&named.join(","));
+    all_conditions.extend((!conditions.is_empty()).then(|| conditions.to_owned()));
+    let policy = policy(&all_conditions.join(","));
     let signature = Request::new("POST", "/").sign_text(&policy);
     form(
         &[&fields[..], &[("policy", &policy), ("x-amz-signature", &signature)]].concat(),
@@ -99,11 +99,13 @@ async fn signed_form_stores_the_file_with_its_fields() {
     let tags = server.get("/bucket/user/notes.txt?tagging").await;
     assert_eq!(tags.elements("Key"), ["a b"]);
 
-    let wrong = [
+    let wrong_checksum = [
         ("key", "a"),
         ("x-amz-checksum-sha256", "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="),
     ];
-    post(&server, &wrong, "", "hello").await.expect(400, "BadDigest");
+    post(&server, &wrong_checksum, "", "hello")
+        .await
+        .expect(400, "BadDigest");
     let size = "[\"content-length-range\",5,10]";
     let large = post(&server, &[("key", "a")], size, "hello world").await;
     large.expect(400, "EntityTooLarge");
@@ -128,7 +130,7 @@ async fn success_action_fields_select_the_response() {
     assert_eq!((ok.status, ok.text().as_str()), (200, ""));
     post(&server, &status("404"), "", "hello").await.expect(204, "");
 
-    let tag = "%225d41402abc4b2a76b9719d911017c592%22";
+    let etag = "%225d41402abc4b2a76b9719d911017c592%22";
     for (field, page, location) in [
         (
             "success_action_redirect",
@@ -142,13 +144,13 @@ async fn success_action_fields_select_the_response() {
         let fragment = page
             .split_once('#')
             .map_or(String::new(), |(_, fragment)| format!("#{fragment}"));
-        let expected = format!("{location}bucket=bucket&key=a%26b&etag={tag}{fragment}");
+        let expected = format!("{location}bucket=bucket&key=a%26b&etag={etag}{fragment}");
         assert_eq!(response.header("location"), Some(expected.as_str()));
     }
     let relative = [("key", "a"), ("success_action_redirect", "/done")];
     post(&server, &relative, "", "hello").await.expect(204, "");
     // The `Location` header keeps the bucket in the host name.
-    let request = signed(&[("key", "a")], "", "hello").with(|request| request.path = "/".to_owned());
+    let request = signed_form(&[("key", "a")], "", "hello").with(|request| request.path = "/".to_owned());
     let request = request.unsigned("x-forwarded-proto", "https");
     let response = send_to("bucket.localhost:80", request, &server).await;
     assert_eq!(response.header("location"), Some("https://bucket.localhost:80/a"));
@@ -186,38 +188,38 @@ async fn form_that_its_policy_does_not_allow_is_rejected() {
     let assert_rejected = async |request: Request, status, code: &str| request.send(&server).await.expect(status, code);
     assert_rejected(form(&[("key", "a")], b"hello"), 403, "AccessDenied").await;
     assert_rejected(form(&[], b"hello"), 400, "InvalidArgument").await;
-    let extra = signed(&[("key", "a")], "", "hello");
-    let body = String::from_utf8(extra.body.clone()).unwrap();
+    let valid = signed_form(&[("key", "a")], "", "hello");
+    let body = String::from_utf8(valid.body.clone()).unwrap();
     let acl = "form-data; name=\"acl\"\r\n\r\nprivate\r\n------WebKitFormBoundaryAbC\r\nContent-Disposition: form-data; name=\"key\"";
     let body = body.replacen("form-data; name=\"key\"", acl, 1);
-    assert_rejected(extra.clone().body(body), 403, "AccessDenied").await;
+    assert_rejected(valid.clone().body(body), 403, "AccessDenied").await;
     assert_rejected(
-        signed(&[("key", "a")], "[\"eq\",\"$key\",\"b\"]", "hello"),
+        signed_form(&[("key", "a")], "[\"eq\",\"$key\",\"b\"]", "hello"),
         403,
         "AccessDenied",
     )
     .await;
     assert_rejected(
-        signed(&[("key", "a")], "[\"eq\"]", "hello"),
+        signed_form(&[("key", "a")], "[\"eq\"]", "hello"),
         400,
         "InvalidPolicyDocument",
     )
     .await;
-    let head = Request::new("POST", "/bucket")
-        .header("content-type", TYPE)
-        .body(extra.body.clone());
-    assert_rejected(head, 400, "InvalidArgument").await;
-    let plain = extra.clone().with(|request| request.unsigned.clear());
-    assert_rejected(plain, 412, "PreconditionFailed").await;
-    let cut = extra
+    let with_authorization = Request::new("POST", "/bucket")
+        .header("content-type", FORM_CONTENT_TYPE)
+        .body(valid.body.clone());
+    assert_rejected(with_authorization, 400, "InvalidArgument").await;
+    let without_content_type = valid.clone().with(|request| request.unsigned.clear());
+    assert_rejected(without_content_type, 412, "PreconditionFailed").await;
+    let truncated = valid
         .clone()
         .with(|request| request.body.truncate(request.body.len() - 9));
-    assert_rejected(cut, 400, "IncompleteBody").await;
+    assert_rejected(truncated, 400, "IncompleteBody").await;
     // The policy does not cover request headers, so they must not affect the object.
-    let header = extra
+    let with_headers = valid
         .unsigned("x-amz-meta-a", "b")
         .unsigned("cache-control", "no-cache");
-    header.send(&server).await.expect(204, "");
+    with_headers.send(&server).await.expect(204, "");
     let stored = server.get("/bucket/a").await;
     assert_eq!(
         (stored.header("x-amz-meta-a"), stored.header("cache-control")),
@@ -235,7 +237,7 @@ async fn form_that_its_policy_does_not_allow_is_rejected() {
 async fn filename_substitution_respects_the_form_size_limit() {
     let server = Server::start().await;
     let send = async |repetitions| {
-        let form = signed(
+        let form = signed_form(
             &[("key", "a"), ("x-amz-meta-a", &"${filename}".repeat(repetitions))],
             "[\"starts-with\",\"$x-amz-meta-a\",\"\"]",
             "hello",
@@ -251,7 +253,7 @@ async fn filename_substitution_respects_the_form_size_limit() {
 #[tokio::test]
 async fn oversized_file_is_rejected_before_it_is_fully_received() {
     let server = Server::start().await;
-    let request = signed(&[("key", "a")], "[\"content-length-range\",0,1000]", "#");
+    let request = signed_form(&[("key", "a")], "[\"content-length-range\",0,1000]", "#");
     let request = request
         .unsigned("content-length", "1000000000")
         .unsigned("connection", "close");
@@ -285,7 +287,7 @@ async fn the_credential_may_end_with_one_slash() {
 async fn the_filename_variable_is_empty_if_no_file_was_selected() {
     let server = Server::start().await;
     let send = async |key, parameter| {
-        let form = signed(&[("key", key)], "[\"starts-with\",\"$key\",\"\"]", "");
+        let form = signed_form(&[("key", key)], "[\"starts-with\",\"$key\",\"\"]", "");
         let body = String::from_utf8(form.body.clone()).unwrap();
         form.body(body.replace("; filename=\"notes.txt\"", parameter))
             .send(&server)

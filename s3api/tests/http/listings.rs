@@ -18,7 +18,8 @@ fn prefixes(response: &Response) -> Vec<String> {
     all.into_iter().map(|prefix| prefix.replace("<Prefix>", "")).collect()
 }
 
-/// AWS: `CommonPrefixes` is filtered out from results if it is not lexicographically greater than the marker.
+/// According to the AWS documentation, `CommonPrefixes` is filtered out from results if it is not lexicographically
+/// greater than the marker.
 #[tokio::test]
 async fn marker_within_a_common_prefix_skips_it() {
     let server = start(&["a", "d/1", "d/2", "e/1", "f"]).await;
@@ -65,9 +66,9 @@ async fn unversioned_objects_are_listed_as_null_versions() {
     );
 
     // Clients pass both markers of a page back unchanged.
-    let (mut keys, mut from) = (Vec::new(), String::new());
+    let (mut keys, mut markers) = (Vec::new(), String::new());
     loop {
-        let page = list(&format!("delimiter=%2F{from}&max-keys=1&versions")).await;
+        let page = list(&format!("delimiter=%2F{markers}&max-keys=1&versions")).await;
         keys.extend(page.elements("Key"));
         keys.extend(prefixes(&page));
         let Some(key) = page.element("NextKeyMarker") else {
@@ -78,14 +79,14 @@ async fn unversioned_objects_are_listed_as_null_versions() {
         assert_eq!(version.as_deref(), (!key.ends_with('/')).then_some("null"));
         let version = version.map_or(String::new(), |version| format!("&version-id-marker={version}"));
         let key = key.replace(' ', "%20").replace('/', "%2F");
-        from = format!("&key-marker={key}{version}");
+        markers = format!("&key-marker={key}{version}");
     }
     assert_eq!(keys, ["a b", "d/", "e"]);
-    for wrong in [
+    for invalid in [
         "version-id-marker=null&versions",
         "key-marker=a&version-id-marker=7&versions",
     ] {
-        list(wrong).await.expect(400, "InvalidArgument");
+        list(invalid).await.expect(400, "InvalidArgument");
     }
 
     // A client that empties a bucket deletes by the listed version IDs.
@@ -101,9 +102,9 @@ async fn unversioned_objects_are_listed_as_null_versions() {
 #[tokio::test]
 async fn listing_elements_have_the_same_order_as_in_s3() {
     let server = start(&["key"]).await;
-    let sum = "<ChecksumAlgorithm>CRC64NVME</ChecksumAlgorithm><ChecksumType>FULL_OBJECT</ChecksumType>";
-    let tail = format!("<ETag>\"5d41402abc4b2a76b9719d911017c592\"</ETag>{sum}<Size>5</Size>");
-    for (query, head, owner) in [
+    let checksum = "<ChecksumAlgorithm>CRC64NVME</ChecksumAlgorithm><ChecksumType>FULL_OBJECT</ChecksumType>";
+    let expected_after = format!("<ETag>\"5d41402abc4b2a76b9719d911017c592\"</ETag>{checksum}<Size>5</Size>");
+    for (query, expected_before, has_owner) in [
         ("", "", true),
         ("list-type=2", "", false),
         ("fetch-owner=true&list-type=2", "", true),
@@ -113,9 +114,11 @@ async fn listing_elements_have_the_same_order_as_in_s3() {
         let (_, line) = text.split_once("<Key>key</Key>").unwrap();
         let (before, line) = line.split_once("<LastModified>").unwrap();
         let (_, line) = line.split_once("</LastModified>").unwrap();
-        assert_eq!(before, head);
-        let rest = line.strip_prefix(&*tail).unwrap_or_else(|| panic!("{query}: {line}"));
-        assert_eq!(rest.starts_with("<Owner>"), owner, "{query}: {rest}");
+        assert_eq!(before, expected_before);
+        let rest = line
+            .strip_prefix(&*expected_after)
+            .unwrap_or_else(|| panic!("{query}: {line}"));
+        assert_eq!(rest.starts_with("<Owner>"), has_owner, "{query}: {rest}");
         assert!(rest.contains("<StorageClass>STANDARD</StorageClass></"), "{rest}");
     }
 }

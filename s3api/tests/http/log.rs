@@ -7,10 +7,10 @@ use trellis_s3api::front::{RequestRecord, S3ServerConfig, WallTime};
 
 use crate::common::{KEY, NOW, Request, Server};
 use crate::connections::addresses::send_to;
-use crate::forms::signed;
+use crate::forms::signed_form;
 use crate::settings::websites::{INDEX, Site};
 
-async fn server() -> (Server, UnboundedReceiver<RequestRecord>) {
+async fn start_server() -> (Server, UnboundedReceiver<RequestRecord>) {
     let (sender, mut records) = unbounded_channel();
     let sender = Mutex::new(sender);
     let config = S3ServerConfig {
@@ -25,7 +25,7 @@ async fn server() -> (Server, UnboundedReceiver<RequestRecord>) {
 
 #[tokio::test]
 async fn record_identifies_the_caller_and_the_operation() {
-    let (server, mut records) = server().await;
+    let (server, mut records) = start_server().await;
     let put = Request::new("PUT", "/a%0Ab")
         .body("hello")
         .unsigned("user-agent", "program/1");
@@ -59,7 +59,7 @@ async fn record_identifies_the_caller_and_the_operation() {
 
     server.get("/bucket/a%0Ab").await.expect(200, "");
     assert_eq!(records.recv().await.unwrap().sent_bytes, 5);
-    signed(&[("key", "form")], "", "hello")
+    signed_form(&[("key", "form")], "", "hello")
         .send(&server)
         .await
         .expect(204, "");
@@ -70,7 +70,7 @@ async fn record_identifies_the_caller_and_the_operation() {
 
 #[tokio::test]
 async fn record_has_the_error_code_but_no_signature() {
-    let (server, mut records) = server().await;
+    let (server, mut records) = start_server().await;
     let presigned = Request::new("GET", "/bucket/none").presigned(&server, 60);
     presigned.clone().send(&server).await.expect(404, "NoSuchKey");
     let record = records.recv().await.unwrap();
@@ -95,7 +95,7 @@ async fn record_has_the_error_code_but_no_signature() {
 
 #[tokio::test]
 async fn website_record_identifies_the_bucket_and_key() {
-    let (server, mut records) = server().await;
+    let (server, mut records) = start_server().await;
     let site = Site::on(server, INDEX).await;
     for operation in ["PutBucketWebsite", "PutObject"] {
         assert_eq!(records.recv().await.unwrap().operation, operation);

@@ -1,4 +1,5 @@
-//! The headers of read modes, with a store that has only linearizable reads.
+//! The headers of read modes (`docs/use/read-modes.md`), with a store that has only linearizable reads. Such a store
+//! returns `quorum` as its session token.
 
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::settings::Settings;

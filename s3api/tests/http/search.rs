@@ -1,4 +1,4 @@
-//! ListObjectsV2 with a query.
+//! Search: `ListObjectsV2` with a query that filters objects by their attributes (`docs/use/search.md`).
 
 use serde_json::{Value, json};
 use trellis_s3api::bucket::Access;
@@ -160,7 +160,7 @@ async fn a_query_must_be_covered_by_the_signature() {
 #[tokio::test]
 async fn each_attribute_requires_its_own_permission() {
     let server = with_objects().await;
-    let found = async |query: &str| guest_pages(&server, query).await.concat();
+    let matching_keys = async |query: &str| guest_pages(&server, query).await.concat();
     by_guest(search("", MOON))
         .send(&server)
         .await
@@ -168,20 +168,23 @@ async fn each_attribute_requires_its_own_permission() {
     let list = statement("Allow", "ListBucket", "");
     set_policy(&server, json!([list, statement("Allow", "GetObject", "/open/*")])).await;
     assert!(
-        found("tags.project = 'moon' OR tags.project != 'moon'")
+        matching_keys("tags.project = 'moon' OR tags.project != 'moon'")
             .await
             .is_empty()
     );
-    assert_eq!(found("x-amz-meta-project = 'moon'").await, ["open/c"]);
-    assert_eq!(found("x-amz-meta-project != 'mars' OR size = 1").await, ["a", "open/c"]);
+    assert_eq!(matching_keys("x-amz-meta-project = 'moon'").await, ["open/c"]);
+    assert_eq!(
+        matching_keys("x-amz-meta-project != 'mars' OR size = 1").await,
+        ["a", "open/c"]
+    );
 
     put(&server, "shared", "moon", &[("x-amz-acl", "public-read")]).await;
-    assert_eq!(found("x-amz-meta-project = 'moon'").await, ["open/c", "shared"]);
+    assert_eq!(matching_keys("x-amz-meta-project = 'moon'").await, ["open/c", "shared"]);
 
     let mut by_tag = statement("Allow", "GetObjectTagging", "/*");
     by_tag["Condition"] = json!({"StringEquals": {"s3:ExistingObjectTag/project": "mars"}});
     set_policy(&server, json!([list, by_tag])).await;
-    assert_eq!(found("tags.project >= ''").await, ["open/b"]);
+    assert_eq!(matching_keys("tags.project >= ''").await, ["open/b"]);
 }
 
 #[tokio::test]

@@ -137,8 +137,8 @@ async fn copy_inherits_tags_unless_the_directive_replaces_them() {
 async fn putting_bucket_tags_replaces_all_of_them() {
     let server = Server::start().await;
     server.get("/bucket?tagging").await.expect(404, "NoSuchTagSet");
-    let set = server.put("/bucket?tagging", tagging(&[("a", "1"), ("b", "")])).await;
-    set.expect(204, "");
+    let response = server.put("/bucket?tagging", tagging(&[("a", "1"), ("b", "")])).await;
+    response.expect(204, "");
     assert_eq!(tags(&server, "/bucket").await, ["a=1", "b="]);
     server
         .put("/bucket?tagging", tagging(&[("c", "3")]))

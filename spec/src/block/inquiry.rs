@@ -1,16 +1,17 @@
-//! Deciding whether an object version is dead, by an attempt on the row that refers to it or could do so.
+//! Deciding whether an object version is *dead*, which means that it can never be current again. An *inquiry* decides
+//! this with an [attempt](Attempt) on the row that refers to the version, or could do so.
 //!
 //! A linearizable read returns the chosen value and its ballot. If the value is not the version, and the ballot is
 //! later than the last stamp under which the version may be proposed, the row can never hold that version again. A
 //! value under a higher ballot is either newly proposed, which is impossible for this version, or found among the
 //! promises of a majority, one of which reports this ballot or a later one. If the ballot is not late enough, the row
-//! is settled under one that is. An absent row is no proof either, because a write may be in flight. A change to an
-//! object's tags or ACL proposes its version again at any time, but only if the promises of a majority reported that
-//! version.
+//! is [settled](Settle) under one that is. An absent row is no proof either, because a write may be in flight. A change
+//! to an object's tags or ACL proposes its version again at any time, but only if the promises of a majority reported
+//! that version.
 //!
 //! The contents of a deleted bucket are proved dead by the bucket's row alone ([`Dead::with_bucket`]). Their own rows
-//! may never provide a proof: a value that a minority accepted before the gates closed can be neither settled nor
-//! replaced, and an open upload stays open.
+//! may never provide a proof: a value that a minority accepted before the [gates](crate::gate) closed can be neither
+//! settled nor replaced, and an open upload stays open.
 
 use core::marker::PhantomData;
 
@@ -146,7 +147,7 @@ impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
     fn on_read(&mut self, step: Step<V, ReadOutcome<V>>) -> InquiryStep<V> {
         match step {
             Step::Wait => Step::Wait,
-            Step::Ask(ask) => self.send(ask),
+            Step::Ask(request) => self.send(request),
             Step::Again { above } => Step::Again { above },
             Step::Done(ReadOutcome::Found(found)) => self.evaluate(found),
             Step::Done(ReadOutcome::Gated | ReadOutcome::Unreached) => Step::Done(Finding::Unreached),
@@ -156,7 +157,7 @@ impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
     fn on_settle(&mut self, step: Step<V, SettleOutcome<V>>) -> InquiryStep<V> {
         match step {
             Step::Wait => Step::Wait,
-            Step::Ask(ask) => self.send(ask),
+            Step::Ask(request) => self.send(request),
             Step::Again { above } => Step::Again {
                 above: above.max(self.last_proposal()),
             },
@@ -167,7 +168,7 @@ impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
 
     /// Evaluates the row's value. `chosen` is on a majority under the ballot that it carries.
     fn evaluate(&mut self, chosen: Option<Accepted<V>>) -> InquiryStep<V> {
-        let fenced = chosen
+        let is_past_deadline = chosen
             .as_ref()
             .is_some_and(|chosen| chosen.ballot.time > self.subject.until);
         let current = chosen.filter(|chosen| {
@@ -176,7 +177,7 @@ impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
         });
         match current {
             Some(current) => Step::Done(Finding::Alive(current)),
-            None if fenced || R::lacks(Flaw::DroppedWithoutFence) => {
+            None if is_past_deadline || R::lacks(Flaw::DroppedWithoutFence) => {
                 Step::Done(Finding::Dead(Dead(self.subject.clone())))
             }
             None => {
@@ -196,9 +197,9 @@ impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
         }
     }
 
-    fn send(&mut self, ask: RoundRequest<V>) -> InquiryStep<V> {
-        self.round = ask.round;
-        Step::Ask(ask)
+    fn send(&mut self, request: RoundRequest<V>) -> InquiryStep<V> {
+        self.round = request.round;
+        Step::Ask(request)
     }
 }
 

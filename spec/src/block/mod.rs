@@ -24,7 +24,7 @@
 //!
 //! The parts of a multipart upload belong to its object. Their references are dead when the upload's row is final, and
 //! the object's row holds a different value under a ballot later than every stamp that the upload's row recorded
-//! ([`proposed_until`]).
+//! ([`upload_verdict`]).
 
 mod inquiry;
 mod relay;
@@ -35,7 +35,8 @@ mod sync;
 pub use inquiry::{Dead, Finding, Inquiry, InquirySubject, RefersToBlocks};
 pub use relay::{RelayStep, relay_steps};
 pub use removal::{
-    DropOutcome, Mark, ReferenceState, UploadVerdict, drop_reference, dropped, dropped_for, proposed_until, removable,
+    DropOutcome, Mark, ReferenceState, UploadVerdict, drop_if_covered, drop_if_dead, drop_reference, removable,
+    upload_verdict,
 };
 pub use storing::{Data, Placing, PlacingStatus, StoreEvent, StorePayload, StoreReply, StoreStep, Stored, Storing};
 pub use sync::{PulledReference, Pulling};
@@ -61,9 +62,11 @@ pub use self::StorePayload as Brought;
 pub use self::StoreReply as Kept;
 #[doc(hidden)]
 pub use self::UploadVerdict as UploadFate;
+#[doc(hidden)]
+pub use removal::{dropped, dropped_for, proposed_until};
 
 #[deprecated(note = "use `drop_reference`")]
 #[doc(hidden)]
-pub fn let_go(others: bool, now_us: u64) -> DropOutcome {
-    drop_reference(others, now_us)
+pub fn let_go(has_other_references: bool, now_us: u64) -> DropOutcome {
+    drop_reference(has_other_references, now_us)
 }

@@ -1,4 +1,7 @@
 //! Dropping references and deleting data on one replica.
+//!
+//! A [reference](BlockReference) records that an object version uses a block. It is dropped only with a proof that the
+//! version is [dead](Dead).
 
 use serde::{Deserialize, Serialize};
 
@@ -40,23 +43,44 @@ pub enum DropOutcome {
     Kept,
 }
 
-/// Drops `reference` if the proof covers it. `others` is whether the block has other references on this replica.
-pub fn dropped(reference: &BlockReference, dead: &Dead, others: bool, now_us: u64) -> DropOutcome {
-    dropped_for(reference, dead.subject(), others, now_us)
+/// Drops `reference` if the proof covers it. `has_other_references` is whether the block has other references on this
+/// replica.
+pub fn drop_if_dead(reference: &BlockReference, dead: &Dead, has_other_references: bool, now_us: u64) -> DropOutcome {
+    drop_if_covered(reference, dead.subject(), has_other_references, now_us)
 }
 
-/// Like [`dropped`], but takes the subject of the proof instead of the proof.
-pub fn dropped_for(reference: &BlockReference, dead: &InquirySubject, others: bool, now_us: u64) -> DropOutcome {
+#[doc(hidden)]
+pub fn dropped(reference: &BlockReference, dead: &Dead, has_other_references: bool, now_us: u64) -> DropOutcome {
+    drop_if_dead(reference, dead, has_other_references, now_us)
+}
+
+/// Like [`drop_if_dead`], but takes the subject of the proof instead of the proof.
+pub fn drop_if_covered(
+    reference: &BlockReference,
+    dead: &InquirySubject,
+    has_other_references: bool,
+    now_us: u64,
+) -> DropOutcome {
     if dead.covers(reference) {
-        drop_reference(others, now_us)
+        drop_reference(has_other_references, now_us)
     } else {
         DropOutcome::Kept
     }
 }
 
-/// Drops a reference unconditionally. `others` is whether the block has other references on this replica.
-pub fn drop_reference(others: bool, now_us: u64) -> DropOutcome {
-    if others {
+#[doc(hidden)]
+pub fn dropped_for(
+    reference: &BlockReference,
+    dead: &InquirySubject,
+    has_other_references: bool,
+    now_us: u64,
+) -> DropOutcome {
+    drop_if_covered(reference, dead, has_other_references, now_us)
+}
+
+/// Drops a reference unconditionally. `has_other_references` is whether the block has other references on this replica.
+pub fn drop_reference(has_other_references: bool, now_us: u64) -> DropOutcome {
+    if has_other_references {
         DropOutcome::Gone
     } else {
         DropOutcome::Replaced(Mark { since_us: now_us })
@@ -65,8 +89,8 @@ pub fn drop_reference(others: bool, now_us: u64) -> DropOutcome {
 
 /// Whether a block's data may be deleted. The check and the deletion must happen under the lock under which references
 /// are added. Setting the clock back only delays the deletion.
-pub fn removable(held: ReferenceState, now_us: u64, grace_us: u64) -> bool {
-    match held {
+pub fn removable(state: ReferenceState, now_us: u64, grace_us: u64) -> bool {
+    match state {
         ReferenceState::Marked(mark) => now_us.checked_sub(mark.since_us).is_some_and(|age| age >= grace_us),
         ReferenceState::Referenced | ReferenceState::Unknown => false,
     }
@@ -84,12 +108,17 @@ pub enum UploadVerdict {
 
 /// Evaluates an upload's row, which must come from a linearizable read. Its object can be proposed until the upload
 /// reaches a final state.
-pub fn proposed_until<R: Rules>(upload: &Upload) -> UploadVerdict {
+pub fn upload_verdict<R: Rules>(upload: &Upload) -> UploadVerdict {
     match upload.state {
         UploadState::Open | UploadState::Completing(_) => UploadVerdict::Kept,
         UploadState::Aborted if R::lacks(Flaw::UploadDecidesAlone) => UploadVerdict::UpToObject(0),
         UploadState::Completed(_) | UploadState::Aborted => UploadVerdict::UpToObject(upload.until),
     }
+}
+
+#[doc(hidden)]
+pub fn proposed_until<R: Rules>(upload: &Upload) -> UploadVerdict {
+    upload_verdict::<R>(upload)
 }
 
 #[cfg(test)]

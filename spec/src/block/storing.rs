@@ -1,4 +1,7 @@
 //! Storing a block on one replica, and on a quorum.
+//!
+//! A replica stores the block's data together with a [reference](crate::row::BlockReference) to the object version that
+//! uses it.
 
 use alloc::collections::BTreeMap;
 use core::marker::PhantomData;
@@ -47,7 +50,7 @@ pub enum StoreStep {
     Refer,
     /// Write the data.
     Fill,
-    /// Read the stored data, verify its hash, and pass the result to [`Storing::on_look`].
+    /// Read the stored data, verify its hash, and pass the result to [`Storing::on_data_checked`].
     Look,
     /// Send this reply to the coordinator.
     Answer(StoreReply),
@@ -57,20 +60,20 @@ pub enum StoreStep {
 /// last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Storing<R> {
-    brought: StorePayload,
+    payload: StorePayload,
     next: StoreStep,
     rules: PhantomData<R>,
 }
 
 impl<R: Rules> Storing<R> {
     /// Creates the machine for a newly received request.
-    pub fn new(brought: StorePayload) -> Self {
-        let next = match brought {
+    pub fn new(payload: StorePayload) -> Self {
+        let next = match payload {
             StorePayload::Data if R::lacks(Flaw::DataBeforeReference) => StoreStep::Fill,
             StorePayload::Data | StorePayload::Nothing => StoreStep::Refer,
         };
         Storing {
-            brought,
+            payload,
             next,
             rules: PhantomData,
         }
@@ -83,8 +86,8 @@ impl<R: Rules> Storing<R> {
 
     /// Advances after the current step has become durable.
     pub fn on_done(self) -> Self {
-        let first = Self::new(self.brought).next;
-        let next = match (self.next, self.brought) {
+        let first = Self::new(self.payload).next;
+        let next = match (self.next, self.payload) {
             (StoreStep::Refer, StorePayload::Data) if first == StoreStep::Refer => StoreStep::Fill,
             (StoreStep::Fill, _) if first == StoreStep::Fill => StoreStep::Refer,
             (StoreStep::Refer, StorePayload::Nothing) if R::lacks(Flaw::ReferenceWithoutData) => {
@@ -98,15 +101,20 @@ impl<R: Rules> Storing<R> {
     }
 
     /// Advances after the stored data has been checked against the block's hash.
-    pub fn on_look(self, data: Data) -> Self {
-        let kept = match data {
+    pub fn on_data_checked(self, data: Data) -> Self {
+        let reply = match data {
             Data::Verified => StoreReply::Both,
             Data::Absent => StoreReply::NeedData,
         };
         Storing {
-            next: StoreStep::Answer(kept),
+            next: StoreStep::Answer(reply),
             ..self
         }
+    }
+
+    #[doc(hidden)]
+    pub fn on_look(self, data: Data) -> Self {
+        self.on_data_checked(data)
     }
 }
 
@@ -127,7 +135,7 @@ impl<R: Rules> Machine<StoreEvent> for Storing<R> {
     fn on(&mut self, event: StoreEvent) -> StoreStep {
         *self = match event {
             StoreEvent::Done(_) => self.on_done(),
-            StoreEvent::Looked(data) => self.on_look(data),
+            StoreEvent::Looked(data) => self.on_data_checked(data),
             StoreEvent::Answered(_) => return self.next,
         };
         self.next
@@ -173,17 +181,23 @@ impl<R: Rules> Placing<R> {
     }
 
     /// Records a replica's reply. Only its first reply counts.
-    pub fn on_kept(&mut self, from: NodeId, kept: StoreReply) {
-        self.replies.entry(from).or_insert(kept);
+    pub fn on_reply(&mut self, from: NodeId, reply: StoreReply) {
+        self.replies.entry(from).or_insert(reply);
     }
 
-    /// Records that `target` was asked to fetch the block from `source`. Returns whether `source` is known to have it.
+    #[doc(hidden)]
+    pub fn on_kept(&mut self, from: NodeId, reply: StoreReply) {
+        self.on_reply(from, reply);
+    }
+
+    /// Records that `target` was sent a request to fetch the block from `source`. Returns whether `source` is known to
+    /// have it.
     ///
     /// `target` does not count before it has replied itself, because the fetch may fail or never happen.
     pub fn on_relay(&mut self, source: NodeId, target: NodeId) -> bool {
         let has_block = self.replies.get(&source) == Some(&StoreReply::Both);
         if has_block && R::lacks(Flaw::RelayCountedAsVote) {
-            self.on_kept(target, StoreReply::Both);
+            self.on_reply(target, StoreReply::Both);
         }
         has_block
     }
@@ -204,7 +218,7 @@ impl<R: Rules> Placing<R> {
 
     /// Whether some replica has the reference but not the data.
     pub fn needs_data(&self) -> bool {
-        self.replies.values().any(|kept| *kept == StoreReply::NeedData)
+        self.replies.values().any(|reply| *reply == StoreReply::NeedData)
     }
 }
 
@@ -221,8 +235,8 @@ pub struct PlacingStatus {
 impl<R: Rules> Machine<(NodeId, StoreReply)> for Placing<R> {
     type Step = PlacingStatus;
 
-    fn on(&mut self, (from, kept): (NodeId, StoreReply)) -> PlacingStatus {
-        self.on_kept(from, kept);
+    fn on(&mut self, (from, reply): (NodeId, StoreReply)) -> PlacingStatus {
+        self.on_reply(from, reply);
         PlacingStatus {
             verdict: self.verdict(),
             needs_data: self.needs_data(),
@@ -242,7 +256,7 @@ mod tests {
             steps.push(storing.step());
             storing = match storing.step() {
                 StoreStep::Refer | StoreStep::Fill => storing.on_done(),
-                StoreStep::Look => storing.on_look(data),
+                StoreStep::Look => storing.on_data_checked(data),
                 StoreStep::Answer(_) => return steps,
             };
         }
@@ -252,10 +266,13 @@ mod tests {
     fn replica_writes_the_reference_first_and_replies_last() {
         let all = [StoreStep::Refer, StoreStep::Fill, StoreStep::Answer(StoreReply::Both)];
         assert_eq!(steps(Storing::new(StorePayload::Data), Data::Absent), all);
-        let look = |data| steps(Storing::new(StorePayload::Nothing), data);
-        let kept = |kept| vec![StoreStep::Refer, StoreStep::Look, StoreStep::Answer(kept)];
-        assert_eq!(look(Data::Verified), kept(StoreReply::Both));
-        assert_eq!(look(Data::Absent), kept(StoreReply::NeedData));
+        let steps_without_payload = |data| steps(Storing::new(StorePayload::Nothing), data);
+        let expected_steps = |reply| vec![StoreStep::Refer, StoreStep::Look, StoreStep::Answer(reply)];
+        assert_eq!(steps_without_payload(Data::Verified), expected_steps(StoreReply::Both));
+        assert_eq!(
+            steps_without_payload(Data::Absent),
+            expected_steps(StoreReply::NeedData)
+        );
     }
 
     #[test]
@@ -265,11 +282,11 @@ mod tests {
         let mut placing: Placing<Sound> = Placing::new(Block::default(), sets);
         for node in [3, 4, 5] {
             assert_eq!(placing.stored(), None);
-            placing.on_kept(NodeId(node), StoreReply::Both);
+            placing.on_reply(NodeId(node), StoreReply::Both);
         }
-        placing.on_kept(NodeId(1), StoreReply::NeedData);
+        placing.on_reply(NodeId(1), StoreReply::NeedData);
         assert_eq!((placing.verdict(), placing.needs_data()), (Verdict::Pending, true));
-        placing.on_kept(NodeId(2), StoreReply::Both);
+        placing.on_reply(NodeId(2), StoreReply::Both);
         assert_eq!(placing.stored(), Some(Stored(Block::default())));
     }
 }

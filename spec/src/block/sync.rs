@@ -1,10 +1,10 @@
-//! The sync of a block partition by a new owner.
+//! The sync of a block partition by a new *owner*: a node to which a new [layout](crate::layout) assigns the partition.
 //!
 //! The owner pulls the references from a majority of every older active replica set, and fetches the data that it is
-//! missing. Each source fences older views before it replies. The owner is synced when it holds every pulled reference,
-//! and the data of every block that any source has. Data that no source in a majority has was never acknowledged, and
-//! no longer can be. It belongs to an interrupted upload, and waiting for it would block the partition until its
-//! references are dead.
+//! missing. Before a source replies, it adopts the owner's [view](crate::layout::View), and so rejects requests under
+//! older ones. The owner is synced when it holds every pulled reference, and the data of every block that any source
+//! has. Data that no source in a majority has was never acknowledged, and no longer can be. It belongs to an
+//! interrupted upload, and waiting for it would block the partition until its references are dead.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -56,8 +56,8 @@ impl<R: Rules> Pulling<R> {
             true => Vote::Yes,
             false => Vote::Open,
         };
-        let one_of_a_majority = R::lacks(Flaw::BlockSyncFromOne) && !self.replies.is_empty();
-        self.sources.verdict(vote) == Verdict::Reached || one_of_a_majority
+        let accepts_one_source = R::lacks(Flaw::BlockSyncFromOne) && !self.replies.is_empty();
+        self.sources.verdict(vote) == Verdict::Reached || accepts_one_source
     }
 
     /// The references to store. Storing a dead one is harmless, because it will be dropped again.
@@ -68,10 +68,10 @@ impl<R: Rules> Pulling<R> {
     /// Whether the pull is complete and this node has all data that a source has. `data` returns the state of a block
     /// on this node.
     pub fn is_synced(&self, data: impl Fn(&BlockReference) -> Data) -> bool {
-        let needed =
+        let is_needed =
             |pulled: &&PulledReference| pulled.data == Data::Verified && !R::lacks(Flaw::BlockSyncedWithoutData);
-        let mut wanted = self.replies.values().flatten().filter(needed);
-        self.is_complete() && wanted.all(|pulled| data(&pulled.reference) == Data::Verified)
+        let mut needed = self.replies.values().flatten().filter(is_needed);
+        self.is_complete() && needed.all(|pulled| data(&pulled.reference) == Data::Verified)
     }
 }
 

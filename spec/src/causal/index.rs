@@ -1,5 +1,7 @@
 //! Reads of the totals that replicas keep for each partition key: the index of a bucket, and the emptiness check of its
-//! deletion (claim K6).
+//! deletion (model-checked as claim K6).
+//!
+//! The items are those of [K2V](super), and a [dot](super::Dot) identifies one write.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::marker::PhantomData;
@@ -35,7 +37,8 @@ pub struct IndexReport<K> {
 /// A merged page of the index.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct IndexPage<K> {
-    /// The counts of each partition key on which a quorum agrees. `None` marks a key whose items must be read and counted.
+    /// The counts of each partition key on which a quorum agrees. `None` marks a key whose items must be read and
+    /// counted.
     pub counts: BTreeMap<K, Option<Counts>>,
     /// The start of the next page, if there is one.
     pub bound: Option<K>,
@@ -67,8 +70,8 @@ impl<K: Ord + Clone, R: Rules> IndexScan<K, R> {
     }
 
     fn merge(&self) -> Option<IndexPage<K>> {
-        let is_short = R::lacks(Flaw::UsageBelowQuorum);
-        if !self.round.has_quorum(is_short, &|_| true) {
+        let is_quorum_reduced = R::lacks(Flaw::UsageBelowQuorum);
+        if !self.round.has_quorum(is_quorum_reduced, &|_| true) {
             return None;
         }
         let reports = self.round.responses.values();
@@ -80,8 +83,9 @@ impl<K: Ord + Clone, R: Rules> IndexScan<K, R> {
             let totals = |report: &IndexReport<K>| report.totals.get(key).copied().unwrap_or_default();
             let is_equal =
                 |a: Totals, b: Totals| a == b || (R::lacks(Flaw::UsageComparesTotals) && a.counts == b.counts);
-            let is_agreed =
-                |candidate: &Totals| (self.round).has_quorum(is_short, &|report| is_equal(totals(report), *candidate));
+            let is_agreed = |candidate: &Totals| {
+                (self.round).has_quorum(is_quorum_reduced, &|report| is_equal(totals(report), *candidate))
+            };
             match reports.clone().map(totals).find(is_agreed) {
                 Some(agreed) if agreed.counts.entries == 0 => {}
                 agreed => _ = counts.insert(key.clone(), agreed.map(|totals| totals.counts)),
@@ -124,9 +128,9 @@ pub struct Occupancy {
 
 /// The [listing step](crate::gate::DeletionStep::List) of a bucket's deletion, for its items in one partition.
 ///
-/// The partition is empty if a quorum has no live value behind a gate that this deletion closed. Such a quorum includes a
-/// replica of every acknowledged write, and accepts no further value. The outcome is `None` if the deadline passed or the
-/// view advanced.
+/// The partition is empty if a quorum has no live value behind a gate that this deletion closed. Such a quorum includes
+/// a replica of every acknowledged write, and accepts no further value. The outcome is `None` if the deadline passed or
+/// the view advanced.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EmptinessCheck<R> {
     ballot: Stamp,
@@ -161,10 +165,10 @@ impl<R: Rules> Machine<Input<Occupancy>> for EmptinessCheck<R> {
     fn on(&mut self, input: Input<Occupancy>) -> Self::Step {
         match input {
             Input::Start => self.round.send(()),
-            Input::Response(round, from, found)
-                if round == self.round.number && found.gate.counts_for::<R>(self.ballot) =>
+            Input::Response(round, from, occupancy)
+                if round == self.round.number && occupancy.gate.counts_for::<R>(self.ballot) =>
             {
-                self.round.insert(from, found.has_live_value);
+                self.round.insert(from, occupancy.has_live_value);
                 self.decide()
             }
             Input::Response(..) | Input::Disconnected(_) => Step::Wait,

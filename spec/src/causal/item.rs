@@ -1,4 +1,6 @@
-//! Values, the rows in which a replica stores an item, and the result of a read.
+//! The values of a [K2V item](super), the rows in which a replica stores them, and the result of a read.
+//!
+//! A [dot](Dot) identifies a write, and a [token](Token) lists the dots of the values that a write replaces.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -37,7 +39,12 @@ impl<B: AsRef<[u8]>> Value<B> {
     pub fn new(dot: Dot, token: &Token, bytes: Option<B>, time_ms: u64) -> Self {
         let entry = Entry {
             // A forged token could name the write's own dot.
-            replaces: token.dots().iter().copied().filter(|seen| *seen != dot).collect(),
+            replaces: token
+                .dots()
+                .iter()
+                .copied()
+                .filter(|replaced| *replaced != dot)
+                .collect(),
             length: bytes.as_ref().map(|bytes| bytes.as_ref().len() as u64),
             time_ms,
         };
@@ -127,7 +134,8 @@ impl<B: Clone> ItemRows<B> {
         self.item.entries.iter().map(value).collect()
     }
 
-    /// The dots that have a value row but no entry. Replacing a value deletes both, so the item row must have been lost.
+    /// The dots that have a value row but no entry. Replacing a value deletes both, so the item row must have been
+    /// lost.
     pub fn lost(&self) -> BTreeSet<Dot> {
         let dots = self.values.keys().copied();
         dots.filter(|dot| !self.item.entries.contains_key(dot)).collect()

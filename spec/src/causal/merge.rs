@@ -1,4 +1,8 @@
-//! The merge rules: how values and replaced dots change the rows of one item.
+//! The merge rules: how values and replaced dots change the rows of one [K2V item](super).
+//!
+//! A [dot](Dot) identifies a write, and a replica's [vector](VersionVector) has all dots that it has received. An
+//! *early* dot was replaced before it arrived. A [lost](ItemRows::lost) dot has a value row, but no entry in the item
+//! row.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -71,13 +75,13 @@ impl<'a, B: Clone, R: Rules> Merge<'a, B, R> {
             self.item.entries.insert(dot, value.entry.clone());
             self.put.insert(dot, value.bytes.clone());
         }
-        self.cover(&value.entry.replaces);
+        self.mark_replaced(&value.entry.replaces);
     }
 
     /// Removes these values, and records those that have not arrived yet.
     ///
     /// The vectors of a sync do not count as arrival here, because the sync can still be abandoned.
-    pub(super) fn cover(&mut self, dots: &[Dot]) {
+    pub(super) fn mark_replaced(&mut self, dots: &[Dot]) {
         for dot in dots {
             self.item.entries.remove(dot);
             self.lost.remove(dot);

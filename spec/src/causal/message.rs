@@ -1,4 +1,5 @@
-//! The requests that a coordinator sends about one item, and the replicas' responses.
+//! The requests that a coordinator sends about one [K2V item](super), and the replicas' responses. A [dot](Dot)
+//! identifies a write.
 
 use alloc::vec::Vec;
 
@@ -49,10 +50,10 @@ pub enum Response<B> {
 /// The reason why a replica rejected a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Rejection {
-    /// The request has a live value, and the bucket's gate is closed.
+    /// The request has a live value, and the bucket's [gate](crate::gate) is closed.
     Gated,
-    /// The item would exceed [`ITEM_VALUES_MAX`](super::ITEM_VALUES_MAX) or a related limit. A write with the token of a new
-    /// read resolves this.
+    /// The item would exceed [`ITEM_VALUES_MAX`](super::ITEM_VALUES_MAX) or a related limit. A write with the token of
+    /// a new read resolves this.
     ItemFull,
     /// The request has a live value without its content.
     Incomplete,
@@ -68,11 +69,11 @@ impl<B> Default for Offer<B> {
 }
 
 impl<B> Request<B> {
-    /// Whether the replica `me` must load the content of this value before it serves the request.
-    pub fn needs_bytes(&self, me: NodeId, dot: Dot) -> bool {
+    /// Whether the replica `replica` must load the content of this value before it serves the request.
+    pub fn needs_bytes(&self, replica: NodeId, dot: Dot) -> bool {
         match self {
             Request::Write(_) => false,
-            Request::Read(audience) => [Audience::All, Audience::One(me)].contains(audience),
+            Request::Read(audience) => [Audience::All, Audience::One(replica)].contains(audience),
             Request::Offer(offer) | Request::Watch(_, offer) => offer.values.iter().all(|value| value.dot != dot),
         }
     }

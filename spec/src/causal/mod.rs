@@ -1,8 +1,8 @@
-//! The replication of K2V items, which are sets of concurrent values (claims K1 to K6).
+//! The replication of K2V items, which are sets of concurrent values (model-checked as claims K1 to K6).
 //!
 //! A write names the values that its client has seen, replaces exactly those, and leaves all others in place. Replicas
-//! merge writes, so the order and repetition of messages do not matter, and there are no ballots. Quorums, epoch fencing
-//! and gates are those of the [register](crate::register).
+//! merge writes, so the order and repetition of messages do not matter, and there are no ballots. Quorums, epoch
+//! fencing and gates are those of the [register](crate::register).
 //!
 //! - Each write has a unique [`Dot`]. A [`Token`] lists the dots of the values that a read returned.
 //! - A replica keeps one [`VersionVector`] per partition, with exactly the dots that have arrived. A dot that is in the
@@ -21,9 +21,9 @@
 //!
 //! All rows of a [`Batch`] change atomically.
 //!
-//! The shared vector would make a lost item row look like a deletion, which reads and syncs would then spread. The value
-//! rows prevent that: a dot with a value row but no entry is [lost](ItemRows::lost), and counts as never received. Their
-//! keys are enough for this, so the rule also holds if their content is unreadable.
+//! The shared vector would make a lost item row look like a deletion, which reads and syncs would then spread. The
+//! value rows prevent that: a dot with a value row but no entry is [lost](ItemRows::lost), and counts as never
+//! received. Their keys are enough for this, so the rule also holds if their content is unreadable.
 //!
 //! # Operations
 //!
@@ -43,8 +43,8 @@
 //!
 //! # Guards
 //!
-//! Each guard is a [`Flaw`](crate::flaw::Flaw), and the model detects its absence. The guards of quorums, views and page
-//! bounds are shared with the register, and are not repeated here.
+//! Each guard is a [`Flaw`](crate::flaw::Flaw), and the model detects its absence. The guards of quorums, views and
+//! page bounds are shared with the register, and are not repeated here.
 //!
 //! | Flaw | Consequence |
 //! |---|---|
@@ -68,9 +68,9 @@
 //!
 //! # Limits
 //!
-//! - A lost item row is never spread, but its replica does not abstain. Until it is repaired, a read whose other replicas
-//!   are behind can miss a value, or return one that only the lost early dots excluded. Losing an item row together with
-//!   the keys of its value rows looks like a deletion.
+//! - A lost item row is never spread, but its replica does not abstain. Until it is repaired, a read whose other
+//!   replicas are behind can miss a value, or return one that only the lost early dots excluded. Losing an item row
+//!   together with the keys of its value rows looks like a deletion.
 //! - A range poll misses a deletion that was purged before the poll.
 //! - A poll cannot distinguish a token of another item from one whose values were purged, and returns immediately.
 //! - Vectors only grow: by one run for each process that writes to the partition, and one for each gap. Early dots that

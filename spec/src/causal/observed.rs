@@ -1,4 +1,5 @@
-//! The values that a read has observed, and the offer that makes replicas agree on them.
+//! The values that a read of a [K2V item](super) has observed, and the [offer](Offer) that makes replicas agree on
+//! them. A [dot](Dot) identifies the write of a value.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

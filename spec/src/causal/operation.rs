@@ -1,4 +1,7 @@
-//! The coordinator's side of the protocol: one state machine for all operations on an item.
+//! The coordinator's side of the [K2V protocol](super): one state machine for all operations on an item.
+//!
+//! A [dot](Dot) identifies a write. An [offer](Offer) is the write-back of a read: it sends replicas the values that
+//! they may have missed.
 
 use alloc::vec::Vec;
 use core::marker::PhantomData;
@@ -42,8 +45,8 @@ pub enum Outcome<B> {
     Purged,
     /// Too many replicas rejected the request. The others may have accepted a write, which can then still appear.
     Rejected(Rejection),
-    /// Every replica responded to a read, and none has the content of one of the values. A write with this token replaces
-    /// the item's values, although they were not returned.
+    /// Every replica responded to a read, and none has the content of one of the values. A write with this token
+    /// replaces the item's values, although they were not returned.
     Unreadable(Token),
     /// The deadline of a write passed. The write may take effect at any time, or never.
     Unknown,
@@ -81,7 +84,7 @@ enum Goal {
     Purge,
 }
 
-type Next<B> = Step<Request<B>, Outcome<B>>;
+type OperationStep<B> = Step<Request<B>, Outcome<B>>;
 
 impl<B: Clone, R: Rules> Operation<B, R> {
     /// Creates an operation.
@@ -116,15 +119,15 @@ impl<B: Clone, R: Rules> Operation<B, R> {
             && (self.round).has_quorum(R::lacks(Flaw::PollBelowQuorum), &Result::is_ok)
     }
 
-    fn send(&mut self, request: Request<B>) -> Next<B> {
+    fn send(&mut self, request: Request<B>) -> OperationStep<B> {
         self.request = request.clone();
         self.round.send(request)
     }
 
-    fn on_response(&mut self, from: NodeId, response: Response<B>) -> Next<B> {
+    fn on_response(&mut self, from: NodeId, response: Response<B>) -> OperationStep<B> {
         match (&self.request, response) {
             (_, Response::Rejected(rejection)) => {
-                // A replica that was watching no longer is.
+                // This overwrites an earlier response, because a replica that rejects a watch has stopped watching.
                 self.round.responses.insert(from, Err(rejection));
                 if self.round.verdict(false, &Result::is_ok) == Verdict::Impossible {
                     return Step::Done(Outcome::Rejected(rejection));
@@ -152,7 +155,7 @@ impl<B: Clone, R: Rules> Operation<B, R> {
     }
 
     /// Starts a read from the report of one watching replica.
-    fn on_report(&mut self, values: Vec<Value<B>>) -> Next<B> {
+    fn on_report(&mut self, values: Vec<Value<B>>) -> OperationStep<B> {
         let is_watching = self.is_watching();
         if let Goal::Poll { was_watched, .. } = &mut self.goal {
             *was_watched = is_watching;
@@ -163,7 +166,7 @@ impl<B: Clone, R: Rules> Operation<B, R> {
         self.send(request)
     }
 
-    fn decide(&mut self) -> Next<B> {
+    fn decide(&mut self) -> OperationStep<B> {
         let is_accepted = || (self.round).has_quorum(R::lacks(Flaw::WriteBelowQuorum), &Result::is_ok);
         match (&self.goal, &self.request) {
             (Goal::Write, _) if is_accepted() => Step::Done(Outcome::Written),
@@ -178,12 +181,13 @@ impl<B: Clone, R: Rules> Operation<B, R> {
 
     /// Returns the values of a quorum of identical responses, or else the offered values if a quorum has them all.
     fn result(&self) -> Option<Siblings<B>> {
-        let is_short = match self.request {
+        let is_quorum_reduced = match self.request {
             Request::Offer(_) => R::lacks(Flaw::WriteBackBelowQuorum),
             Request::Write(_) | Request::Read(_) | Request::Watch(..) => R::lacks(Flaw::ReadBelowQuorum),
-        } || (R::lacks(Flaw::PurgedWithoutQuorum) && matches!(self.goal, Goal::FindTombstones(_)));
+        } || (R::lacks(Flaw::PurgedWithoutQuorum)
+            && matches!(self.goal, Goal::FindTombstones(_)));
         let has_quorum = |matches: &dyn Fn(&Vec<Dot>) -> bool| {
-            (self.round).has_quorum(is_short, &|response| response.as_ref().is_ok_and(matches))
+            (self.round).has_quorum(is_quorum_reduced, &|response| response.as_ref().is_ok_and(matches))
         };
         let mut reported = self.round.responses.values().flatten();
         if let Some(agreed) = reported.find(|dots| has_quorum(&|other| other == *dots))
@@ -201,7 +205,7 @@ impl<B: Clone, R: Rules> Operation<B, R> {
     }
 
     /// Starts another round if a quorum has responded without a result.
-    fn continue_read(&mut self) -> Next<B> {
+    fn continue_read(&mut self) -> OperationStep<B> {
         let is_offer = matches!(self.request, Request::Offer(_));
         if !self.round.has_quorum(false, &Result::is_ok) || (!is_offer && self.round.awaits_stragglers()) {
             return Step::Wait;
@@ -228,20 +232,21 @@ impl<B: Clone, R: Rules> Operation<B, R> {
         }
     }
 
-    fn on_read(&mut self, siblings: Siblings<B>) -> Next<B> {
+    fn on_read(&mut self, siblings: Siblings<B>) -> OperationStep<B> {
         let (values, dots) = (siblings.values(), dots_of(siblings.values()));
         match &self.goal {
             Goal::Poll { token, .. } if !token.is_outdated_by::<R>(dots.iter().copied()) => {
                 // The replica that reported is behind. Unless the offer repairs it, it reports again immediately.
-                let mut gone = Vec::new();
+                let mut replaced = Vec::new();
                 if let Request::Offer(offer) = &self.request {
-                    gone = [&dots_of(&offer.values)[..], &offer.gone].concat();
-                    gone.retain(|dot| dots.binary_search(dot).is_err());
+                    replaced = [&dots_of(&offer.values)[..], &offer.gone].concat();
+                    replaced.retain(|dot| dots.binary_search(dot).is_err());
                 }
                 self.observed = Observed::default();
                 self.observed.add(values.to_vec());
                 let values = values.to_vec();
-                self.send(Request::Watch(token.clone(), Offer { values, gone }))
+                let offer = Offer { values, gone: replaced };
+                self.send(Request::Watch(token.clone(), offer))
             }
             Goal::FindTombstones(before_ms) => {
                 if values.is_empty()

@@ -1,12 +1,12 @@
-//! Reading and polling a range of items.
+//! Reading and polling a range of [K2V items](super).
 //!
 //! The driver adds the range to each request. `K` must be ordered in the direction of the scan.
 //!
-//! To read a range, run a [`Scan`] for each page, and [`Command::Resolve`](super::Command::Resolve) for each suspect. Apply
-//! filters and limits only afterwards.
+//! To read a range, run a [`Scan`] for each page, and [`Command::Resolve`](super::Command::Resolve) for each *suspect*,
+//! an item on which no quorum agrees. Apply filters and limits only afterwards.
 //!
-//! To poll a range, run a [`RangeWatch`], resolve the item that it reports, and then read the range through [`Changes`]. If
-//! no item is new, start again with the new marker.
+//! To poll a range, run a [`RangeWatch`], resolve the item that it reports, and then read the range through
+//! [`Changes`]. If no item is new, start again with the new [marker](Marker).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -29,8 +29,8 @@ use crate::quorum::ReplicaSets;
 pub struct Scanned<K, B> {
     /// The replica's vector from *before* it read the items. It can be empty if the caller needs no marker.
     pub vector: VersionVector,
-    /// The values of every item below the bound, including tombstones. One replica's content is enough. For a range poll,
-    /// all replicas may omit the items that do not [outdate](Marker::is_outdated_by) its marker.
+    /// The values of every item below the bound, including tombstones. One replica's content is enough. For a range
+    /// poll, all replicas may omit the items that do not [outdate](Marker::is_outdated_by) its marker.
     pub items: BTreeMap<K, Vec<Value<B>>>,
     /// The exclusive end of the scanned keys, or `None` if the scan reached the end of the range.
     pub bound: Option<K>,
@@ -73,8 +73,8 @@ impl<K: Ord + Clone, B: Clone, R: Rules> Scan<K, B, R> {
     }
 
     fn merge(&self) -> Option<Page<K, B>> {
-        let is_short = R::lacks(Flaw::ListingFromOne);
-        if !self.round.has_quorum(is_short, &|_| true) {
+        let is_quorum_reduced = R::lacks(Flaw::ListingFromOne);
+        if !self.round.has_quorum(is_quorum_reduced, &|_| true) {
             return None;
         }
         let responses = self.round.responses.values();
@@ -85,14 +85,15 @@ impl<K: Ord + Clone, B: Clone, R: Rules> Scan<K, B, R> {
             items: BTreeMap::new(),
             suspects: BTreeMap::new(),
             bound: bound.cloned(),
-            vector: vectors.reduce(|all, vector| common(all, &vector, R::lacks(Flaw::MarkerOfAnyReplica)))?,
+            vector: vectors
+                .reduce(|combined, vector| common_dots(combined, &vector, R::lacks(Flaw::MarkerOfAnyReplica)))?,
         };
         let keys: BTreeSet<&K> = responses.clone().flat_map(|scanned| scanned.items.keys()).collect();
         for key in keys.into_iter().filter(|key| bound.is_none_or(|bound| *key < bound)) {
             let dots = |scanned: &Scanned<K, B>| scanned.items.get(key).map_or(Vec::new(), |values| dots_of(values));
             let is_agreed = |candidate: &Vec<Dot>| {
                 R::lacks(Flaw::ListingWithoutRepair)
-                    || (self.round).has_quorum(is_short, &|scanned| dots(scanned) == *candidate)
+                    || (self.round).has_quorum(is_quorum_reduced, &|scanned| dots(scanned) == *candidate)
             };
             let mut observed = Observed::default();
             for values in responses.clone().filter_map(|scanned| scanned.items.get(key)) {
@@ -110,7 +111,7 @@ impl<K: Ord + Clone, B: Clone, R: Rules> Scan<K, B, R> {
 }
 
 /// Returns the intersection of two vectors, or their union under flawed rules.
-fn common(mut left: VersionVector, right: &VersionVector, is_flawed: bool) -> VersionVector {
+fn common_dots(mut left: VersionVector, right: &VersionVector, is_flawed: bool) -> VersionVector {
     if !is_flawed {
         return left.intersection(right);
     }
@@ -161,7 +162,7 @@ impl Changes {
     /// Records a page.
     pub fn add_page<K, B, R: Rules>(&mut self, page: &Page<K, B>) {
         self.common = Some(match self.common.take() {
-            Some(all) => common(all, &page.vector, R::lacks(Flaw::MarkerOfAnyPage)),
+            Some(combined) => common_dots(combined, &page.vector, R::lacks(Flaw::MarkerOfAnyPage)),
             None => page.vector.clone(),
         });
     }
@@ -194,7 +195,8 @@ pub enum RangeReport<K, B> {
 /// The result of a range watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RangeOutcome<K, B> {
-    /// A replica reported this item. Unless it is resolved, a scan could miss it, and the replica would report it again.
+    /// A replica reported this item. Unless it is resolved, a scan could miss it, and the replica would report it
+    /// again.
     Changed(K, Vec<Value<B>>),
     /// The deadline passed while a quorum was watching.
     Unchanged,

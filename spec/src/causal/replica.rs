@@ -1,4 +1,4 @@
-//! The replica's side of the protocol.
+//! The replica's side of the [K2V protocol](super), which defines *dots*, *early* dots and the partition's *vector*.
 
 use alloc::vec::Vec;
 use core::slice;
@@ -11,17 +11,19 @@ use super::vector::VersionVector;
 use crate::flaw::{Flaw, Rules};
 use crate::gate::Gate;
 
-/// The number of concurrent values beyond which a write cannot grow an item. Offers and syncs are exempt, because replicas
-/// that accepted different writes must still be able to merge.
+/// The number of concurrent values beyond which a write cannot grow an item. Offers and syncs are exempt, because
+/// replicas that accepted different writes must still be able to merge.
 pub const ITEM_VALUES_MAX: usize = 1_000;
-/// The same limit for the dots that an item's values replace, and for its early dots. It bounds the effect of forged tokens.
+/// Like [`ITEM_VALUES_MAX`], but for the dots that an item's values replace, and for its early dots. It bounds the
+/// effect of forged tokens.
 pub const ITEM_DOTS_MAX: usize = 20_000;
-/// The same limit for the total length of an item's values.
+/// Like [`ITEM_VALUES_MAX`], but for the total length of an item's values.
 pub const ITEM_BYTES_MAX: usize = 2 << 20;
 
 /// The state that all items of a partition share on one replica. `K` is the key of an item.
 ///
-/// The driver holds the partition's lock from loading the rows for a method until it has [committed](Self::commit) the batch.
+/// The driver holds the partition's lock from loading the rows for a method until it has [committed](Self::commit) the
+/// batch.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Replica<K> {
     pub(super) vector: VersionVector,
@@ -95,8 +97,8 @@ impl<K> Replica<K> {
 }
 
 impl<K: Ord + Clone> Replica<K> {
-    /// Serves a request that epoch fencing has admitted. `rows` must include the content that the request
-    /// [needs](Request::needs_bytes).
+    /// Serves a request whose [view](crate::layout::View) the replica has accepted. `rows` must include the content
+    /// that the request [needs](Request::needs_bytes).
     pub fn serve<B: Clone, R: Rules>(
         &self,
         key: &K,
@@ -105,7 +107,7 @@ impl<K: Ord + Clone> Replica<K> {
         request: &Request<B>,
     ) -> (Response<B>, Batch<K, B>) {
         let reject = |rejection| (Response::Rejected(rejection), Batch::default());
-        let (values, gone) = match request {
+        let (values, replaced_dots) = match request {
             Request::Read(_) => return (Response::Values(rows.to_values()), Batch::default()),
             Request::Write(value) => (slice::from_ref(value), &[][..]),
             Request::Offer(offer) | Request::Watch(_, offer) => (&offer.values[..], &offer.gone[..]),
@@ -119,7 +121,7 @@ impl<K: Ord + Clone> Replica<K> {
         let mut batch = Batch::default();
         let mut merge = Merge::<B, R>::new(rows, &self.vector, self.sync.imported::<R>(key), &mut batch.received);
         values.iter().for_each(|value| merge.apply(value));
-        merge.cover(gone);
+        merge.mark_replaced(replaced_dots);
         let change = merge.finish();
         let item = change.as_ref().map_or(&rows.item, |change| &change.item);
         let response = match request {

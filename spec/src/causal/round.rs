@@ -1,4 +1,5 @@
-//! The parts that all coordinators share: inputs, steps, and the responses to one request.
+//! The parts that all coordinators of the [K2V protocol](super) share: inputs, steps, and the *round*, which collects
+//! the responses to one request.
 
 use alloc::collections::BTreeMap;
 
@@ -14,8 +15,8 @@ pub enum Input<T> {
     Response(u32, NodeId, T),
     /// The straggler timeout expired. From now on, the coordinator does not wait for more than a quorum.
     Timeout,
-    /// The connection to a replica broke, which ends a watch there. The driver sends the current request again when it has
-    /// reconnected.
+    /// The connection to a replica broke, which ends a watch there. The driver sends the current request again when it
+    /// has reconnected.
     Disconnected(NodeId),
     /// The coordinator's view advanced to these replicas.
     View(ReplicaSets),
@@ -64,8 +65,8 @@ impl<T> Round<T> {
         self.advance(request)
     }
 
-    /// Repeats the request under a new view. A new owner may have responded before it was synced, so its response must not
-    /// count once the older layouts are retired.
+    /// Repeats the request under a new view. A new owner may have responded before it was synced, so its response must
+    /// not count once the older layouts are retired.
     pub(super) fn resend<Q, O, R: Rules>(&mut self, sets: ReplicaSets, request: Q) -> Step<Q, O> {
         self.sets = sets;
         if !R::lacks(Flaw::AnswersKeptAcrossViews) {
@@ -84,18 +85,19 @@ impl<T> Round<T> {
         self.responses.entry(from).or_insert(response);
     }
 
-    /// Tests for a quorum of matching responses. `is_short` accepts one response less, which only flawed rules do.
-    pub(super) fn verdict(&self, is_short: bool, matches: &dyn Fn(&T) -> bool) -> Verdict {
+    /// Tests for a quorum of matching responses. `is_quorum_reduced` accepts one response less, which only flawed rules
+    /// do.
+    pub(super) fn verdict(&self, is_quorum_reduced: bool, matches: &dyn Fn(&T) -> bool) -> Verdict {
         let vote = |node| match self.responses.get(&node) {
             Some(response) if matches(response) => Vote::Yes,
             Some(_) => Vote::No,
             None => Vote::Open,
         };
-        self.sets.verdict_short_of(usize::from(is_short), vote)
+        self.sets.verdict_short_of(usize::from(is_quorum_reduced), vote)
     }
 
-    pub(super) fn has_quorum(&self, is_short: bool, matches: &dyn Fn(&T) -> bool) -> bool {
-        self.verdict(is_short, matches) == Verdict::Reached
+    pub(super) fn has_quorum(&self, is_quorum_reduced: bool, matches: &dyn Fn(&T) -> bool) -> bool {
+        self.verdict(is_quorum_reduced, matches) == Verdict::Reached
     }
 
     /// Whether a replica that has not responded is still worth waiting for.

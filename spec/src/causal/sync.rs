@@ -1,8 +1,9 @@
-//! Copying a partition from other replicas, for a layout transition or for anti-entropy.
+//! Copying a partition of [K2V items](super) from other replicas, for a layout transition or for anti-entropy.
 //!
-//! A replica requests each source's vector, and then its rows, page by page. Joining a row applies the source's values, and
-//! removes the values that are in the source's vector but not in its row. From that moment the source's vector applies to
-//! that row. After the last page it is merged into the replica's own vector.
+//! A replica requests each source's [vector](VersionVector), the set of writes (*dots*) that it has received, and then
+//! its rows, page by page. Joining a row applies the source's values, and removes the values that are in the source's
+//! vector but not in its row. From that moment the source's vector applies to that row. After the last page it is
+//! merged into the replica's own vector.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -64,7 +65,7 @@ pub struct SourcePage<K, B> {
     pub rows: BTreeMap<K, SourceRow<B>>,
     /// The exclusive end of the range, or `None` if this is the last page.
     pub bound: Option<K>,
-    /// The source's generation after it read the rows.
+    /// The source's [generation](Replica::generation) after it read the rows.
     pub generation: u64,
 }
 
@@ -140,8 +141,8 @@ impl<K: Ord + Clone> SyncState<K> {
             Some(Source::Finished) => Vote::Yes,
             Some(Source::Starting(_) | Source::Importing(..)) | None => Vote::Open,
         };
-        let missing = usize::from(R::lacks(Flaw::SyncFromOne));
-        if self.sets.verdict_short_of(missing, vote) != Verdict::Reached {
+        let quorum_reduction = usize::from(R::lacks(Flaw::SyncFromOne));
+        if self.sets.verdict_short_of(quorum_reduction, vote) != Verdict::Reached {
             return SyncStep::Wait;
         }
         self.sources.clear();
@@ -204,7 +205,7 @@ impl<K: Ord + Clone> Replica<K> {
         }
     }
 
-    /// Joins a source's page with `own`, which must have every key of this replica in the page's range.
+    /// Joins a source's page with `local_rows`, which must have every key of this replica in the page's range.
     ///
     /// An item that is identical on both replicas at this moment, including its early dots and the keys of its value
     /// rows, can be omitted from both arguments. That is how equal digests save a transfer.
@@ -213,7 +214,7 @@ impl<K: Ord + Clone> Replica<K> {
         id: u64,
         from: NodeId,
         page: &SourcePage<K, B>,
-        own: &BTreeMap<K, ItemRows<B>>,
+        local_rows: &BTreeMap<K, ItemRows<B>>,
     ) -> (SyncStep<K>, Batch<K, B>) {
         let mut batch = Batch::default();
         let mut summary = match self.sync.sources.get(&from) {
@@ -228,19 +229,19 @@ impl<K: Ord + Clone> Replica<K> {
             summary.vector.remove(*dot);
         }
         let absent = ItemRows::default();
-        for key in page.rows.keys().chain(own.keys()).collect::<BTreeSet<_>>() {
-            let rows = own.get(key).unwrap_or(&absent);
+        for key in page.rows.keys().chain(local_rows.keys()).collect::<BTreeSet<_>>() {
+            let rows = local_rows.get(key).unwrap_or(&absent);
             let mut merge = Merge::<B, R>::new(rows, &self.vector, self.sync.imported::<R>(key), &mut batch.received);
-            let mut gone: BTreeSet<Dot> = rows.item.entries.keys().chain(rows.values.keys()).copied().collect();
-            gone.retain(|dot| summary.vector.contains(*dot));
+            let mut replaced: BTreeSet<Dot> = rows.item.entries.keys().chain(rows.values.keys()).copied().collect();
+            replaced.retain(|dot| summary.vector.contains(*dot));
             if let Some(row) = page.rows.get(key) {
                 for value in &row.values {
                     merge.apply(value);
-                    gone.remove(&value.dot);
+                    replaced.remove(&value.dot);
                 }
-                merge.cover(&row.early);
+                merge.mark_replaced(&row.early);
             }
-            merge.cover(&Vec::from_iter(gone));
+            merge.mark_replaced(&Vec::from_iter(replaced));
             batch.items.extend(merge.finish().map(|change| (key.clone(), change)));
         }
         if page.bound.is_some() {

@@ -1,8 +1,9 @@
-//! Causality tokens and seen markers, which clients keep between requests, and their text form.
+//! Causality tokens and seen markers, which [K2V](super) clients keep between requests, and their text form. Both are
+//! sets of [dots](Dot), which identify writes.
 //!
-//! The text is base64url without padding of a format byte, a four-byte checksum, and a group for each process: its eight
-//! bytes, a count, and that many varints. Each varint is the distance from the previous number. A token lists the numbers
-//! of its dots, and a marker the first and last number of each run.
+//! The text is base64url without padding of a format byte, a four-byte checksum, and a group for each process: its
+//! eight bytes, a count, and that many varints. Each varint is the distance from the previous number. A token lists the
+//! numbers of its dots, and a marker the first and last number of each [run](Run).
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -1,4 +1,4 @@
-//! Dots, which name writes, and version vectors, which are exact sets of dots.
+//! Dots, which identify the writes to [K2V items](super), and version vectors, which are exact sets of dots.
 
 use alloc::vec::Vec;
 

@@ -1,12 +1,13 @@
-//! The date by which a node decides that something irreversible is due (claim `date`).
+//! The date by which a node decides that something irreversible is due (model-checked as claim `date`).
 //!
-//! Lifecycle rules, the end of a lock, the expiry of uploads and garbage collection all use [`Dates::due_us`]: the latest time
-//! that this node's clock and the clocks of a majority of every active layout have reached. Only physical clocks count. A stamp
-//! is no evidence of the time, because any node can raise it.
+//! Lifecycle rules, the end of a lock, the expiry of uploads and garbage collection all use [`Dates::due_us`]: the
+//! latest time that this node's clock and the clocks of a majority of every active layout have reached. Only physical
+//! clocks count. A stamp is no evidence of the time, because any node can raise it.
 //!
-//! A node also needs a second opinion before it writes. Its clock is *confirmed* once a majority is within the permitted skew of
-//! it, and stays confirmed until it jumps. An unconfirmed clock may be behind, and new objects would then expire early, so the
-//! node coordinates no writes. It may also be ahead, so the ballots of reads and repairs are taken from the due date instead.
+//! A node also needs a second source of time before it writes. Its clock is *confirmed* once a majority is within the
+//! permitted skew of it, and stays confirmed until it jumps. An unconfirmed clock may be behind, and new objects would
+//! then expire early, so the node coordinates no writes. It may also be ahead, so the ballots of reads and repairs are
+//! taken from the due date instead.
 //!
 //! A single node compares its clock with the last date that it [recorded](Record).
 
@@ -21,10 +22,11 @@ pub use record::{GRACE_US, JUMP_MAX_US, Record};
 
 use crate::flaw::{Flaw, Rules};
 
-/// A smaller step is not a jump, whatever the permitted skew: a thread can be delayed between reading the two clocks.
+/// A clock step below this size is not a jump, whatever the permitted skew: a thread can be delayed between reading the
+/// two clocks.
 const STEP_MAX_US: u64 = 1_000_000;
 /// The number of peers that can confirm a clock for writes without being a majority, if no reachable peer disagrees.
-const WITNESSES: usize = 2;
+const MIN_WITNESSES: usize = 2;
 
 /// A node's own clocks at one moment, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -82,8 +84,8 @@ pub struct Dates {
     pub admission_us: u64,
 }
 
-/// A wall clock, as the time that it showed when this node's monotonic clock was zero. It changes only if that clock is set or
-/// drifts.
+/// A wall clock, as the time that it showed when this node's monotonic clock was zero. It changes only if that clock is
+/// set or drifts.
 type Origin = i128;
 
 /// The bounds of a peer's clock, which differ by the round-trip time.
@@ -101,7 +103,7 @@ pub struct Calendar<P> {
     voters: Vec<Vec<P>>,
     readings: BTreeMap<P, Bounds>,
     /// This node's clock at the last call.
-    own: Origin,
+    own_origin: Origin,
     /// The monotonic time at which the last jump was noticed.
     jumped_us: Option<u64>,
     /// This node's clock when it was last confirmed.
@@ -121,7 +123,7 @@ impl Now {
     }
 
     /// The time that a clock shows now.
-    fn on(self, clock: Origin) -> u64 {
+    fn time_on(self, clock: Origin) -> u64 {
         u64::try_from((clock + Origin::from(self.monotonic_us)).max(0)).unwrap_or(u64::MAX)
     }
 }
@@ -150,8 +152,8 @@ impl Dates {
         }
     }
 
-    /// The time with which a replica compares new stamps, if `greatest_us` is the greatest stamp that it has stored. That stamp
-    /// may come from a wrong clock, and does not count.
+    /// The time with which a replica compares new stamps, if `greatest_us` is the greatest stamp that it has stored.
+    /// That stamp may come from a wrong clock, and does not count.
     pub fn admission<R: Rules>(&self, greatest_us: u64) -> u64 {
         match R::lacks(Flaw::DueByOwnClock) {
             true => self.admission_us.max(greatest_us),
@@ -160,8 +162,8 @@ impl Dates {
     }
 }
 
-/// How much later than usual the deadline of a write must be if its row rejects stamps up to `row_us`. Ballots never decrease, so
-/// a row with a ballot from the future could otherwise not be written until that time.
+/// How much later than usual the deadline of a write must be if its row rejects stamps up to `row_us`. Ballots never
+/// decrease, so a row with a ballot from the future could otherwise not be written until that time.
 pub fn deadline_extension_us<R: Rules>(clock_us: u64, row_us: u64) -> u64 {
     match R::lacks(Flaw::StampsFromOwnClock) {
         true => 0,
@@ -176,7 +178,7 @@ impl<P: Copy + Ord> Calendar<P> {
             skew_us,
             voters,
             readings: BTreeMap::new(),
-            own: now.origin(),
+            own_origin: now.origin(),
             jumped_us: None,
             confirmed: None,
             trust: Trust::Unknown,
@@ -208,14 +210,14 @@ impl<P: Copy + Ord> Calendar<P> {
 
     /// Replaces the voters after a layout change.
     pub fn set_voters<R: Rules>(&mut self, voters: Vec<Vec<P>>, now: Now) {
-        self.observe::<R>(now);
+        self.detect_jump::<R>(now);
         self.voters = voters;
         self.evaluate::<R>(now);
     }
 
     /// Records the clock of a peer, or `None` if the peer did not reply.
     pub fn on_reading<R: Rules>(&mut self, peer: P, reading: Option<Reading>, now: Now) {
-        self.observe::<R>(now);
+        self.detect_jump::<R>(now);
         match reading.filter(|reading| Some(reading.sent_us) >= self.jumped_us) {
             Some(reading) => {
                 let origin = |monotonic_us| Origin::from(reading.wall_us) - Origin::from(monotonic_us);
@@ -235,7 +237,7 @@ impl<P: Copy + Ord> Calendar<P> {
 
     /// The dates at this moment.
     pub fn dates<R: Rules>(&mut self, now: Now) -> Dates {
-        self.observe::<R>(now);
+        self.detect_jump::<R>(now);
         if self.is_alone() {
             let (record, since_us) = self.record.unwrap_or((Record::at(now.wall_us), now.monotonic_us));
             let record = record.advanced::<R>(now.monotonic_us.saturating_sub(since_us), now.wall_us);
@@ -243,7 +245,7 @@ impl<P: Copy + Ord> Calendar<P> {
             return record.dates(now.wall_us);
         }
         if let Some(agreed) = self.agreed {
-            self.due_us = now.on(agreed).min(now.wall_us);
+            self.due_us = now.time_on(agreed).min(now.wall_us);
         }
         let mut dates = Dates {
             trust: self.trust,
@@ -253,17 +255,18 @@ impl<P: Copy + Ord> Calendar<P> {
             dates.due_us = self.due_us.min(now.wall_us);
         }
         if !self.trust.allows_writes() {
-            let peers = self.readings.values().map(|peer| now.on(peer.earliest));
+            let peers = self.readings.values().map(|peer| now.time_on(peer.earliest));
             dates.stamp_us = dates.due_us;
-            dates.admission_us = self.confirmed.map_or(0, |clock| now.on(clock)).max(now.wall_us);
+            dates.admission_us = self.confirmed.map_or(0, |clock| now.time_on(clock)).max(now.wall_us);
             dates.creation_us = peers.fold(dates.admission_us, u64::max);
         }
         dates
     }
 
-    /// Discards the readings if this node's clock has jumped. Otherwise, a peer that was wrong a moment ago could confirm it.
-    fn observe<R: Rules>(&mut self, now: Now) {
-        let before = core::mem::replace(&mut self.own, now.origin());
+    /// Discards the readings if this node's clock has jumped. Otherwise, a peer that was wrong a moment ago could
+    /// confirm it.
+    fn detect_jump<R: Rules>(&mut self, now: Now) {
+        let before = core::mem::replace(&mut self.own_origin, now.origin());
         if self.is_jump(before) {
             if !R::lacks(Flaw::ReadingsOutliveJump) {
                 self.readings.clear();
@@ -274,9 +277,10 @@ impl<P: Copy + Ord> Calendar<P> {
     }
 
     fn is_jump(&self, from: Origin) -> bool {
-        self.own.abs_diff(from) > u128::from(self.skew_us.max(STEP_MAX_US))
+        self.own_origin.abs_diff(from) > u128::from(self.skew_us.max(STEP_MAX_US))
     }
 
+    /// Recomputes the clock that a majority has reached, and the trust in this node's clock.
     fn evaluate<R: Rules>(&mut self, now: Now) {
         if self.is_alone() {
             (self.trust, self.agreed) = (Trust::Unknown, None);
@@ -286,14 +290,14 @@ impl<P: Copy + Ord> Calendar<P> {
         self.agreed = reached.min().flatten();
         self.trust = self.assess::<R>();
         if self.trust == Trust::Confirmed {
-            self.confirmed = Some(self.own);
+            self.confirmed = Some(self.own_origin);
             self.confirm(now);
         }
     }
 
     /// The latest clock that enough of these peers have reached to be a majority together with this node.
     fn reached_by_majority(&self, set: &[P]) -> Option<Origin> {
-        let Some(rank) = needed(set).checked_sub(1) else {
+        let Some(rank) = peers_needed(set).checked_sub(1) else {
             return Some(Origin::from(u64::MAX));
         };
         let readings = set.iter().filter_map(|peer| self.readings.get(peer));
@@ -305,7 +309,7 @@ impl<P: Copy + Ord> Calendar<P> {
     /// By how much a peer's clock is certainly ahead; zero if it is within the permitted skew.
     fn offset(&self, peer: &P) -> Option<i64> {
         let bounds = self.readings.get(peer)?;
-        let offset = (bounds.earliest - self.own).max(0) + (bounds.latest - self.own).min(0);
+        let offset = (bounds.earliest - self.own_origin).max(0) + (bounds.latest - self.own_origin).min(0);
         let offset = i64::try_from(offset).unwrap_or(if offset < 0 { i64::MIN } else { i64::MAX });
         Some(if offset.unsigned_abs() > self.skew_us {
             offset
@@ -314,6 +318,7 @@ impl<P: Copy + Ord> Calendar<P> {
         })
     }
 
+    /// Compares this node's clock with the readings of its peers.
     fn assess<R: Rules>(&self) -> Trust {
         let mut peers = self.voters.concat();
         peers.sort_unstable();
@@ -322,16 +327,17 @@ impl<P: Copy + Ord> Calendar<P> {
         offsets.sort_unstable();
         let behind = &offsets[..offsets.partition_point(|offset| *offset < 0)];
         let ahead = &offsets[offsets.partition_point(|offset| *offset <= 0)..];
-        if let Some(most) = [ahead, behind].into_iter().find(|side| side.len() * 2 > peers.len()) {
-            return Trust::Outvoted(most[most.len() / 2]);
+        if let Some(majority) = [ahead, behind].into_iter().find(|side| side.len() * 2 > peers.len()) {
+            return Trust::Outvoted(majority[majority.len() / 2]);
         }
-        let confirms = |set: &Vec<P>| set.iter().filter(|peer| self.offset(peer) == Some(0)).count() >= needed(set);
+        let confirms =
+            |set: &Vec<P>| set.iter().filter(|peer| self.offset(peer) == Some(0)).count() >= peers_needed(set);
         if self.voters.iter().all(confirms) {
             return Trust::Confirmed;
         }
         let is_disputed = !ahead.is_empty() || !behind.is_empty();
         let is_retained = self.confirmed.is_some_and(|clock| !self.is_jump(clock))
-            || (!is_disputed && offsets.len() >= WITNESSES)
+            || (!is_disputed && offsets.len() >= MIN_WITNESSES)
             || R::lacks(Flaw::DueByOwnClock)
             || R::lacks(Flaw::StampsFromOwnClock)
             || (!ahead.is_empty() && R::lacks(Flaw::DisputedClockWrites));
@@ -344,6 +350,6 @@ impl<P: Copy + Ord> Calendar<P> {
 }
 
 /// How many of these peers are a majority together with this node.
-fn needed<P>(set: &[P]) -> usize {
+fn peers_needed<P>(set: &[P]) -> usize {
     set.len().div_ceil(2)
 }

@@ -1,8 +1,9 @@
-//! The second opinion of a single node: the last date that it accepted, plus the time that it has run since.
+//! The second source of time for a node without peers: the last date that it accepted, plus the time that it has run
+//! since.
 //!
-//! That sum is never ahead of the true time, but it omits the time during which the node was off. A long shutdown is therefore
-//! indistinguishable from a clock that is ahead, and both end after a grace period. A clock that is far behind the sum is wrong, or
-//! was wrong before, which only an operator can decide.
+//! That sum is never ahead of the true time, but it omits the time during which the node was off. A long shutdown is
+//! therefore indistinguishable from a clock that is ahead, and both end after a grace period. A clock that is far
+//! behind the sum is wrong, or was wrong before, which only an operator can decide.
 
 use serde::{Deserialize, Serialize};
 
@@ -70,7 +71,8 @@ impl Record {
         }
     }
 
-    /// Deletions use the earlier of the two opinions, and writes the later one.
+    /// The dates when the clock shows `wall_us`. Deletions use the earlier of the clock and the record, and writes the
+    /// later one.
     pub(super) fn dates(&self, wall_us: u64) -> Dates {
         if wall_us == self.expected_us {
             return Dates::exact(wall_us);

@@ -1,3 +1,5 @@
+//! Tests of the trust in a node's clock, and of the dates that follow from it.
+
 use alloc::vec;
 
 use super::{Calendar, Dates, GRACE_US, JUMP_MAX_US, Now, Reading, Record, Trust};
@@ -16,7 +18,7 @@ fn now(started_us: u64, monotonic_us: u64) -> Now {
 }
 
 /// A node whose clock shows `own_us`, after its peers have replied with these clocks.
-fn cluster(own_us: u64, peers: &[Option<u64>]) -> Calendar<usize> {
+fn cluster_node(own_us: u64, peers: &[Option<u64>]) -> Calendar<usize> {
     let mut calendar = Calendar::new(10 * SECOND, vec![(0..peers.len()).collect()], now(own_us, 0));
     for (peer, wall_us) in peers.iter().enumerate() {
         let reading = wall_us.map(|wall_us| Reading { wall_us, sent_us: 0 });
@@ -25,7 +27,7 @@ fn cluster(own_us: u64, peers: &[Option<u64>]) -> Calendar<usize> {
     calendar
 }
 
-fn single(record: Record) -> Calendar<usize> {
+fn single_node(record: Record) -> Calendar<usize> {
     let mut calendar = Calendar::new(10 * SECOND, vec![vec![]], now(TODAY, 0));
     calendar.restore(record, now(TODAY, 0));
     calendar
@@ -33,21 +35,21 @@ fn single(record: Record) -> Calendar<usize> {
 
 #[test]
 fn trust_depends_on_the_peers_that_replied() {
-    let (right, ahead, behind) = (Some(TODAY), Some(TODAY + YEAR), Some(TODAY - YEAR));
-    let trust = |peers: &[Option<u64>]| cluster(TODAY, peers).dates::<Sound>(now(TODAY, 0)).trust;
+    let (correct, ahead, behind) = (Some(TODAY), Some(TODAY + YEAR), Some(TODAY - YEAR));
+    let trust = |peers: &[Option<u64>]| cluster_node(TODAY, peers).dates::<Sound>(now(TODAY, 0)).trust;
     assert_eq!(trust(&[None, None]), Trust::Unknown);
-    assert_eq!(trust(&[right, ahead]), Trust::Confirmed);
+    assert_eq!(trust(&[correct, ahead]), Trust::Confirmed);
     assert_eq!(trust(&[ahead, None]), Trust::Disputed);
     assert_eq!(trust(&[ahead, behind]), Trust::Disputed);
     assert_eq!(trust(&[ahead]), Trust::Outvoted(YEAR.cast_signed()));
     assert_eq!(trust(&[behind, behind]), Trust::Outvoted(-YEAR.cast_signed()));
-    assert_eq!(trust(&[right, None, None, None]), Trust::Unknown);
-    assert_eq!(trust(&[right, right, None, None, None, None]), Trust::Retained);
+    assert_eq!(trust(&[correct, None, None, None]), Trust::Unknown);
+    assert_eq!(trust(&[correct, correct, None, None, None, None]), Trust::Retained);
 }
 
 #[test]
 fn slow_reply_is_not_mistaken_for_skew() {
-    let mut calendar = cluster(TODAY, &[None]);
+    let mut calendar = cluster_node(TODAY, &[None]);
     let (wall_us, sent_us, later) = (TODAY, 0, now(TODAY, 60 * SECOND));
     calendar.on_reading::<Sound>(0, Some(Reading { wall_us, sent_us }), later);
     let dates = calendar.dates::<Sound>(later);
@@ -56,7 +58,7 @@ fn slow_reply_is_not_mistaken_for_skew() {
 
 #[test]
 fn due_date_stops_without_a_majority_while_writes_continue() {
-    let mut calendar = cluster(TODAY, &[Some(TODAY), None]);
+    let mut calendar = cluster_node(TODAY, &[Some(TODAY), None]);
     assert_eq!(
         calendar.dates::<Sound>(now(TODAY, SECOND)),
         Dates::exact(TODAY + SECOND)
@@ -70,18 +72,18 @@ fn due_date_stops_without_a_majority_while_writes_continue() {
 #[test]
 fn due_date_needs_a_majority_of_every_active_layout() {
     let ahead = now(TODAY + YEAR, 0);
-    let mut calendar = cluster(ahead.wall_us, &[Some(ahead.wall_us), Some(TODAY), Some(TODAY)]);
+    let mut calendar = cluster_node(ahead.wall_us, &[Some(ahead.wall_us), Some(TODAY), Some(TODAY)]);
     calendar.set_voters::<Sound>(vec![vec![0], vec![0, 1, 2]], ahead);
     assert_eq!(calendar.dates::<Sound>(ahead).due_us, TODAY);
 }
 
 #[test]
 fn single_node_accepts_a_forward_jump_after_the_grace_period_across_restarts() {
-    let mut calendar = single(Record::at(TODAY - YEAR));
+    let mut calendar = single_node(Record::at(TODAY - YEAR));
     assert_eq!(calendar.dates::<Sound>(now(TODAY, 0)).due_us, TODAY - YEAR);
     assert!(!calendar.dates::<Sound>(now(TODAY, GRACE_US / 2)).trust.allows_expiry());
 
-    let (mut calendar, restart) = (single(calendar.record().unwrap()), TODAY + GRACE_US);
+    let (mut calendar, restart) = (single_node(calendar.record().unwrap()), TODAY + GRACE_US);
     let before = calendar.dates::<Sound>(now(restart, GRACE_US / 2 - 1));
     assert!(before.trust.allows_writes() && !before.trust.allows_expiry());
     let end = now(restart, GRACE_US / 2);
@@ -90,7 +92,7 @@ fn single_node_accepts_a_forward_jump_after_the_grace_period_across_restarts() {
 
 #[test]
 fn much_larger_jump_restarts_the_grace_period() {
-    let mut calendar = single(Record::at(TODAY - 2 * JUMP_MAX_US));
+    let mut calendar = single_node(Record::at(TODAY - 2 * JUMP_MAX_US));
     calendar.dates::<Sound>(now(TODAY, 0));
     calendar.dates::<Sound>(now(TODAY + YEAR, GRACE_US - 1));
     assert!(
@@ -103,7 +105,7 @@ fn much_larger_jump_restarts_the_grace_period() {
 
 #[test]
 fn single_node_accepts_a_backward_jump_only_when_confirmed() {
-    let (mut calendar, later) = (single(Record::at(TODAY + YEAR)), now(TODAY, 2 * GRACE_US));
+    let (mut calendar, later) = (single_node(Record::at(TODAY + YEAR)), now(TODAY, 2 * GRACE_US));
     let dates = calendar.dates::<Sound>(later);
     assert_eq!((dates.due_us, dates.creation_us), (later.wall_us, later.wall_us + YEAR));
     calendar.confirm(later);
@@ -112,6 +114,6 @@ fn single_node_accepts_a_backward_jump_only_when_confirmed() {
 
 #[test]
 fn single_node_accepts_a_night_without_power() {
-    let mut calendar = single(Record::at(TODAY - JUMP_MAX_US));
+    let mut calendar = single_node(Record::at(TODAY - JUMP_MAX_US));
     assert_eq!(calendar.dates::<Sound>(now(TODAY, 0)), Dates::exact(TODAY));
 }

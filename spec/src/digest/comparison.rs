@@ -43,7 +43,7 @@ impl DigestScope {
 pub struct Summary {
     /// The hash tree over the replica's contents.
     pub tree: Tree,
-    /// For a partition of rows, the purge watermark at the time of the report.
+    /// For a partition of rows, the [purge watermark](crate::tombstone) at the time of the report.
     pub floor: Stamp,
 }
 
@@ -82,11 +82,11 @@ impl Comparison<'_> {
             })
         };
         let reported = count(&|_| true);
-        let Some(own) = roots.get(&self.me) else {
-            let is_hopeless = reported == Verdict::Impossible || is_silent(self.me);
-            return if is_hopeless { Roots::TooFew } else { Roots::Open };
+        let Some(local) = roots.get(&self.me) else {
+            let is_impossible = reported == Verdict::Impossible || is_silent(self.me);
+            return if is_impossible { Roots::TooFew } else { Roots::Open };
         };
-        match (count(&|root| root == own), reported) {
+        match (count(&|root| root == local), reported) {
             (Verdict::Reached, _) => Roots::Alike,
             (Verdict::Pending, _) | (Verdict::Impossible, Verdict::Pending) => Roots::Open,
             (Verdict::Impossible, Verdict::Reached) => Roots::Differing,
@@ -101,9 +101,14 @@ impl Comparison<'_> {
 
     /// The leaves in which this node may be missing data, given its own summary and those of the other replicas.
     /// Returns `None` if there are too few summaries.
+    pub fn suspect_leaves(self, reported: &BTreeMap<NodeId, Summary>) -> Option<LeafSet> {
+        let local = &reported.get(&self.me)?.tree;
+        differing_leaves(local, reported, |is_counted| self.is_quorum(is_counted))
+    }
+
+    #[doc(hidden)]
     pub fn doubtful(self, reported: &BTreeMap<NodeId, Summary>) -> Option<LeafSet> {
-        let own = &reported.get(&self.me)?.tree;
-        differing(own, reported, |is_counted| self.is_quorum(is_counted))
+        self.suspect_leaves(reported)
     }
 
     fn is_quorum(self, is_counted: impl Fn(NodeId) -> bool) -> bool {
@@ -112,9 +117,9 @@ impl Comparison<'_> {
     }
 }
 
-/// The leaves for which no quorum reports the same digest as `own`. Returns `None` if no quorum has reported.
-pub(crate) fn differing(
-    own: &Tree,
+/// The leaves for which no quorum reports the same digest as `local`. Returns `None` if no quorum has reported.
+pub(crate) fn differing_leaves(
+    local: &Tree,
     reported: &BTreeMap<NodeId, Summary>,
     is_quorum: impl Fn(&dyn Fn(NodeId) -> bool) -> bool,
 ) -> Option<LeafSet> {
@@ -122,7 +127,7 @@ pub(crate) fn differing(
         return None;
     }
     let is_in_sync = |leaf: &Leaf| {
-        let has_same = |summary: &Summary| summary.tree.leaf(*leaf) == own.leaf(*leaf);
+        let has_same = |summary: &Summary| summary.tree.leaf(*leaf) == local.leaf(*leaf);
         reported.values().all(has_same) || is_quorum(&|node| reported.get(&node).is_some_and(has_same))
     };
     Some(Leaf::all().filter(|leaf| !is_in_sync(leaf)).collect())
@@ -147,8 +152,8 @@ mod tests {
     /// The tree of one node. Bit `n` of `rows[key]` is set if node `n` holds that row.
     fn tree(node: u64, rows: &[u8]) -> Tree {
         let mut tree = Tree::default();
-        let held = (0_u8..).zip(rows).filter(|(_, holders)| **holders >> node & 1 == 1);
-        held.for_each(|(key, _)| tree.add(&[key], &[]));
+        let stored = (0_u8..).zip(rows).filter(|(_, holders)| **holders >> node & 1 == 1);
+        stored.for_each(|(key, _)| tree.add(&[key], &[]));
         tree
     }
 
@@ -158,54 +163,54 @@ mod tests {
         reported.collect()
     }
 
-    fn all<T>(of: impl Fn(u64) -> T) -> BTreeMap<NodeId, T> {
-        (0..NODES).map(|node| (NodeId(node), of(node))).collect()
+    fn per_node<T>(value_of: impl Fn(u64) -> T) -> BTreeMap<NodeId, T> {
+        (0..NODES).map(|node| (NodeId(node), value_of(node))).collect()
     }
 
     proptest! {
         #[test]
-        fn every_acknowledged_row_missing_on_the_node_is_in_a_doubtful_leaf(
+        fn every_acknowledged_row_missing_on_the_node_is_in_a_suspect_leaf(
             rows in vectors(any::<u8>(), 0..12),
             reported in any::<u8>(),
         ) {
             let (sets, me) = (sets(), NodeId(0));
             let comparison = Comparison { me, sets: &sets };
-            let trees = all(|node| tree(node, &rows));
+            let trees = per_node(|node| tree(node, &rows));
             let has_reported = |node: NodeId| node == me || reported >> node.0 & 1 == 1;
-            let mut roots = all(|node| trees[&NodeId(node)].root());
+            let mut roots = per_node(|node| trees[&NodeId(node)].root());
             roots.retain(|node, _| has_reported(*node));
             let reported = summaries(trees.into_iter().filter(|(node, _)| has_reported(*node)));
 
-            let doubtful = comparison.doubtful(&reported);
-            prop_assert_eq!(doubtful.is_some(), roots.len() > 2);
+            let suspects = comparison.suspect_leaves(&reported);
+            prop_assert_eq!(suspects.is_some(), roots.len() > 2);
             let result = comparison.evaluate_roots(&roots, |_| true);
-            let expected = match doubtful {
+            let expected = match suspects {
                 None => Roots::TooFew,
                 Some(_) if roots.values().filter(|root| **root == roots[&me]).count() > 2 => Roots::Alike,
                 Some(_) => Roots::Differing,
             };
             prop_assert_eq!(result, expected);
-            let Some(doubtful) = doubtful else { return Ok(()) };
+            let Some(suspects) = suspects else { return Ok(()) };
             for (key, holders) in (0_u8..).zip(&rows) {
                 let is_acknowledged = (holders & 0b11111).count_ones() > 2;
                 if is_acknowledged && holders & 1 == 0 {
-                    prop_assert!(result != Roots::Alike && doubtful.has(Leaf::of(&[key])));
+                    prop_assert!(result != Roots::Alike && suspects.has(Leaf::of(&[key])));
                 }
             }
         }
     }
 
     #[test]
-    fn leaf_is_doubtful_only_if_no_quorum_agrees_on_it() {
+    fn leaf_is_suspect_only_if_no_quorum_agrees_on_it() {
         let (sets, me) = (sets(), NodeId(0));
         let comparison = Comparison { me, sets: &sets };
         // Different quorums agree with this node on the first two rows. On the last row, no quorum agrees with it.
         let rows = [0b00111, 0b11001, 0b11111, 0b00011];
-        let trees = all(|node| tree(node, &rows));
-        let roots = all(|node| trees[&NodeId(node)].root());
+        let trees = per_node(|node| tree(node, &rows));
+        let roots = per_node(|node| trees[&NodeId(node)].root());
         assert_eq!(comparison.evaluate_roots(&roots, |_| false), Roots::Differing);
-        let doubtful: Vec<Leaf> = comparison.doubtful(&summaries(trees)).unwrap().iter().collect();
-        assert_eq!(doubtful, [Leaf::of(&[3])]);
+        let suspects: Vec<Leaf> = comparison.suspect_leaves(&summaries(trees)).unwrap().iter().collect();
+        assert_eq!(suspects, [Leaf::of(&[3])]);
     }
 
     #[test]
@@ -229,9 +234,15 @@ mod tests {
             comparison.evaluate_roots(&roots, |node| node == NodeId(4)),
             Roots::Differing
         );
-        let two = BTreeMap::from([(me, Digest([2; 8])), (NodeId(1), Digest([1; 8]))]);
-        assert_eq!(comparison.evaluate_roots(&two, |node| node == NodeId(4)), Roots::Open);
-        assert_eq!(comparison.evaluate_roots(&two, |node| node > NodeId(1)), Roots::TooFew);
+        let two_roots = BTreeMap::from([(me, Digest([2; 8])), (NodeId(1), Digest([1; 8]))]);
+        assert_eq!(
+            comparison.evaluate_roots(&two_roots, |node| node == NodeId(4)),
+            Roots::Open
+        );
+        assert_eq!(
+            comparison.evaluate_roots(&two_roots, |node| node > NodeId(1)),
+            Roots::TooFew
+        );
         roots.insert(NodeId(3), Digest([2; 8]));
         roots.insert(NodeId(4), Digest([2; 8]));
         assert_eq!(comparison.evaluate_roots(&roots, |_| false), Roots::Alike);

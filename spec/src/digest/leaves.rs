@@ -98,12 +98,14 @@ impl LeafSet {
     }
 
     /// The intersection of the two sets.
-    pub fn both(mut self, other: &LeafSet) -> Self {
-        self.0
-            .iter_mut()
-            .zip(other.0)
-            .for_each(|(word, others)| *word &= others);
+    pub fn intersection(mut self, other: &LeafSet) -> Self {
+        self.0.iter_mut().zip(other.0).for_each(|(word, mask)| *word &= mask);
         self
+    }
+
+    #[doc(hidden)]
+    pub fn both(self, other: &LeafSet) -> Self {
+        self.intersection(other)
     }
 
     /// The leaves in the set, in order.
@@ -142,7 +144,7 @@ impl Extent {
 }
 
 impl Digest {
-    fn of_sum(sum: u64) -> Self {
+    fn from_sum(sum: u64) -> Self {
         Digest(sum.to_le_bytes())
     }
 
@@ -152,15 +154,15 @@ impl Digest {
 }
 
 impl Tree {
-    /// Adds an entry. The fields in `held` are hashed without separators, so their lengths must be the same for all
+    /// Adds an entry. The fields in `fields` are hashed without separators, so their lengths must be the same for all
     /// entries of a tree.
-    pub fn add(&mut self, key: &[u8], held: &[&[u8]]) {
-        self.change(Leaf::of(key), hash(key, held));
+    pub fn add(&mut self, key: &[u8], fields: &[&[u8]]) {
+        self.add_to_leaf(Leaf::of(key), hash(key, fields));
     }
 
     /// Removes an entry that was added with the same arguments.
-    pub fn remove(&mut self, key: &[u8], held: &[&[u8]]) {
-        self.change(Leaf::of(key), hash(key, held).wrapping_neg());
+    pub fn remove(&mut self, key: &[u8], fields: &[&[u8]]) {
+        self.add_to_leaf(Leaf::of(key), hash(key, fields).wrapping_neg());
     }
 
     /// Adds all entries of another tree.
@@ -168,20 +170,25 @@ impl Tree {
         other
             .0
             .iter()
-            .for_each(|(leaf, digest)| self.change(*leaf, digest.sum()));
+            .for_each(|(leaf, digest)| self.add_to_leaf(*leaf, digest.sum()));
     }
 
     /// Mixes the node's ID into every leaf that is non-empty in `other`, so that those leaves match on no other node.
-    pub fn set_apart(&mut self, other: &Tree, me: NodeId) {
-        let apart = |digest: &Digest| hash(&digest.0, &[&me.0.to_le_bytes()]);
+    pub fn salt_leaves(&mut self, other: &Tree, node: NodeId) {
+        let salt = |digest: &Digest| hash(&digest.0, &[&node.0.to_le_bytes()]);
         other
             .0
             .iter()
-            .for_each(|(leaf, digest)| self.change(*leaf, apart(digest)));
+            .for_each(|(leaf, digest)| self.add_to_leaf(*leaf, salt(digest)));
     }
 
-    fn change(&mut self, leaf: Leaf, by: u64) {
-        let changed = Digest::of_sum(self.leaf(leaf).sum().wrapping_add(by));
+    #[doc(hidden)]
+    pub fn set_apart(&mut self, other: &Tree, node: NodeId) {
+        self.salt_leaves(other, node);
+    }
+
+    fn add_to_leaf(&mut self, leaf: Leaf, delta: u64) {
+        let changed = Digest::from_sum(self.leaf(leaf).sum().wrapping_add(delta));
         match self.position(leaf) {
             Ok(at) if changed == Digest::default() => _ = self.0.remove(at),
             Ok(at) => self.0[at].1 = changed,
@@ -212,10 +219,10 @@ impl Tree {
 }
 
 /// The hash of one entry.
-pub(crate) fn hash(key: &[u8], held: &[&[u8]]) -> u64 {
+pub(crate) fn hash(key: &[u8], fields: &[&[u8]]) -> u64 {
     let mut hash = Hash::new_with_prefix((key.len() as u64).to_le_bytes());
     hash.update(key);
-    held.iter().for_each(|part| hash.update(part));
+    fields.iter().for_each(|part| hash.update(part));
     u64::from_le_bytes(hash.finalize().into())
 }
 
@@ -231,7 +238,7 @@ impl TryFrom<Vec<(Leaf, Digest)>> for Tree {
 
     fn try_from(leaves: Vec<(Leaf, Digest)>) -> Result<Self, NotATree> {
         let is_valid = |(leaf, digest): &(Leaf, Digest)| leaf.0 < LEAVES && *digest != Digest::default();
-        let is_tree = leaves.iter().all(is_valid) && leaves.is_sorted_by(|(one, _), (next, _)| one < next);
+        let is_tree = leaves.iter().all(is_valid) && leaves.is_sorted_by(|(first, _), (next, _)| first < next);
         is_tree.then_some(Tree(leaves)).ok_or(NotATree)
     }
 }
@@ -261,41 +268,41 @@ mod tests {
 
     fn tree<'a>(rows: impl IntoIterator<Item = (&'a Vec<u8>, &'a u8)>) -> Tree {
         let mut tree = Tree::default();
-        rows.into_iter().for_each(|(key, held)| tree.add(key, &[&[*held]]));
+        rows.into_iter().for_each(|(key, value)| tree.add(key, &[&[*value]]));
         tree
     }
 
-    fn differing(one: &Tree, other: &Tree) -> Vec<Leaf> {
+    fn differing(first: &Tree, other: &Tree) -> Vec<Leaf> {
         Leaf::all()
-            .filter(|leaf| one.leaf(*leaf) != other.leaf(*leaf))
+            .filter(|leaf| first.leaf(*leaf) != other.leaf(*leaf))
             .collect()
     }
 
     proptest! {
         #[test]
-        fn one_differing_row_changes_only_the_root_and_its_leaf(rows in rows(), at in any::<Index>(), by in 1_u8..) {
-            let (key, held) = rows.iter().nth(at.index(rows.len())).unwrap();
-            let (mut lost, mut changed) = (rows.clone(), rows.clone());
-            lost.remove(key);
-            changed.insert(key.clone(), held.wrapping_add(by));
-            let whole = tree(&rows);
-            for other in [tree(&lost), tree(&changed)] {
-                prop_assert_eq!(differing(&whole, &other), [Leaf::of(key)]);
-                prop_assert!(whole.root() != other.root());
+        fn one_differing_row_changes_only_the_root_and_its_leaf(rows in rows(), at in any::<Index>(), delta in 1_u8..) {
+            let (key, value) = rows.iter().nth(at.index(rows.len())).unwrap();
+            let (mut without_row, mut changed) = (rows.clone(), rows.clone());
+            without_row.remove(key);
+            changed.insert(key.clone(), value.wrapping_add(delta));
+            let full_tree = tree(&rows);
+            for other in [tree(&without_row), tree(&changed)] {
+                prop_assert_eq!(differing(&full_tree, &other), [Leaf::of(key)]);
+                prop_assert!(full_tree.root() != other.root());
             }
-            prop_assert_eq!(tree(&rows).root(), whole.root());
+            prop_assert_eq!(tree(&rows).root(), full_tree.root());
         }
 
         #[test]
         fn tree_depends_only_on_the_current_entries(
             steps in vectors((0..8_u8, any::<u8>()), 0..60),
-            of_others in rows(),
+            other_rows in rows(),
         ) {
             let (mut changed, mut expected) = (Tree::default(), Rows::new());
-            for (key, held) in steps {
+            for (key, value) in steps {
                 let key = vec![key];
                 // Repeating the current value removes the entry.
-                let after = Some(held).filter(|held| expected.get(&key) != Some(held));
+                let after = Some(value).filter(|value| expected.get(&key) != Some(value));
                 if let Some(after) = after {
                     changed.add(&key, &[&[after]]);
                 }
@@ -307,39 +314,39 @@ mod tests {
             }
             prop_assert_eq!(&tree(expected.iter().rev()), &changed);
             let mut all = changed;
-            all.add_all(&tree(&of_others));
-            prop_assert_eq!(all, tree(expected.iter().chain(&of_others)));
+            all.add_all(&tree(&other_rows));
+            prop_assert_eq!(all, tree(expected.iter().chain(&other_rows)));
         }
 
         #[test]
-        fn set_apart_makes_exactly_the_given_leaves_differ_between_nodes(rows in rows(), apart in rows()) {
-            let (whole, others) = (tree(&rows), tree(&apart));
-            let of = |me| {
-                let mut tree = whole.clone();
-                tree.set_apart(&others, NodeId(me));
+        fn salting_makes_exactly_the_given_leaves_differ_between_nodes(rows in rows(), salted_rows in rows()) {
+            let (full_tree, others) = (tree(&rows), tree(&salted_rows));
+            let salted_tree = |node| {
+                let mut tree = full_tree.clone();
+                tree.salt_leaves(&others, NodeId(node));
                 tree
             };
-            let leaves: LeafSet = apart.keys().map(|key| Leaf::of(key)).collect();
-            for (one, other) in [(of(1), of(2)), (of(1), whole.clone())] {
-                prop_assert_eq!(differing(&one, &other), leaves.iter().collect::<Vec<_>>());
+            let leaves: LeafSet = salted_rows.keys().map(|key| Leaf::of(key)).collect();
+            for (first, other) in [(salted_tree(1), salted_tree(2)), (salted_tree(1), full_tree.clone())] {
+                prop_assert_eq!(differing(&first, &other), leaves.iter().collect::<Vec<_>>());
             }
-            prop_assert_eq!(of(1), of(1));
+            prop_assert_eq!(salted_tree(1), salted_tree(1));
         }
 
         #[test]
-        fn complementary_extents_cover_each_key_exactly_once(rows in rows(), border in 0..=LEAVES) {
-            let (some, others): (Vec<Leaf>, Vec<Leaf>) = Leaf::all().partition(|leaf| leaf.0 < border);
-            let halves = [some, others].map(|leaves| Extent::Leaves(leaves.into_iter().collect()));
+        fn complementary_extents_cover_each_key_exactly_once(rows in rows(), split_at in 0..=LEAVES) {
+            let (lower, others): (Vec<Leaf>, Vec<Leaf>) = Leaf::all().partition(|leaf| leaf.0 < split_at);
+            let halves = [lower, others].map(|leaves| Extent::Leaves(leaves.into_iter().collect()));
             for key in rows.keys() {
                 prop_assert_eq!(halves.iter().filter(|half| half.has(key)).count(), 1);
                 prop_assert!(Extent::Everything.has(key));
             }
             // A leaf's digest depends only on the rows in that leaf.
-            let of_halves = halves.map(|half| tree(rows.iter().filter(|(key, _)| half.has(key))));
-            let (whole, empty) = (tree(&rows), Tree::default());
+            let half_trees = halves.map(|half| tree(rows.iter().filter(|(key, _)| half.has(key))));
+            let (full_tree, empty) = (tree(&rows), Tree::default());
             for leaf in Leaf::all() {
-                let reported: Vec<Digest> = of_halves.iter().map(|half| half.leaf(leaf)).collect();
-                prop_assert!(reported.contains(&whole.leaf(leaf)) && reported.contains(&empty.leaf(leaf)));
+                let reported: Vec<Digest> = half_trees.iter().map(|half| half.leaf(leaf)).collect();
+                prop_assert!(reported.contains(&full_tree.leaf(leaf)) && reported.contains(&empty.leaf(leaf)));
             }
         }
     }
@@ -358,10 +365,10 @@ mod tests {
 
     #[test]
     fn leaf_set_contains_exactly_the_inserted_leaves() {
-        let chosen = |leaf: &Leaf| leaf.0.is_multiple_of(7) || leaf.0 == LEAVES - 1;
-        let set: LeafSet = Leaf::all().filter(chosen).collect();
-        assert!(Leaf::all().all(|leaf| set.has(leaf) == chosen(&leaf)));
-        assert_eq!(set.count() as usize, Leaf::all().filter(chosen).count());
+        let is_chosen = |leaf: &Leaf| leaf.0.is_multiple_of(7) || leaf.0 == LEAVES - 1;
+        let set: LeafSet = Leaf::all().filter(is_chosen).collect();
+        assert!(Leaf::all().all(|leaf| set.has(leaf) == is_chosen(&leaf)));
+        assert_eq!(set.count() as usize, Leaf::all().filter(is_chosen).count());
         assert!(LeafSet::default().is_empty() && !set.is_empty());
     }
 
@@ -369,14 +376,14 @@ mod tests {
     fn intersection_keeps_the_leaves_in_both_sets() {
         let every = |nth: u16| Leaf::all().filter(move |leaf| leaf.0.is_multiple_of(nth));
         let (twos, threes): (LeafSet, LeafSet) = (every(2).collect(), every(3).collect());
-        assert_eq!(twos.both(&threes), every(6).collect());
+        assert_eq!(twos.intersection(&threes), every(6).collect());
     }
 
     #[test]
     fn unordered_empty_or_out_of_range_leaves_are_rejected() {
-        let leaf = |leaf, sum| (Leaf(leaf), Digest::of_sum(sum));
-        let fine = vec![leaf(0, 1), leaf(7, 2), leaf(LEAVES - 1, 1)];
-        assert_eq!(Tree::try_from(fine.clone()), Ok(Tree(fine)));
+        let leaf = |leaf, sum| (Leaf(leaf), Digest::from_sum(sum));
+        let valid = vec![leaf(0, 1), leaf(7, 2), leaf(LEAVES - 1, 1)];
+        assert_eq!(Tree::try_from(valid.clone()), Ok(Tree(valid)));
         for invalid in [
             [leaf(7, 1), leaf(7, 2)],
             [leaf(7, 1), leaf(6, 2)],

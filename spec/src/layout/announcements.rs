@@ -1,4 +1,7 @@
 //! The sync announcements that a node knows of, including its own, and their consequences.
+//!
+//! An [announcement](Announcement) states that a node has synced a partition for a layout. An *owner* is a node to
+//! which a layout assigns the partition, and its [tenure](super::Tenure) is the sequence of layouts in which it is one.
 
 use alloc::collections::BTreeMap;
 
@@ -64,8 +67,8 @@ impl AnnouncementSet {
         partition: Partition,
     ) -> Option<Certificate> {
         let newest_first = knowledge.newest_first().map(|layout| layout.version);
-        let mut above = newest_first.take_while(|version| *version > knowledge.view(partition).lo);
-        above.find_map(|lo| Certificate::of::<R>(knowledge, me, partition, lo, |node| self.synced(partition, node)))
+        let mut newer = newest_first.take_while(|version| *version > knowledge.view(partition).lo);
+        newer.find_map(|lo| Certificate::of::<R>(knowledge, me, partition, lo, |node| self.synced(partition, node)))
     }
 
     /// Returns a proof if `me` has left the partition and can delete all its data there.
@@ -90,9 +93,11 @@ impl AnnouncementSet {
         if is_retained(knowledge, me, partition, entered) {
             return false;
         }
-        let has_reentered = knowledge.entered(me, partition).is_some_and(|now| entered < now);
-        let left = self.drop_proof::<R>(knowledge, me, partition);
-        has_reentered || left.is_some_and(|left| left.entered() >= entered)
+        let has_reentered = knowledge
+            .entered(me, partition)
+            .is_some_and(|latest_entry| entered < latest_entry);
+        let proof = self.drop_proof::<R>(knowledge, me, partition);
+        has_reentered || proof.is_some_and(|proof| proof.entered() >= entered)
     }
 
     /// The released name of [`is_obsolete`](Self::is_obsolete).
@@ -139,41 +144,42 @@ pub fn retains_permanently(knowledge: &Knowledge, node: NodeId, partition: Parti
 /// a majority of its set survived, the sync needed only a majority, and this node may be the only one that had copied a
 /// row from the lost nodes. A node that stayed continues to serve its rows, so it needs no such exception.
 fn is_retained(knowledge: &Knowledge, me: NodeId, partition: Partition, entered: LayoutVersion) -> bool {
-    let run = knowledge.since(entered);
-    let after_tenure = run.skip_while(|layout| layout.holds(me, partition));
+    let layouts = knowledge.since(entered);
+    let after_tenure = layouts.skip_while(|layout| layout.holds(me, partition));
     let mut forced = after_tenure.filter_map(|layout| layout.forced.as_ref());
     forced.any(|forced| forced.may_have_lost_data(partition))
 }
 
 #[cfg(test)]
 mod tests {
+    use alloc::collections::BTreeSet;
+
     use super::*;
     use crate::flaw::Sound;
     use crate::layout::{Forced, Layout};
-    use alloc::collections::BTreeSet;
 
     const P: Partition = Partition(0);
 
     #[test]
-    fn former_owner_outside_a_doubtful_forced_layout_retains_its_rows() {
+    fn former_owner_retains_its_rows_if_a_forced_layout_may_have_lost_data() {
         // Node 1 leaves at layout 2, node 2 at layout 3, which is forced, and node 3 at layout 4.
-        let one = Layout::test(6, 1, &[0, 1, 2]);
-        let two = one.then(&[1, 2, 3]);
-        let over = |doubtful: BTreeSet<Partition>| {
+        let layout1 = Layout::test(6, 1, &[0, 1, 2]);
+        let layout2 = layout1.followed_by(&[1, 2, 3]);
+        let obsolete_by_node = |doubtful: BTreeSet<Partition>| {
             let forced = Forced {
                 doubtful,
                 ..Forced::default()
             };
-            let three = Layout {
+            let layout3 = Layout {
                 forced: Some(forced),
-                ..two.then(&[2, 3, 4])
+                ..layout2.followed_by(&[2, 3, 4])
             };
-            let four = Layout {
+            let layout4 = Layout {
                 forced: None,
-                ..three.then(&[3, 4, 5])
+                ..layout3.followed_by(&[3, 4, 5])
             };
-            let mut knowledge = Knowledge::of(one.clone());
-            for layout in [two.clone(), three, four] {
+            let mut knowledge = Knowledge::of(layout1.clone());
+            for layout in [layout2.clone(), layout3, layout4] {
                 knowledge.learn(layout).unwrap();
             }
             let synced = [4, 5, 6].map(|node| Announcement {
@@ -192,7 +198,7 @@ mod tests {
                 is_obsolete
             })
         };
-        assert_eq!(over(BTreeSet::new()), [true; 3]);
-        assert_eq!(over(BTreeSet::from([P])), [false, false, true]);
+        assert_eq!(obsolete_by_node(BTreeSet::new()), [true; 3]);
+        assert_eq!(obsolete_by_node(BTreeSet::from([P])), [false, false, true]);
     }
 }

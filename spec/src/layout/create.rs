@@ -1,6 +1,6 @@
 //! Creating layouts: a cluster's first layout, and its successors.
 //!
-//! Each layout is an optimal placement ([`assign`](super::assign)) and carries a certificate, so a node can verify its
+//! Each layout is an optimal placement ([`assign`](super::assign)) and carries a proof, so a node can verify its
 //! optimality without a search ([`Layout::check`]). Creation is deterministic, so all nodes of a new cluster derive the
 //! same first layout from the same configuration.
 
@@ -25,43 +25,43 @@ pub struct LayoutRequirements {
 
 /// Creates layout 1 on `members`, with each partition in as many zones as possible.
 pub fn initial(members: Vec<Member>, replication_factor: u8, partitions: u32) -> Result<Layout, AssignError> {
-    let wanted = LayoutRequirements {
+    let requirements = LayoutRequirements {
         members,
         replication_factor,
         redundancy: ZoneRedundancy::Maximum,
     };
-    first(wanted, partitions)
+    first(requirements, partitions)
 }
 
 /// Creates layout 1.
-pub fn first(wanted: LayoutRequirements, partitions: u32) -> Result<Layout, AssignError> {
-    let draft = wanted.draft(BTreeMap::new());
-    let demand = draft.requirements_for(partitions);
-    let placement = assign(&demand, &History::default())?;
-    Ok(draft.placed(placement))
+pub fn first(requirements: LayoutRequirements, partitions: u32) -> Result<Layout, AssignError> {
+    let draft = requirements.draft(BTreeMap::new());
+    let problem = draft.requirements_for(partitions);
+    let placement = assign(&problem, &History::default())?;
+    Ok(draft.with_placement(placement))
 }
 
 /// Creates a candidate for the successor of `newest`, with as few moves as possible. `barred` is the result of
 /// [`barred()`].
 pub fn successor(
     newest: &Layout,
-    wanted: LayoutRequirements,
+    requirements: LayoutRequirements,
     barred: BTreeMap<Partition, BTreeSet<NodeId>>,
 ) -> Result<Layout, AssignError> {
     let draft = Layout {
         version: newest.version.next(),
         previous: newest.hash(),
-        ..wanted.draft(barred)
+        ..requirements.draft(barred)
     };
-    let demand = draft.requirements_for(u32::try_from(newest.assignment.len()).unwrap_or(u32::MAX));
-    let placement = assign(&demand, &draft.past(Some(newest)))?;
-    Ok(draft.placed(placement))
+    let problem = draft.requirements_for(u32::try_from(newest.assignment.len()).unwrap_or(u32::MAX));
+    let placement = assign(&problem, &draft.placement_history(Some(newest)))?;
+    Ok(draft.with_placement(placement))
 }
 
 /// Returns, for each row partition, the nodes to which the next layout must not assign it.
 ///
 /// These nodes have left the partition or its block partition, and a layout that relies on them is still active. `lo`
-/// returns the oldest layout of a partition that no certificate has retired.
+/// returns the oldest layout of a partition that no [`Certificate`](super::Certificate) has retired.
 pub fn barred(knowledge: &Knowledge, lo: impl Fn(Partition) -> LayoutVersion) -> BTreeMap<Partition, BTreeSet<NodeId>> {
     let Some(newest) = knowledge.newest() else {
         return BTreeMap::new();
@@ -73,19 +73,24 @@ pub fn barred(knowledge: &Knowledge, lo: impl Fn(Partition) -> LayoutVersion) ->
         };
         assign::barred(&knowledge.replicas(partition, view))
     };
-    let lines = newest.row_partitions().zip(newest.block_partitions());
-    let barred = lines.map(|(rows, blocks)| (rows, &barred_nodes(rows) | &barred_nodes(blocks)));
+    let partition_pairs = newest.row_partitions().zip(newest.block_partitions());
+    let barred = partition_pairs.map(|(rows, blocks)| (rows, &barred_nodes(rows) | &barred_nodes(blocks)));
     barred.filter(|(_, nodes)| !nodes.is_empty()).collect()
 }
 
 impl LayoutRequirements {
     /// Marks the storage nodes that are offline as absent, so that their replicas move to other nodes. Absent nodes
     /// that are online again become storage nodes.
-    pub fn without(mut self, is_offline: impl Fn(NodeId) -> bool) -> Self {
+    pub fn without_offline(mut self, is_offline: impl Fn(NodeId) -> bool) -> Self {
         for member in &mut self.members {
-            member.role = member.role.when(is_offline(member.id));
+            member.role = member.role.absent_if(is_offline(member.id));
         }
         self
+    }
+
+    #[doc(hidden)]
+    pub fn without(self, is_offline: impl Fn(NodeId) -> bool) -> Self {
+        self.without_offline(is_offline)
     }
 
     /// Returns layout 1 without an assignment.
@@ -112,7 +117,7 @@ impl LayoutRequirements {
 
 impl Layout {
     /// The requirements for which the layout was created.
-    pub fn wanted(&self) -> LayoutRequirements {
+    pub fn requirements(&self) -> LayoutRequirements {
         LayoutRequirements {
             members: self.members.clone(),
             replication_factor: self.replication_factor,
@@ -120,13 +125,23 @@ impl Layout {
         }
     }
 
+    #[doc(hidden)]
+    pub fn wanted(&self) -> LayoutRequirements {
+        self.requirements()
+    }
+
     /// The requirements of the layout's placement.
-    pub fn demand(&self) -> Requirements {
+    pub fn placement_requirements(&self) -> Requirements {
         self.requirements_for(u32::try_from(self.assignment.len()).unwrap_or(u32::MAX))
     }
 
+    #[doc(hidden)]
+    pub fn demand(&self) -> Requirements {
+        self.placement_requirements()
+    }
+
     /// The history from which the layout's placement was computed. `before` is the preceding layout, if there is one.
-    pub fn past(&self, before: Option<&Layout>) -> History {
+    pub fn placement_history(&self, before: Option<&Layout>) -> History {
         History {
             previous: before.map_or_else(Vec::new, |before| {
                 before.row_partitions().map(|p| before.replicas(p)).collect()
@@ -136,7 +151,12 @@ impl Layout {
         }
     }
 
-    /// The layout's placement, with its certificate.
+    #[doc(hidden)]
+    pub fn past(&self, before: Option<&Layout>) -> History {
+        self.placement_history(before)
+    }
+
+    /// The layout's placement, with its proof of optimality.
     pub fn placement(&self) -> Placement {
         Placement {
             replicas: self
@@ -147,10 +167,15 @@ impl Layout {
         }
     }
 
-    /// Verifies from the certificate, without a search, that the layout is valid and optimal as the successor of
+    /// Verifies from the proof, without a search, that the layout is valid and optimal as the successor of
     /// `before`.
     pub fn check(&self, before: Option<&Layout>) -> Result<(), Violation> {
-        assign::check(&self.demand(), &self.past(before), &self.placement()).map(|_| ())
+        assign::check(
+            &self.placement_requirements(),
+            &self.placement_history(before),
+            &self.placement(),
+        )
+        .map(|_| ())
     }
 
     /// The usable capacity of the cluster, in bytes before replication.
@@ -167,8 +192,8 @@ impl Layout {
         }
     }
 
-    fn placed(self, placement: Placement) -> Layout {
-        let assignment = placement.as_places(&self.members);
+    fn with_placement(self, placement: Placement) -> Layout {
+        let assignment = placement.to_member_indices(&self.members);
         Layout {
             assignment: assignment.expect("the placement uses only members"),
             proof: placement.proof,
@@ -179,13 +204,13 @@ impl Layout {
 
 #[cfg(test)]
 mod tests {
+    use alloc::string::ToString;
+    use alloc::vec;
+
     use super::*;
     use crate::flaw::Sound;
     use crate::layout::assign::Role;
-    use crate::layout::electors;
-    use crate::layout::{Epoch, Forced};
-    use alloc::string::ToString;
-    use alloc::vec;
+    use crate::layout::{Epoch, Forced, electors};
 
     const TIB: u64 = 1 << 40;
 
@@ -202,7 +227,7 @@ mod tests {
         (1..).zip(zones).map(|(id, zone)| member(id, zone, storage)).collect()
     }
 
-    fn wanted(members: Vec<Member>) -> LayoutRequirements {
+    fn requirements_of(members: Vec<Member>) -> LayoutRequirements {
         LayoutRequirements {
             members,
             replication_factor: 3,
@@ -214,22 +239,22 @@ mod tests {
     fn absent_node_neither_stores_nor_votes_until_it_returns() {
         let storage = Role::Storage { capacity_bytes: TIB };
         let members = (1..=4).map(|id| member(id, "a", storage)).collect();
-        let all = initial(members, 3, 16).unwrap();
-        let next = |newest: &Layout, away| {
-            let wanted = newest.wanted().without(|node| Some(node) == away);
-            successor(newest, wanted, BTreeMap::new()).unwrap()
+        let full = initial(members, 3, 16).unwrap();
+        let next = |newest: &Layout, offline| {
+            let requirements = newest.requirements().without_offline(|node| Some(node) == offline);
+            successor(newest, requirements, BTreeMap::new()).unwrap()
         };
-        let elects = |layout: &Layout| electors::<Sound>(layout).members().contains(&NodeId(4));
+        let votes = |layout: &Layout| electors::<Sound>(layout).members().contains(&NodeId(4));
         let stores = |layout: &Layout| {
             layout
                 .row_partitions()
                 .any(|partition| layout.holds(NodeId(4), partition))
         };
-        let without = next(&all, Some(NodeId(4)));
-        let back = next(&without, None);
-        assert_eq!([&all, &without, &back].map(elects), [true, false, true]);
-        assert_eq!([&all, &without, &back].map(stores), [true, false, true]);
-        assert_eq!(back.wanted(), all.wanted());
+        let reduced = next(&full, Some(NodeId(4)));
+        let rejoined = next(&reduced, None);
+        assert_eq!([&full, &reduced, &rejoined].map(votes), [true, false, true]);
+        assert_eq!([&full, &reduced, &rejoined].map(stores), [true, false, true]);
+        assert_eq!(rejoined.requirements(), full.requirements());
     }
 
     #[test]
@@ -238,10 +263,10 @@ mod tests {
         assert_eq!(layout.check(None), Ok(()));
         assert_eq!(layout.usable_bytes(), 2 * TIB);
         for node in (1..=6).map(NodeId) {
-            let held = layout
+            let owned = layout
                 .row_partitions()
                 .filter(|partition| layout.holds(node, *partition));
-            assert_eq!(held.count(), 128);
+            assert_eq!(owned.count(), 128);
         }
         let worse = Layout {
             assignment: vec![vec![0, 2, 4]; 256],
@@ -259,56 +284,68 @@ mod tests {
 
     #[test]
     fn successor_verifies_only_with_minimal_moves_from_its_predecessor() {
-        let one = initial(cluster(), 3, 64).unwrap();
-        let mut more = cluster();
-        more.push(member(7, "a", Role::Gateway));
-        more[0].zone = "d".to_string();
-        let two = successor(&one, wanted(more), BTreeMap::new()).unwrap();
-        assert_eq!((two.version, two.previous), (LayoutVersion(2), one.hash()));
-        assert_eq!(two.check(Some(&one)), Ok(()));
-        assert!(two.row_partitions().all(|partition| !two.holds(NodeId(7), partition)));
+        let layout1 = initial(cluster(), 3, 64).unwrap();
+        let mut grown = cluster();
+        grown.push(member(7, "a", Role::Gateway));
+        grown[0].zone = "d".to_string();
+        let layout2 = successor(&layout1, requirements_of(grown), BTreeMap::new()).unwrap();
+        assert_eq!((layout2.version, layout2.previous), (LayoutVersion(2), layout1.hash()));
+        assert_eq!(layout2.check(Some(&layout1)), Ok(()));
+        assert!(
+            layout2
+                .row_partitions()
+                .all(|partition| !layout2.holds(NodeId(7), partition))
+        );
         let other = Layout {
-            assignment: first(two.wanted(), 64).unwrap().assignment,
-            ..two.clone()
+            assignment: first(layout2.requirements(), 64).unwrap().assignment,
+            ..layout2.clone()
         };
-        assert_ne!(other.assignment, two.assignment);
-        assert!(other.check(Some(&one)).is_err());
+        assert_ne!(other.assignment, layout2.assignment);
+        assert!(other.check(Some(&layout1)).is_err());
     }
 
     #[test]
     fn former_owner_is_barred_until_rows_and_blocks_are_retired() {
-        let without = |id| wanted(cluster().into_iter().filter(|member| member.id != NodeId(id)).collect());
-        let one = initial(cluster(), 3, 4).unwrap();
-        let two = successor(&one, without(1), BTreeMap::new()).unwrap();
-        let mut knowledge = Knowledge::of(one.clone());
-        knowledge.learn(two.clone()).unwrap();
-        let held: BTreeSet<Partition> = one.row_partitions().filter(|p| one.holds(NodeId(1), *p)).collect();
+        let without = |id| requirements_of(cluster().into_iter().filter(|member| member.id != NodeId(id)).collect());
+        let layout1 = initial(cluster(), 3, 4).unwrap();
+        let layout2 = successor(&layout1, without(1), BTreeMap::new()).unwrap();
+        let mut knowledge = Knowledge::of(layout1.clone());
+        knowledge.learn(layout2.clone()).unwrap();
+        let owned: BTreeSet<Partition> = layout1
+            .row_partitions()
+            .filter(|p| layout1.holds(NodeId(1), *p))
+            .collect();
         let barred_below = |rows: u64, blocks: u64| {
             let lo = |partition: Partition| LayoutVersion(if partition.0 < 4 { rows } else { blocks });
             barred(&knowledge, lo).into_keys().collect::<BTreeSet<Partition>>()
         };
-        assert!(!held.is_empty());
-        assert!(barred_below(1, 1).is_superset(&held) && barred_below(2, 1).is_superset(&held));
+        assert!(!owned.is_empty());
+        assert!(barred_below(1, 1).is_superset(&owned) && barred_below(2, 1).is_superset(&owned));
         assert!(barred_below(2, 2).is_empty());
-        let back = successor(&two, wanted(cluster()), barred(&knowledge, |_| LayoutVersion(1))).unwrap();
-        assert!(held.iter().all(|partition| !back.holds(NodeId(1), *partition)));
-        assert_eq!(back.check(Some(&two)), Ok(()));
+        let rejoined = successor(
+            &layout2,
+            requirements_of(cluster()),
+            barred(&knowledge, |_| LayoutVersion(1)),
+        )
+        .unwrap();
+        assert!(owned.iter().all(|partition| !rejoined.holds(NodeId(1), *partition)));
+        assert_eq!(rejoined.check(Some(&layout2)), Ok(()));
     }
 
     #[test]
     fn every_field_is_in_the_hash() {
         let layout = initial(cluster(), 3, 4).unwrap();
-        let forced = |epoch, lost, doubtful, gone| {
+        let forced = |epoch, lost, at_risk, without_survivor| {
             Some(Forced {
                 epoch: Epoch(epoch),
                 lost: BTreeSet::from([NodeId(lost)]),
-                doubtful: BTreeSet::from([Partition(doubtful)]),
-                gone: BTreeSet::from([Partition(gone)]),
+                doubtful: BTreeSet::from([Partition(at_risk)]),
+                gone: BTreeSet::from([Partition(without_survivor)]),
             })
         };
         let forces = [(1, 1, 1, 1), (2, 1, 1, 1), (1, 2, 1, 1), (1, 1, 2, 1), (1, 1, 1, 2)];
-        let forces = forces.map(|(epoch, lost, doubtful, gone)| Layout {
-            forced: forced(epoch, lost, doubtful, gone),
+        let forces = forces.map(|(epoch, lost, at_risk, without_survivor)| Layout {
+            forced: forced(epoch, lost, at_risk, without_survivor),
             ..layout.clone()
         });
         let changes: [fn(&mut Layout); 12] = [

@@ -4,6 +4,9 @@
 //! This is Paxos, using the prepare and accept rules of [`crate::register`] with the condition that the register is
 //! empty. A losing candidate learns the winner, which is then on a majority. Two operators who propose the same content
 //! both succeed, because a candidacy's operation ID is derived from its content.
+//!
+//! A [forced](super::Forced) layout, which an operator imposes after nodes are lost, passes the same checks as a
+//! candidate.
 
 use alloc::vec::Vec;
 use core::marker::PhantomData;
@@ -93,9 +96,9 @@ pub fn election<R: Rules>(newest: &Layout, next: Layout) -> Election<Layout, R> 
 
 /// The acceptors in the election of this layout's successor, which are its storage nodes.
 pub fn electors<R: Rules>(layout: &Layout) -> ReplicaSets {
-    let elects = |role: Role| role.stores() || R::lacks(Flaw::GatewaysElect);
-    let electing = layout.members.iter().filter(|member| elects(member.role));
-    ReplicaSets::new(alloc::vec![electing.map(|member| member.id).collect()])
+    let votes = |role: Role| role.stores() || R::lacks(Flaw::GatewaysElect);
+    let voters = layout.members.iter().filter(|member| votes(member.role));
+    ReplicaSets::new(alloc::vec![voters.map(|member| member.id).collect()])
 }
 
 /// Serves an election request like any register request, but rejects writes that have no prepare phase.
@@ -175,18 +178,19 @@ fn check_partition<R: Rules>(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::flaw::Sound;
-    use crate::layout::{Forced, Member, initial};
     use alloc::collections::BTreeSet;
     use alloc::vec;
 
+    use super::*;
+    use crate::flaw::Sound;
+    use crate::layout::{Forced, Member, initial};
+
     fn newest() -> Layout {
         let member = |id| Member::test(id, "z");
-        let any = initial(vec![member(1), member(2), member(3), member(4)], 2, 2).unwrap();
+        let base = initial(vec![member(1), member(2), member(3), member(4)], 2, 2).unwrap();
         Layout {
             assignment: vec![vec![0, 1]; 2],
-            ..any
+            ..base
         }
     }
 
@@ -228,7 +232,7 @@ mod tests {
         let mut knowledge = Knowledge::of(newest());
         let mut last = next(&[1, 2]);
         knowledge.learn(last.clone()).unwrap();
-        let mut after = |replicas: &[u16]| {
+        let mut append = |replicas: &[u16]| {
             last = Layout {
                 version: last.version.next(),
                 previous: last.hash(),
@@ -237,7 +241,7 @@ mod tests {
             };
             last.clone()
         };
-        let third = after(&[2, 0]);
+        let third = append(&[2, 0]);
         let check = |knowledge: &Knowledge, layout: &Layout, lo| {
             check_candidate::<Sound>(knowledge, layout, |_| LayoutVersion(lo))
         };
@@ -247,7 +251,7 @@ mod tests {
         );
         assert_eq!(check(&knowledge, &third, 2), Ok(()));
         knowledge.learn(third).unwrap();
-        let fourth = after(&[2, 0]);
+        let fourth = append(&[2, 0]);
         assert_eq!(
             check(&knowledge, &fourth, 1),
             Err(CandidateError::TooManyActive(Partition(0)))

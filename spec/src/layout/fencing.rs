@@ -1,6 +1,7 @@
-//! The input to epoch fencing: a node's position in a partition, according to the layouts that it knows.
+//! *Epoch fencing*: a replica rejects a request whose [view](View) of the layouts is older than its own.
 //!
-//! It is separate from the layouts themselves, so that trace replay can repeat the check from a few numbers.
+//! The input to that check is the node's position in a partition, according to the layouts that it knows. It is
+//! separate from the layouts themselves, so that trace replay can repeat the check from a few numbers.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +15,8 @@ use crate::flaw::{Flaw, Rules};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FencingState {
     pub(super) view: View,
-    pub(super) part: Option<Tenure>,
+    #[serde(rename = "part")]
+    pub(super) tenure: Option<Tenure>,
 }
 
 /// The most recent sequence of consecutive layouts in which a node holds a partition.
@@ -33,40 +35,45 @@ impl FencingState {
     }
 
     /// The node's tenure, or `None` if it has never held the partition or was declared lost.
+    pub fn tenure(self) -> Option<Tenure> {
+        self.tenure
+    }
+
+    #[doc(hidden)]
     pub fn part(self) -> Option<Tenure> {
-        self.part
+        self.tenure()
     }
 
     /// Whether the sender and this node know different layouts under the same version, which only a forced layout can
-    /// cause. `mine` and `newest` identify the newest layout of this node and of the sender, and `requested` is the
-    /// request's view.
-    pub fn is_contradicted(self, mine: LayoutMark, requested: View, newest: LayoutMark) -> bool {
-        requested.hi == self.view.hi && newest != mine
+    /// cause. `local_newest` and `sender_newest` identify the newest layout of this node and of the sender, and
+    /// `requested` is the request's view.
+    pub fn is_contradicted(self, local_newest: LayoutMark, requested: View, sender_newest: LayoutMark) -> bool {
+        requested.hi == self.view.hi && sender_newest != local_newest
     }
 
     /// Epoch fencing: decides whether the node can serve a request for the partition that carries the view `requested`.
     pub fn admit<R: Rules>(self, partition: Partition, requested: View) -> Result<Admitted, Refusal> {
-        let mut mine = self.view;
+        let mut local_view = self.view;
         if R::lacks(Flaw::ServesOlderLo) {
-            mine.lo = requested.lo;
+            local_view.lo = requested.lo;
         }
         let ignores_view = R::lacks(Flaw::NoViewOnRequests);
-        let ahead = (mine.hi > requested.hi && !R::lacks(Flaw::ServesOlderHi)) || mine.lo > requested.lo;
-        if ahead && !ignores_view {
-            return Err(Refusal::Stale(mine));
+        let is_ahead = (local_view.hi > requested.hi && !R::lacks(Flaw::ServesOlderHi)) || local_view.lo > requested.lo;
+        if is_ahead && !ignores_view {
+            return Err(Refusal::Stale(local_view));
         }
         let view = if ignores_view || R::lacks(Flaw::ViewNotAdopted) {
-            mine
+            local_view
         } else {
-            mine.join(requested)
+            local_view.join(requested)
         };
         // Layouts are learned in order and never discarded, so a node that knows the newest one knows all earlier ones.
-        let is_known = view.hi <= mine.hi && mine.hi > LayoutVersion::default();
+        let is_known = view.hi <= local_view.hi && local_view.hi > LayoutVersion::default();
         if !is_known {
             return Err(Refusal::NeedLayout(view.hi));
         }
-        match self.part.filter(|part| part.last >= view.lo) {
-            Some(part) => Ok(Admitted::new(partition, view, part.entered, view != mine)),
+        match self.tenure.filter(|tenure| tenure.last >= view.lo) {
+            Some(tenure) => Ok(Admitted::new(partition, view, tenure.entered, view != local_view)),
             None => Err(Refusal::NotOwner(view)),
         }
     }

@@ -2,13 +2,13 @@
 //!
 //! A forced layout is an ordinary next layout with two exceptions. First, it declares some nodes *lost*: every node
 //! that knows it disregards them in all layouts, and they can never be members again. Second, if most of its electors
-//! are lost, it is not elected, but decreed by an operator on one surviving node. The operator also chooses its
+//! are lost, it is not elected, but imposed by an operator on one surviving node. The operator also chooses its
 //! *epoch*, which is higher than that of any earlier forced layout.
 //!
 //! The older active layouts are then read through their survivors ([`ReplicaSet`](crate::quorum::ReplicaSet)). If a
 //! majority survives, the quorum size is unchanged, and acknowledged values are preserved as in any transition. If
 //! fewer survive, all of them must reply, because an acknowledged value may be on only one of them, or only on lost
-//! nodes. A set without survivors is skipped. Epoch fencing, settled-row sync, retirement and dropping work as usual.
+//! nodes. A set without survivors is skipped. The [other steps of a transition](super) work as usual.
 //!
 //! This is correct only if the lost nodes have really stopped. If both parts of a cluster keep running, they become two
 //! clusters whose layouts have the same versions and differ only in their hashes. The higher epoch wins ([`Decree`]),
@@ -68,12 +68,12 @@ impl Forced {
             return forced;
         };
         for partition in newest.partitions() {
-            let left = knowledge.survivors(partition, &forced.lost);
+            let levels = knowledge.survivors(partition, &forced.lost);
             // Data that newer layouts have not copied yet exists only in the oldest one.
-            if left.first().is_none_or(|oldest| *oldest == SurvivorLevel::None) {
+            if levels.first().is_none_or(|oldest| *oldest == SurvivorLevel::None) {
                 forced.gone.insert(partition);
-            } else if left.iter().any(|left| *left != SurvivorLevel::Enough)
-                || newest.is_of_blocks(partition) && is_in_older_layout(knowledge, partition, &forced.lost)
+            } else if levels.iter().any(|level| *level != SurvivorLevel::Enough)
+                || newest.is_block_partition(partition) && is_in_older_layout(knowledge, partition, &forced.lost)
             {
                 forced.doubtful.insert(partition);
             }
@@ -112,33 +112,34 @@ fn is_in_older_layout(knowledge: &Knowledge, partition: Partition, nodes: &BTree
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec;
+    use alloc::vec::Vec;
+
     use super::*;
     use crate::flaw::Sound;
     use crate::layout::{Certificate, Health, Layout, LayoutVersion, Member, Refusal, Sources, View};
     use crate::quorum::{Verdict, Vote};
-    use alloc::vec;
-    use alloc::vec::Vec;
 
     const P: Partition = Partition(0);
 
     /// Layout 1, with replicas on the first three of five nodes.
-    fn one() -> Layout {
+    fn first_layout() -> Layout {
         Layout::test(5, 1, &[0, 1, 2])
     }
 
     /// A transition from the first three of five nodes to the last three.
-    fn moving() -> Knowledge {
-        let mut knowledge = Knowledge::of(one());
-        knowledge.learn(one().then(&[2, 3, 4])).unwrap();
+    fn in_transition() -> Knowledge {
+        let mut knowledge = Knowledge::of(first_layout());
+        knowledge.learn(first_layout().followed_by(&[2, 3, 4])).unwrap();
         knowledge
     }
 
     /// Adds a forced layout that declares the nodes in `lost` lost, and assigns the partition to `replicas`.
-    fn after(mut knowledge: Knowledge, lost: &[u64], replicas: &[u64]) -> Knowledge {
+    fn with_forced_layout(mut knowledge: Knowledge, lost: &[u64], replicas: &[u64]) -> Knowledge {
         let newest = knowledge.newest().unwrap().clone();
         let lost: BTreeSet<NodeId> = lost.iter().copied().map(NodeId).collect();
-        let left = newest.members.iter().filter(|member| !lost.contains(&member.id));
-        let members: Vec<Member> = left.cloned().collect();
+        let survivors = newest.members.iter().filter(|member| !lost.contains(&member.id));
+        let members: Vec<Member> = survivors.cloned().collect();
         let index = |id: &u64| members.iter().position(|member| member.id.0 == *id).unwrap() as u16;
         let next = Layout {
             version: newest.version.next(),
@@ -153,15 +154,15 @@ mod tests {
         knowledge
     }
 
-    fn reaches(knowledge: &Knowledge, yes: &[u64]) -> bool {
-        let vote = |node: NodeId| if yes.contains(&node.0) { Vote::Yes } else { Vote::No };
+    fn is_quorum(knowledge: &Knowledge, voters: &[u64]) -> bool {
+        let vote = |node: NodeId| if voters.contains(&node.0) { Vote::Yes } else { Vote::No };
         let sets = knowledge.replica_sets::<Sound>(P, knowledge.view(P));
         sets.verdict(vote) == Verdict::Reached
     }
 
     #[test]
     fn possible_loss_is_assessed_per_partition() {
-        let knowledge = Knowledge::of(one());
+        let knowledge = Knowledge::of(first_layout());
         let assess = |lost: &[u64]| {
             let forced = Forced::assess(&knowledge, Epoch(1), lost.iter().copied().map(NodeId).collect());
             (forced.doubtful.len(), forced.gone.len())
@@ -173,66 +174,70 @@ mod tests {
     }
 
     #[test]
-    fn transition_is_doubtful_if_only_one_layout_keeps_a_majority() {
-        let knowledge = moving();
+    fn transition_may_lose_data_if_only_one_layout_keeps_a_majority() {
+        let knowledge = in_transition();
         let forced = Forced::assess(&knowledge, Epoch(1), BTreeSet::from([4, 5].map(NodeId)));
         assert_eq!((forced.doubtful.len(), forced.gone.len()), (2, 0));
     }
 
     #[test]
-    fn losing_one_old_owner_in_a_transition_makes_only_blocks_doubtful() {
-        let assess = |lost: u64| Forced::assess(&moving(), Epoch(1), BTreeSet::from([NodeId(lost)]));
-        let blocks: BTreeSet<Partition> = one().block_partitions().collect();
+    fn losing_one_old_owner_in_a_transition_puts_only_blocks_at_risk() {
+        let assess = |lost: u64| Forced::assess(&in_transition(), Epoch(1), BTreeSet::from([NodeId(lost)]));
+        let blocks: BTreeSet<Partition> = first_layout().block_partitions().collect();
         assert_eq!((assess(1).doubtful, assess(1).gone.len()), (blocks, 0));
         assert!(assess(5).doubtful.is_empty(), "a new owner is not a source");
     }
 
     #[test]
     fn assessment_covers_a_smaller_loss_but_not_a_larger_one() {
-        let mut moved = moving();
+        let mut migrated = in_transition();
         let (lo, hi) = (LayoutVersion(2), LayoutVersion(2));
-        for partition in one().partitions() {
-            moved.adopt_view(partition, View { lo, hi });
+        for partition in first_layout().partitions() {
+            migrated.adopt_view(partition, View { lo, hi });
         }
         let assess = |knowledge: &Knowledge, lost: &[u64]| {
             let lost = lost.iter().copied().map(NodeId).collect();
             Forced::assess(knowledge, Epoch(1), lost)
         };
-        // With one node lost, blocks go from doubtful to safe. With four, all partitions go from gone to doubtful.
+        // With one node lost, the migration takes the blocks out of `doubtful`. With four, it moves all partitions from
+        // `gone` to `doubtful`.
         for lost in [&[1][..], &[1, 2, 3, 4]] {
-            let (named, now) = (assess(&moving(), lost), assess(&moved, lost));
-            assert!(named.covers(&named) && named.covers(&now), "{lost:?}");
-            assert!(!now.covers(&named), "{lost:?}");
+            let (drafted, current) = (assess(&in_transition(), lost), assess(&migrated, lost));
+            assert!(drafted.covers(&drafted) && drafted.covers(&current), "{lost:?}");
+            assert!(!current.covers(&drafted), "{lost:?}");
         }
         let lost = [3, 4, 5];
-        let (named, now) = (assess(&moving(), &lost), assess(&moved, &lost));
-        assert!(!named.covers(&now), "doubtful partitions are now gone");
+        let (drafted, current) = (assess(&in_transition(), &lost), assess(&migrated, &lost));
+        assert!(
+            !drafted.covers(&current),
+            "partitions that were at risk now have no survivor"
+        );
     }
 
     #[test]
     fn quorum_size_is_unchanged_if_a_majority_survives() {
-        let knowledge = after(Knowledge::of(one()), &[1], &[2, 3, 4]);
-        assert!(reaches(&knowledge, &[2, 3]));
-        assert!(!reaches(&knowledge, &[2, 4]), "the old layout has no majority");
-        assert!(!reaches(&knowledge, &[1, 2, 4]), "lost nodes do not count");
+        let knowledge = with_forced_layout(Knowledge::of(first_layout()), &[1], &[2, 3, 4]);
+        assert!(is_quorum(&knowledge, &[2, 3]));
+        assert!(!is_quorum(&knowledge, &[2, 4]), "the old layout has no majority");
+        assert!(!is_quorum(&knowledge, &[1, 2, 4]), "lost nodes do not count");
     }
 
     #[test]
     fn quorum_needs_all_survivors_if_a_majority_is_lost() {
-        let knowledge = after(Knowledge::of(one()), &[1, 2], &[3, 4, 5]);
-        assert!(reaches(&knowledge, &[3, 4]));
-        assert!(!reaches(&knowledge, &[4, 5]));
+        let knowledge = with_forced_layout(Knowledge::of(first_layout()), &[1, 2], &[3, 4, 5]);
+        assert!(is_quorum(&knowledge, &[3, 4]));
+        assert!(!is_quorum(&knowledge, &[4, 5]));
         let sources = Sources::of::<Sound>(&knowledge, NodeId(4), P, Health::Whole);
-        assert_eq!(sources.pulled(), vec![NodeId(3)]);
-        assert_eq!(sources.settled(), vec![NodeId(3), NodeId(4), NodeId(5)]);
+        assert_eq!(sources.pull_nodes(), vec![NodeId(3)]);
+        assert_eq!(sources.settle_nodes(), vec![NodeId(3), NodeId(4), NodeId(5)]);
     }
 
     #[test]
     fn new_owners_sync_from_each_other_if_no_old_owner_survives() {
-        let knowledge = after(Knowledge::of(one()), &[1, 2, 3], &[4, 5]);
-        assert!(reaches(&knowledge, &[4, 5]));
+        let knowledge = with_forced_layout(Knowledge::of(first_layout()), &[1, 2, 3], &[4, 5]);
+        assert!(is_quorum(&knowledge, &[4, 5]));
         let sources = Sources::of::<Sound>(&knowledge, NodeId(4), P, Health::Whole);
-        assert_eq!(sources.pulled(), vec![NodeId(4), NodeId(5)]);
+        assert_eq!(sources.pull_nodes(), vec![NodeId(4), NodeId(5)]);
         let certificate = |lo| Certificate::of::<Sound>(&knowledge, NodeId(4), P, lo, |_| LayoutVersion(2));
         assert_eq!(certificate(LayoutVersion(1)), None, "layout 1 has no survivors");
         assert!(certificate(LayoutVersion(2)).is_some());
@@ -240,23 +245,23 @@ mod tests {
 
     #[test]
     fn retirement_needs_a_synced_majority_of_surviving_nodes() {
-        let knowledge = moving();
+        let knowledge = in_transition();
         let certificate = |knowledge: &Knowledge, synced: &'static [u64]| {
             let synced = |node: NodeId| LayoutVersion(if synced.contains(&node.0) { 2 } else { 1 });
             Certificate::of::<Sound>(knowledge, NodeId(1), P, LayoutVersion(2), synced)
         };
         assert!(certificate(&knowledge, &[4, 5]).is_some());
-        let one_lost = after(knowledge.clone(), &[5], &[1, 2, 3]);
+        let one_lost = with_forced_layout(knowledge.clone(), &[5], &[1, 2, 3]);
         assert_eq!(certificate(&one_lost, &[4, 5]), None, "lost nodes do not count");
         assert!(certificate(&one_lost, &[3, 4, 5]).is_some());
         // Node 3 may have missed a write that was acknowledged by nodes 4 and 5 and by two survivors of layout 1.
-        let two_lost = after(knowledge, &[4, 5], &[1, 2, 3]);
+        let two_lost = with_forced_layout(knowledge, &[4, 5], &[1, 2, 3]);
         assert_eq!(certificate(&two_lost, &[3, 4, 5]), None);
     }
 
     #[test]
     fn node_rejects_requests_once_it_learns_that_it_is_lost() {
-        let knowledge = after(Knowledge::of(one()), &[1], &[2, 3, 4]);
+        let knowledge = with_forced_layout(Knowledge::of(first_layout()), &[1], &[2, 3, 4]);
         let view = View {
             lo: LayoutVersion(1),
             hi: LayoutVersion(2),

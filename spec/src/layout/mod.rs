@@ -1,15 +1,15 @@
 //! Layouts: the assignment of partitions to nodes, and the transition from one layout to the next.
 //!
-//! A layout is an immutable, versioned table ([`Layout`]). A node's [`Knowledge`] of layouts only grows ([`apply_update`]).
-//! [`FencingState::admit`] implements epoch fencing: it compares a request's view with the node's own, and returns the proof
-//! [`Admitted`], which is required to access any row.
+//! A layout is an immutable, versioned table ([`Layout`]). A node's [`Knowledge`] of layouts only grows
+//! ([`apply_update`]). [`FencingState::admit`] implements epoch fencing: it compares a request's [`View`] with the
+//! node's own, and returns the proof [`Admitted`], which is required to access any row.
 //!
-//! A transition has these steps (claims C6 to C8):
+//! A transition has these steps (model-checked as claims C6 to C8):
 //!
 //! 1. The nodes of the newest layout elect the next one ([`election`]). Once any node knows it, operations need
 //!    majorities of both.
-//! 2. Each new owner of a partition pulls its rows, settles those on which the replicas disagree ([`Sync`]), and
-//!    announces that it is synced.
+//! 2. Each new *owner* of a partition, a node to which the layout assigns it, pulls its rows, settles those on which
+//!    the replicas disagree ([`Sync`]), and announces that it is synced.
 //! 3. Announcements from a majority form the [`Certificate`] that retires the older layouts.
 //! 4. Announcements from all new owners allow the old owners to drop their rows ([`Droppable`]).
 //!
@@ -42,7 +42,7 @@ pub use fencing::{FencingState, Tenure};
 pub use force::{Decree, Epoch, Forced};
 pub use retire::{Announcement, Certificate, Droppable, may_enter};
 pub use sync::{GatedRow, Sync, SyncInput, SyncStep, Synced, is_open};
-pub use sync_digests::{DigestComparison, is_set_apart, row_digest};
+pub use sync_digests::{DigestComparison, needs_settling, row_digest};
 pub use sync_pages::{Pulled, pulled_rows};
 pub use sync_sources::{Health, Sources};
 pub use table::{Layout, LayoutHash, LayoutMark, LayoutVersion, Member, Partition};
@@ -68,6 +68,8 @@ pub use fencing::FencingState as Footing;
 pub use fencing::Tenure as Part;
 #[doc(hidden)]
 pub use sync_digests::DigestComparison as Compared;
+#[doc(hidden)]
+pub use sync_digests::needs_settling as is_set_apart;
 #[doc(hidden)]
 pub use sync_digests::row_digest as name_of;
 #[doc(hidden)]

@@ -1,4 +1,5 @@
-//! When the old owners of a partition are no longer needed, and when they may drop it.
+//! When the old *owners* of a partition, the nodes to which older layouts assign it, are no longer needed, and when
+//! they may drop it.
 //!
 //! A node that has synced a partition for a layout ([`super::Sync`]) announces this to all nodes, and the announcement
 //! never becomes false. Announcements from a majority of the layout's replicas form a [`Certificate`]: every previously
@@ -7,8 +8,8 @@
 //! majorities than necessary until a replica informs it.
 //!
 //! An old owner drops its rows ([`Droppable`]) only when *every* replica of the newest layout is synced. A majority
-//! would suffice for reads, but would leave fewer replicas than the layout specifies (claim C7r). A failed node can
-//! therefore delay the drop until a later layout replaces it.
+//! would suffice for reads, but would leave fewer replicas than the layout specifies (model-checked as claim C7r). A
+//! failed node can therefore delay the drop until a later layout replaces it.
 
 use serde::{Deserialize, Serialize};
 
@@ -57,19 +58,20 @@ impl Certificate {
         let replicas = knowledge.set::<R>(layout, partition)?;
         // A synced node has the values that were acknowledged before its sync. Later values are on a majority of this
         // layout, and if that majority is lost, they may survive only on replicas of the older layouts.
-        let left = SurvivorLevel::of(replicas.nodes().len(), layout.replicas(partition).len());
-        if left != SurvivorLevel::Enough && !R::lacks(Flaw::ForcedRetiresOnFew) {
+        let survivor_level = SurvivorLevel::of(replicas.nodes().len(), layout.replicas(partition).len());
+        if survivor_level != SurvivorLevel::Enough && !R::lacks(Flaw::ForcedRetiresOnFew) {
             return None;
         }
         let is_synced = |node| synced(node) >= lo;
-        let all = replicas.nodes().iter().all(|node| is_synced(*node));
-        let alone = R::lacks(Flaw::RetiresAlone) && replicas.nodes().contains(&me) && is_synced(me);
-        let missing = usize::from(R::lacks(Flaw::RetiresEarly));
+        let is_fully_synced = replicas.nodes().iter().all(|node| is_synced(*node));
+        let counts_itself_alone = R::lacks(Flaw::RetiresAlone) && replicas.nodes().contains(&me) && is_synced(me);
+        let quorum_reduction = usize::from(R::lacks(Flaw::RetiresEarly));
         let sets = ReplicaSets::from_iter([replicas]);
         let vote = |node| if is_synced(node) { Vote::Yes } else { Vote::No };
-        let enough = sets.verdict_short_of(missing, vote) == Verdict::Reached;
-        let enough = (enough || alone) && (all || !R::lacks(Flaw::RetiresWithAll));
-        enough.then_some(Certificate { partition, lo })
+        let is_retirable = sets.verdict_short_of(quorum_reduction, vote) == Verdict::Reached;
+        let is_retirable =
+            (is_retirable || counts_itself_alone) && (is_fully_synced || !R::lacks(Flaw::RetiresWithAll));
+        is_retirable.then_some(Certificate { partition, lo })
     }
 
     /// The partition to which the certificate applies.
@@ -93,11 +95,11 @@ impl Droppable {
     ) -> Option<Self> {
         let view = knowledge.view(partition);
         let newest = knowledge.newest()?;
-        let retired = view.lo == view.hi || R::lacks(Flaw::DropsUnretired);
+        let is_retired = view.lo == view.hi || R::lacks(Flaw::DropsUnretired);
         let mut replicas = newest.replicas(partition).into_iter();
         let all_synced = replicas.all(|node| synced(node) >= newest.version) || R::lacks(Flaw::DropsEarly);
         let entered = knowledge.entered(me, partition)?;
-        (retired && all_synced && !newest.holds(me, partition)).then_some(Droppable { partition, entered })
+        (is_retired && all_synced && !newest.holds(me, partition)).then_some(Droppable { partition, entered })
     }
 
     /// The partition whose rows can be deleted.
@@ -130,11 +132,11 @@ mod tests {
     const P: Partition = Partition(0);
 
     /// A transition from nodes 1, 2 and 3 to nodes 2, 3 and 4.
-    fn moved() -> Knowledge {
-        let one = Layout::test(4, 1, &[0, 1, 2]);
-        let two = one.then(&[1, 2, 3]);
-        let mut knowledge = Knowledge::of(one);
-        knowledge.learn(two).unwrap();
+    fn in_transition() -> Knowledge {
+        let layout1 = Layout::test(4, 1, &[0, 1, 2]);
+        let layout2 = layout1.followed_by(&[1, 2, 3]);
+        let mut knowledge = Knowledge::of(layout1);
+        knowledge.learn(layout2).unwrap();
         knowledge
     }
 
@@ -144,8 +146,9 @@ mod tests {
 
     #[test]
     fn a_majority_of_the_new_owners_retires_the_old_layout() {
-        let mut knowledge = moved();
-        let certificate = |nodes| Certificate::of::<Sound>(&moved(), NodeId(9), P, LayoutVersion(2), synced(nodes));
+        let mut knowledge = in_transition();
+        let certificate =
+            |nodes| Certificate::of::<Sound>(&in_transition(), NodeId(9), P, LayoutVersion(2), synced(nodes));
         assert_eq!(certificate(&[4]), None);
         assert_eq!(certificate(&[1, 4]), None);
         let certificate = certificate(&[2, 4]).unwrap();
@@ -155,7 +158,7 @@ mod tests {
 
     #[test]
     fn an_old_owner_keeps_its_rows_until_every_new_one_is_synced() {
-        let mut knowledge = moved();
+        let mut knowledge = in_transition();
         let droppable =
             |knowledge: &Knowledge, me, nodes| Droppable::of::<Sound>(knowledge, NodeId(me), P, synced(nodes));
         assert_eq!(droppable(&knowledge, 1, &[2, 3, 4]), None, "layout 1 is active");
@@ -171,7 +174,7 @@ mod tests {
 
     #[test]
     fn node_cannot_reenter_while_a_layout_from_before_it_left_is_active() {
-        let knowledge = moved();
+        let knowledge = in_transition();
         let may_enter = |node, lo| may_enter::<Sound>(&knowledge, NodeId(node), P, LayoutVersion(lo));
         assert!(!may_enter(1, 1));
         assert!(may_enter(1, 2) && may_enter(2, 1) && may_enter(4, 1));

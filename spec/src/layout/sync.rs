@@ -1,9 +1,9 @@
-//! Settled-row sync: how a new owner obtains the rows of a partition.
+//! Settled-row sync: how a new *owner*, a node to which a new layout assigns a partition, obtains its rows.
 //!
 //! The owner pulls the rows from a majority of every older active layout or, if there is none, from a majority of its
-//! own layout, all under one view. Each source adopts that view before it replies, so no operation under an older view
-//! can complete unnoticed. A row is *settled* if the replies of each majority agree on it and none has a promise above
-//! it. Such a row is copied.
+//! own layout, all under one [view](super::View). Each source adopts that view before it replies, so no operation under
+//! an older view can complete unnoticed. A row is *settled* if the replies of each majority agree on it and none has a
+//! promise above it. Such a row is copied.
 //!
 //! Any other row has an operation in flight or incomplete. Merging the replies would be wrong, because a value below an
 //! outstanding promise would reach a majority that the promise's owner assumes to be without it. The new owner settles
@@ -14,8 +14,9 @@
 //! accompany every page. The owner raises its own floor before it copies a row or serves a request ([`is_open`]),
 //! because a delayed message may carry a deleted value.
 //!
-//! Gates and fences reject requests too, so an owner that is not open yet stores them before it raises its floor
-//! ([`Sync::entering`]). Without its gate, it would accept a stale unversioned PUT over a locked version.
+//! [Gates](crate::gate) and [shard fences](crate::shard) reject requests too, so an owner that is not open yet stores
+//! them before it raises its floor ([`Sync::entering`]). Without its gate, it would accept a stale unversioned PUT over
+//! a locked version.
 //!
 //! An owner that already holds some of the partition first determines what it can skip ([`Sources::compare`]).
 //!
@@ -71,7 +72,8 @@ enum Phase<K, V, R> {
     },
     /// The sync has finished.
     Done,
-    /// The gates and fences of a page are being stored. The next page starts at `next`; after the last, `floor` is raised.
+    /// The gates and fences of a page are being stored. The next page starts at `next`; after the last, `floor` is
+    /// raised.
     StoringGates { next: Option<K>, floor: Stamp },
     /// All gates and fences are stored, and the floor is being raised.
     Opening,
@@ -221,7 +223,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
 
     /// Starts the sync.
     pub fn start(&mut self) -> SyncStep<K, V> {
-        if R::lacks(Flaw::SyncOfNothing) && self.sources.pulled().is_empty() {
+        if R::lacks(Flaw::SyncOfNothing) && self.sources.pull_nodes().is_empty() {
             return self.done();
         }
         self.pull()
@@ -235,13 +237,13 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
             self.from = self.first_key();
             return self.start();
         }
-        let kept = match core::mem::replace(&mut self.phase, Phase::Done) {
+        let old_pages = match core::mem::replace(&mut self.phase, Phase::Done) {
             Phase::Pulling(pages) => pages,
             Phase::Copying(_) | Phase::Settling { .. } | Phase::Done => BTreeMap::new(),
             Phase::StoringGates { .. } | Phase::Opening => BTreeMap::new(),
         };
         let step = self.start();
-        self.phase = Phase::Pulling(kept);
+        self.phase = Phase::Pulling(old_pages);
         let page_step = self.on_page();
         if page_step == SyncStep::Wait { step } else { page_step }
     }
@@ -345,7 +347,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         let Phase::Pulling(pages) = &self.phase else {
             return SyncStep::Wait;
         };
-        let missing = if R::lacks(Flaw::SyncFromOne) { usize::MAX } else { 0 };
+        let quorum_reduction = if R::lacks(Flaw::SyncFromOne) { usize::MAX } else { 0 };
         let vote = |node| {
             if pages.contains_key(&node) {
                 Vote::Yes
@@ -353,7 +355,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
                 Vote::Open
             }
         };
-        if self.sources.pulled.verdict_short_of(missing, vote) != Verdict::Reached {
+        if self.sources.pulled.verdict_short_of(quorum_reduction, vote) != Verdict::Reached {
             return SyncStep::Wait;
         }
         let floors = pages.values().map(|pulled| pulled.floor);
@@ -436,7 +438,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         self.round = self.round.max(settle.rounds());
         match step {
             Step::Wait => SyncStep::Wait,
-            Step::Ask(ask) => SyncStep::Ask(key.clone(), ask),
+            Step::Ask(request) => SyncStep::Ask(key.clone(), request),
             Step::Again { above } => SyncStep::Again { above },
             Step::Done(SettleOutcome::Gated) => SyncStep::Gated(key.clone()),
             Step::Done(SettleOutcome::Settled(value)) => match self.sources.health {
@@ -458,7 +460,8 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
 }
 
 /// Whether a node can serve a partition that it entered at the layout `entered`. `synced` is the newest layout for
-/// which it is synced, and `raised` is the entry layout of the latest tenure in which a sync has raised its floor.
+/// which it is synced, and `raised` is the entry layout of the latest [tenure](super::Tenure) in which a sync has
+/// raised its floor.
 pub fn is_open<R: Rules>(entered: LayoutVersion, synced: LayoutVersion, raised: LayoutVersion) -> bool {
     synced.max(raised) >= entered || R::lacks(Flaw::ServesBeforeFloor)
 }

@@ -1,4 +1,4 @@
-//! Skipping the parts of a sync that are already in place.
+//! Skipping the parts of a [sync](super::Sync) whose rows the node already has.
 //!
 //! A node that already holds some of a partition compares digests before it pulls. Each source adopts the sync's view
 //! and then reports the digests of its leaves ([`Summary`]). This is a condensed pull: if a majority of every older
@@ -8,14 +8,15 @@
 //!
 //! These trees also include promises, which anti-entropy repair ignores. A row with a promise
 //! above its value must be settled even if all replicas agree, so it makes its leaf differ from that of every other
-//! node ([`Tree::set_apart`]). A node's tree never differs from itself, so a node that is its own only source skips no rows.
+//! node ([`Tree::salt_leaves`]). A node's tree never differs from itself, so a node that is its own only source skips
+//! no rows.
 
 use alloc::collections::BTreeMap;
 
 use super::retire::Announcement;
 use super::sync::Synced;
 use super::sync_sources::Sources;
-use crate::digest::comparison::{Summary, differing};
+use crate::digest::comparison::{Summary, differing_leaves};
 use crate::digest::leaves::{Leaf, LeafSet, Tree};
 use crate::flaw::{Flaw, Rules};
 use crate::quorum::{NodeId, Verdict, Vote};
@@ -26,32 +27,32 @@ use crate::stamp::Stamp;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DigestComparison {
     floor: Stamp,
-    left: LeafSet,
+    remaining: LeafSet,
     announcement: Announcement,
 }
 
 impl Sources {
-    /// Determines the leaves that a node with the tree `own` must still pull. Returns `None` until a quorum has
+    /// Determines the leaves that a node with the tree `local` must still pull. Returns `None` until a quorum has
     /// replied.
-    pub fn compare<R: Rules>(&self, own: &Tree, summaries: &BTreeMap<NodeId, Summary>) -> Option<DigestComparison> {
-        let mut compared = self.compare_references::<R>(own, summaries)?;
+    pub fn compare<R: Rules>(&self, local: &Tree, summaries: &BTreeMap<NodeId, Summary>) -> Option<DigestComparison> {
+        let mut comparison = self.compare_references::<R>(local, summaries)?;
         if self.is_only_source() {
-            compared.left = Leaf::all().collect();
+            comparison.remaining = Leaf::all().collect();
         }
-        Some(compared)
+        Some(comparison)
     }
 
     /// As [`compare`](Self::compare), for a block partition. References have no promises, so equal digests always
     /// suffice.
     pub fn compare_references<R: Rules>(
         &self,
-        own: &Tree,
+        local: &Tree,
         summaries: &BTreeMap<NodeId, Summary>,
     ) -> Option<DigestComparison> {
-        let missing = if R::lacks(Flaw::ComparedToOne) { usize::MAX } else { 0 };
-        let left = differing(own, summaries, |is_counted| {
+        let quorum_reduction = if R::lacks(Flaw::ComparedToOne) { usize::MAX } else { 0 };
+        let remaining = differing_leaves(local, summaries, |is_counted| {
             let vote = |node| if is_counted(node) { Vote::Yes } else { Vote::No };
-            self.pulled.verdict_short_of(missing, vote) == Verdict::Reached
+            self.pulled.verdict_short_of(quorum_reduction, vote) == Verdict::Reached
         })?;
         let floors = summaries.values().map(|summary| summary.floor);
         Some(DigestComparison {
@@ -59,27 +60,33 @@ impl Sources {
                 .filter(|_| !R::lacks(Flaw::FloorNotSynced))
                 .max()
                 .unwrap_or_default(),
-            left,
+            remaining,
             announcement: self.announcement(),
         })
     }
 }
 
 impl DigestComparison {
-    /// The stamp to which the node must durably raise its floor before it continues.
+    /// The stamp to which the node must durably raise its [purge watermark](crate::tombstone) (*floor*) before it
+    /// continues.
     pub fn floor(&self) -> Stamp {
         self.floor
     }
 
     /// The leaves that must be pulled.
+    pub fn remaining_leaves(&self) -> &LeafSet {
+        &self.remaining
+    }
+
+    #[doc(hidden)]
     pub fn left(&self) -> &LeafSet {
-        &self.left
+        self.remaining_leaves()
     }
 
     /// Called after the node has raised its [`floor`](Self::floor). Returns the proof to persist and announce if no
     /// leaves remain to be pulled.
     pub fn on_raised(&self) -> Option<Synced> {
-        self.left.is_empty().then(|| Synced::of(self.announcement))
+        self.remaining.is_empty().then(|| Synced::of(self.announcement))
     }
 }
 
@@ -96,6 +103,6 @@ pub fn row_digest<V>(accepted: &Accepted<V>) -> [u8; 32] {
 
 /// Whether a sync must settle the row because it has a promise above its value. Such a row makes its leaf differ from
 /// that of every other node.
-pub fn is_set_apart<V: Value, R: Rules>(cell: &Cell<V>) -> bool {
-    cell.is_outbid() && !R::lacks(Flaw::ComparedWithoutPromises)
+pub fn needs_settling<V: Value, R: Rules>(cell: &Cell<V>) -> bool {
+    cell.has_open_promise() && !R::lacks(Flaw::ComparedWithoutPromises)
 }

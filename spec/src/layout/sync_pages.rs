@@ -1,4 +1,4 @@
-//! The pages that a sync pulls, and what the pages of a quorum establish about each row.
+//! The pages that a [sync](super::Sync) pulls, and what the pages of a quorum establish about each row.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -20,7 +20,7 @@ pub struct Pulled<K, V> {
     pub rows: Vec<(K, Cell<V>)>,
     /// The exclusive end of the scanned keys, or `None` if the scan reached the end of the range.
     pub bound: Option<K>,
-    /// The source's purge watermark. It has purged no tombstone above this stamp.
+    /// The source's [purge watermark](crate::tombstone). It has purged no tombstone above this stamp.
     pub floor: Stamp,
 }
 
@@ -29,6 +29,7 @@ pub(super) type Pages<K, V> = BTreeMap<NodeId, Pulled<K, V>>;
 
 /// The state of one row according to the pages.
 pub(super) enum RowState<V> {
+    /// The sources agree on this value, and none has a promise above it, so it can be copied.
     Settled(Option<Accepted<V>>),
     /// The row must be settled under a ballot above this stamp.
     Unsettled(Stamp),
@@ -53,8 +54,8 @@ pub(super) fn common_bound<K: Ord + Clone, V>(pages: &Pages<K, V>) -> Option<K> 
 
 /// The keys below the bound that are in any page.
 pub(super) fn keys<K: Ord + Clone, V>(pages: &Pages<K, V>, bound: Option<&K>) -> Vec<K> {
-    let all = pages.values().flat_map(|page| page.rows.iter().map(|(key, _)| key));
-    let mut keys: Vec<K> = all
+    let page_keys = pages.values().flat_map(|page| page.rows.iter().map(|(key, _)| key));
+    let mut keys: Vec<K> = page_keys
         .filter(|key| bound.is_none_or(|bound| *key < bound))
         .cloned()
         .collect();
@@ -63,7 +64,7 @@ pub(super) fn keys<K: Ord + Clone, V>(pages: &Pages<K, V>, bound: Option<&K>) ->
     keys
 }
 
-/// The newest value of a row, if it is a gate or a fence.
+/// The newest value of a row, if it is a [gate](crate::gate) or the fence of a [shard](crate::shard).
 pub(super) fn newest_gate<K: Ord, V: Value>(pages: &Pages<K, V>, key: &K) -> Option<Accepted<V>> {
     let values = pages.values().filter_map(|page| cell(page, key).accepted);
     values.max_by_key(|accepted| accepted.ballot).filter(keeps_stamp)
@@ -86,8 +87,8 @@ pub(super) fn row_state<K: Ord, V: Value, R: Rules>(sets: &ReplicaSets, pages: &
     if newest.as_ref().is_some_and(keeps_stamp) && !R::lacks(Flaw::GateSettled) {
         return RowState::Settled(newest);
     }
-    let settled = sets.iter().all(|set| agree::<V, R>(&in_set(set.nodes())));
-    if settled || R::lacks(Flaw::SyncJoins) {
+    let is_settled = sets.iter().all(|set| agree::<V, R>(&in_set(set.nodes())));
+    if is_settled || R::lacks(Flaw::SyncJoins) {
         return RowState::Settled(newest);
     }
     let above = cells.values().map(|cell| cell.promised.max(cell.ballot())).max();
@@ -99,14 +100,14 @@ fn keeps_stamp<V: Value>(accepted: &Accepted<V>) -> bool {
 }
 
 fn cell<K: Ord, V: Value>(page: &Pulled<K, V>, key: &K) -> Cell<V> {
-    let found = page.rows.iter().find(|(of, _)| of == key);
+    let found = page.rows.iter().find(|(row_key, _)| row_key == key);
     found.map_or_else(Cell::default, |(_, cell)| cell.clone())
 }
 
 /// Whether all cells hold the same value, with no promise above it.
 fn agree<V: Value, R: Rules>(cells: &Vec<&Cell<V>>) -> bool {
     let value_id = |cell: &Cell<V>| cell.accepted.as_ref().map(|accepted| (accepted.ballot, accepted.op));
-    let outbid = |cell: &&Cell<V>| cell.is_outbid() && !R::lacks(Flaw::SyncIgnoresPromises);
-    let alike = cells.windows(2).all(|pair| value_id(pair[0]) == value_id(pair[1]));
-    alike && !cells.iter().any(outbid)
+    let is_outbid = |cell: &&Cell<V>| cell.has_open_promise() && !R::lacks(Flaw::SyncIgnoresPromises);
+    let are_equal = cells.windows(2).all(|pair| value_id(pair[0]) == value_id(pair[1]));
+    are_equal && !cells.iter().any(is_outbid)
 }

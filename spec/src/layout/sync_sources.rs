@@ -1,4 +1,6 @@
-//! The replicas from which a new owner pulls, and on which it settles rows.
+//! The replicas from which a [sync](super::Sync) pulls, and on which it [settles](crate::register::Settle) rows.
+//!
+//! The syncing node is a new *owner*: the newest layout assigns the partition to it.
 
 use alloc::vec::Vec;
 
@@ -26,11 +28,14 @@ pub enum Health {
 /// Traces record this value. A node must never sync on the basis of one that was read from a trace.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sources {
+    /// The syncing node.
     pub(super) me: NodeId,
     pub(super) partition: Partition,
     pub(super) health: Health,
     pub(super) view: View,
+    /// The sets from whose majorities the rows are pulled.
     pub(super) pulled: ReplicaSets,
+    /// The sets whose majorities must accept a row that the sync settles.
     pub(super) settled: ReplicaSets,
 }
 
@@ -91,18 +96,28 @@ impl Sources {
     }
 
     /// The nodes to which pulls are sent.
-    pub fn pulled(&self) -> Vec<NodeId> {
+    pub fn pull_nodes(&self) -> Vec<NodeId> {
         self.without_damaged(self.pulled.members())
+    }
+
+    #[doc(hidden)]
+    pub fn pulled(&self) -> Vec<NodeId> {
+        self.pull_nodes()
     }
 
     /// Whether the syncing node pulls from no other node.
     pub fn is_only_source(&self) -> bool {
-        self.pulled() == [self.me]
+        self.pull_nodes() == [self.me]
     }
 
     /// The nodes to which requests to settle a row are sent.
-    pub fn settled(&self) -> Vec<NodeId> {
+    pub fn settle_nodes(&self) -> Vec<NodeId> {
         self.without_damaged(self.settled.members())
+    }
+
+    #[doc(hidden)]
+    pub fn settled(&self) -> Vec<NodeId> {
+        self.settle_nodes()
     }
 
     fn without_damaged(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {

@@ -1,11 +1,11 @@
-//! Scripted syncs of node 4, in a transition from nodes 1, 2 and 3 to nodes 2, 3 and 4.
+//! Scripted [syncs](Sync) of node 4, in a transition from nodes 1, 2 and 3 to nodes 2, 3 and 4.
 
 use alloc::vec;
 use alloc::vec::Vec;
 
 use super::{
     Announcement, Certificate, Health, Knowledge, Layout, LayoutVersion, Partition, Pulled, Sources, Sync, SyncStep,
-    is_set_apart, row_digest,
+    needs_settling, row_digest,
 };
 use crate::digest::comparison::Summary;
 use crate::digest::leaves::{Leaf, LeafSet, Tree};
@@ -18,11 +18,11 @@ use crate::stamp::Stamp;
 const P: Partition = Partition(0);
 const ME: NodeId = NodeId(4);
 
-fn moved() -> Knowledge {
-    let one = Layout::test(4, 1, &[0, 1, 2]);
-    let two = one.then(&[1, 2, 3]);
-    let mut knowledge = Knowledge::of(one);
-    knowledge.learn(two).unwrap();
+fn in_transition() -> Knowledge {
+    let layout1 = Layout::test(4, 1, &[0, 1, 2]);
+    let layout2 = layout1.followed_by(&[1, 2, 3]);
+    let mut knowledge = Knowledge::of(layout1);
+    knowledge.learn(layout2).unwrap();
     knowledge
 }
 
@@ -46,7 +46,7 @@ fn cell(promised: u64, accepted: Option<Accepted<Text>>) -> Cell<Text> {
     }
 }
 
-fn pulled(rows: Vec<(u8, Cell<Text>)>, bound: Option<u8>) -> Pulled<u8, Text> {
+fn pulled_page(rows: Vec<(u8, Cell<Text>)>, bound: Option<u8>) -> Pulled<u8, Text> {
     Pulled {
         rows,
         bound,
@@ -54,7 +54,7 @@ fn pulled(rows: Vec<(u8, Cell<Text>)>, bound: Option<u8>) -> Pulled<u8, Text> {
     }
 }
 
-fn started(knowledge: &Knowledge, health: Health) -> Sync<u8, Text, Sound> {
+fn started_sync(knowledge: &Knowledge, health: Health) -> Sync<u8, Text, Sound> {
     let mut sync = Sync::new(Sources::of::<Sound>(knowledge, ME, P, health));
     assert_eq!(sync.start(), SyncStep::Pull { round: 1, from: None });
     sync
@@ -62,10 +62,10 @@ fn started(knowledge: &Knowledge, health: Health) -> Sync<u8, Text, Sound> {
 
 #[test]
 fn settled_rows_are_copied_page_by_page() {
-    let mut sync = started(&moved(), Health::Whole);
-    assert_eq!(sync.sources().pulled(), [1, 2, 3].map(NodeId).to_vec());
+    let mut sync = started_sync(&in_transition(), Health::Whole);
+    assert_eq!(sync.sources().pull_nodes(), [1, 2, 3].map(NodeId).to_vec());
     let accepted_value = value(5, "a");
-    let page = |bound| pulled(vec![(7, cell(5, Some(accepted_value.clone())))], bound);
+    let page = |bound| pulled_page(vec![(7, cell(5, Some(accepted_value.clone())))], bound);
     assert_eq!(sync.on_pulled(1, NodeId(1), page(Some(9))), SyncStep::Wait);
     assert_eq!(
         sync.on_pulled(1, ME, page(None)),
@@ -79,31 +79,31 @@ fn settled_rows_are_copied_page_by_page() {
         from: Some(9),
     };
     assert_eq!(sync.on_copied(Vec::new()), next);
-    sync.on_pulled(2, NodeId(2), pulled(Vec::new(), None));
-    let SyncStep::Done(synced) = sync.on_pulled(2, NodeId(3), pulled(Vec::new(), None)) else {
+    sync.on_pulled(2, NodeId(2), pulled_page(Vec::new(), None));
+    let SyncStep::Done(synced) = sync.on_pulled(2, NodeId(3), pulled_page(Vec::new(), None)) else {
         panic!("the sync should have finished")
     };
-    let announced = Announcement {
+    let announcement = Announcement {
         node: ME,
         partition: P,
         version: LayoutVersion(2),
     };
-    assert_eq!(synced.announcement(), announced);
+    assert_eq!(synced.announcement(), announcement);
 }
 
 #[test]
 fn row_with_a_higher_promise_is_settled_on_a_quorum_with_the_syncing_node() {
-    let mut sync = started(&moved(), Health::Whole);
+    let mut sync = started_sync(&in_transition(), Health::Whole);
     let accepted_value = value(5, "a");
     sync.on_pulled(
         1,
         NodeId(1),
-        pulled(vec![(7, cell(5, Some(accepted_value.clone())))], None),
+        pulled_page(vec![(7, cell(5, Some(accepted_value.clone())))], None),
     );
     sync.on_pulled(
         1,
         NodeId(2),
-        pulled(vec![(7, cell(8, Some(accepted_value.clone())))], None),
+        pulled_page(vec![(7, cell(8, Some(accepted_value.clone())))], None),
     );
     let step = sync.on_raised();
     assert_eq!(step, SyncStep::Again { above: stamp(8) });
@@ -129,7 +129,7 @@ fn row_with_a_higher_promise_is_settled_on_a_quorum_with_the_syncing_node() {
     };
     let settled = Accepted {
         base: Some(stamp(5)),
-        ..accepted_value.under(stamp(9))
+        ..accepted_value.with_ballot(stamp(9))
     };
     assert_eq!(accept.request, Request::Accept(settled));
     for node in [1, 2, 3] {
@@ -143,32 +143,35 @@ fn row_with_a_higher_promise_is_settled_on_a_quorum_with_the_syncing_node() {
 
 #[test]
 fn gate_is_copied_even_if_sources_disagree() {
-    let mut sync = started(&moved(), Health::Whole);
+    let mut sync = started_sync(&in_transition(), Health::Whole);
     let gate = value(5, "gate");
-    sync.on_pulled(1, NodeId(1), pulled(vec![(7, cell(5, Some(gate.clone())))], None));
-    sync.on_pulled(1, NodeId(2), pulled(Vec::new(), None));
+    sync.on_pulled(1, NodeId(1), pulled_page(vec![(7, cell(5, Some(gate.clone())))], None));
+    sync.on_pulled(1, NodeId(2), pulled_page(Vec::new(), None));
     let step = sync.on_raised();
     assert_eq!(step, SyncStep::Copy(vec![(7, gate)]));
 }
 
 #[test]
 fn newer_view_discards_the_pulled_pages() {
-    let mut knowledge = moved();
-    let mut sync = started(&knowledge, Health::Whole);
-    sync.on_pulled(1, NodeId(2), pulled(Vec::new(), None));
+    let mut knowledge = in_transition();
+    let mut sync = started_sync(&knowledge, Health::Whole);
+    sync.on_pulled(1, NodeId(2), pulled_page(Vec::new(), None));
     let certificate = Certificate::of::<Sound>(&knowledge, ME, P, LayoutVersion(2), |_| LayoutVersion(2));
     knowledge.retire(&certificate.unwrap());
-    let again = sync.on_view(Sources::of::<Sound>(&knowledge, ME, P, Health::Whole));
-    assert_eq!(again, SyncStep::Pull { round: 2, from: None });
-    assert_eq!(sync.sources().pulled(), [2, 3, 4].map(NodeId).to_vec());
-    assert_eq!(sync.on_pulled(2, NodeId(3), pulled(Vec::new(), None)), SyncStep::Wait);
+    let restart = sync.on_view(Sources::of::<Sound>(&knowledge, ME, P, Health::Whole));
+    assert_eq!(restart, SyncStep::Pull { round: 2, from: None });
+    assert_eq!(sync.sources().pull_nodes(), [2, 3, 4].map(NodeId).to_vec());
+    assert_eq!(
+        sync.on_pulled(2, NodeId(3), pulled_page(Vec::new(), None)),
+        SyncStep::Wait
+    );
 }
 
 #[test]
 fn damaged_node_is_excluded_from_all_quorums() {
-    let sync = started(&moved(), Health::Damaged);
-    assert_eq!(sync.sources().pulled(), [1, 2, 3].map(NodeId).to_vec());
-    assert_eq!(sync.sources().settled(), [1, 2, 3].map(NodeId).to_vec());
+    let sync = started_sync(&in_transition(), Health::Damaged);
+    assert_eq!(sync.sources().pull_nodes(), [1, 2, 3].map(NodeId).to_vec());
+    assert_eq!(sync.sources().settle_nodes(), [1, 2, 3].map(NodeId).to_vec());
 }
 
 /// A row with its key.
@@ -176,16 +179,16 @@ type KeyedRow = (u8, Cell<Text>);
 
 /// The summary that a node with these rows reports.
 fn summary(node: u64, rows: &[KeyedRow]) -> Summary {
-    let (mut tree, mut apart) = (Tree::default(), Tree::default());
+    let (mut tree, mut unsettled) = (Tree::default(), Tree::default());
     for (key, cell) in rows {
         if let Some(accepted_value) = &cell.accepted {
             tree.add(&[*key], &[&row_digest(accepted_value)]);
         }
-        if is_set_apart::<Text, Sound>(cell) {
-            apart.add(&[*key], &[]);
+        if needs_settling::<Text, Sound>(cell) {
+            unsettled.add(&[*key], &[]);
         }
     }
-    tree.set_apart(&apart, NodeId(node));
+    tree.salt_leaves(&unsettled, NodeId(node));
     Summary {
         tree,
         floor: stamp(node),
@@ -194,57 +197,66 @@ fn summary(node: u64, rows: &[KeyedRow]) -> Summary {
 
 #[test]
 fn leaves_that_match_a_majority_are_not_pulled() {
-    let sources = Sources::of::<Sound>(&moved(), ME, P, Health::Whole);
-    let same = [(1, cell(5, Some(value(5, "a")))), (2, cell(7, Some(value(7, "b"))))];
-    let own = summary(4, &same).tree;
+    let sources = Sources::of::<Sound>(&in_transition(), ME, P, Health::Whole);
+    let shared_rows = [(1, cell(5, Some(value(5, "a")))), (2, cell(7, Some(value(7, "b"))))];
+    let local = summary(4, &shared_rows).tree;
     let compare = |summaries: &[(u64, &[KeyedRow])]| {
         let summaries = summaries
             .iter()
             .map(|(node, rows)| (NodeId(*node), summary(*node, rows)));
-        sources.compare::<Sound>(&own, &summaries.collect())
+        sources.compare::<Sound>(&local, &summaries.collect())
     };
-    assert_eq!(compare(&[(2, &same)]), None, "one source is not a majority");
+    assert_eq!(compare(&[(2, &shared_rows)]), None, "one source is not a majority");
     // The rows of a source outside the majority do not matter.
-    for others in [&same[..], &[]] {
-        let compared = compare(&[(1, others), (2, &same), (3, &same)]).unwrap();
-        assert_eq!(compared.floor(), stamp(3));
+    for others in [&shared_rows[..], &[]] {
+        let comparison = compare(&[(1, others), (2, &shared_rows), (3, &shared_rows)]).unwrap();
+        assert_eq!(comparison.floor(), stamp(3));
         assert_eq!(
-            compared.on_raised().map(|synced| synced.announcement()),
+            comparison.on_raised().map(|synced| synced.announcement()),
             Some(sources.announcement())
         );
     }
-    let left = |keys: &[u8]| keys.iter().map(|key| Leaf::of(&[*key])).collect::<LeafSet>();
-    let newer = [same[0].clone(), (2, cell(8, Some(value(8, "c"))))];
-    let promised = [same[0].clone(), (2, cell(8, Some(value(7, "b"))))];
-    for differing in [&newer[..], &promised, &same[..1]] {
-        let compared = compare(&[(2, &same), (3, differing)]).unwrap();
-        assert_eq!((compared.on_raised(), *compared.left()), (None, left(&[2])));
+    let leaves_of = |keys: &[u8]| keys.iter().map(|key| Leaf::of(&[*key])).collect::<LeafSet>();
+    let newer = [shared_rows[0].clone(), (2, cell(8, Some(value(8, "c"))))];
+    let promised = [shared_rows[0].clone(), (2, cell(8, Some(value(7, "b"))))];
+    for differing in [&newer[..], &promised, &shared_rows[..1]] {
+        let comparison = compare(&[(2, &shared_rows), (3, differing)]).unwrap();
+        assert_eq!(
+            (comparison.on_raised(), *comparison.remaining_leaves()),
+            (None, leaves_of(&[2]))
+        );
     }
     // All replicas hold the same value with the same promise above it, so the row must still be settled.
-    let own = summary(4, &promised).tree;
+    let local = summary(4, &promised).tree;
     let summaries = [1, 2, 3].map(|node| (NodeId(node), summary(node, &promised)));
-    let compared = sources.compare::<Sound>(&own, &summaries.into()).unwrap();
-    assert_eq!((compared.on_raised(), *compared.left()), (None, left(&[2])));
+    let comparison = sources.compare::<Sound>(&local, &summaries.into()).unwrap();
+    assert_eq!(
+        (comparison.on_raised(), *comparison.remaining_leaves()),
+        (None, leaves_of(&[2]))
+    );
 }
 
 #[test]
 fn node_that_is_its_own_only_source_skips_references_but_no_rows() {
-    let one = Layout::test(4, 1, &[3]);
-    let two = one.then(&[2, 3]);
-    let mut knowledge = Knowledge::of(one);
-    knowledge.learn(two).unwrap();
+    let layout1 = Layout::test(4, 1, &[3]);
+    let layout2 = layout1.followed_by(&[2, 3]);
+    let mut knowledge = Knowledge::of(layout1);
+    knowledge.learn(layout2).unwrap();
     let sources = Sources::of::<Sound>(&knowledge, ME, P, Health::Whole);
-    let own = summary(4, &[(2, cell(8, Some(value(7, "b"))))]);
-    let summaries = [(ME, own.clone())].into();
-    let rows = sources.compare::<Sound>(&own.tree, &summaries).unwrap();
-    assert_eq!((rows.on_raised(), *rows.left()), (None, Leaf::all().collect()));
-    let references = sources.compare_references::<Sound>(&own.tree, &summaries).unwrap();
+    let local = summary(4, &[(2, cell(8, Some(value(7, "b"))))]);
+    let summaries = [(ME, local.clone())].into();
+    let rows = sources.compare::<Sound>(&local.tree, &summaries).unwrap();
+    assert_eq!(
+        (rows.on_raised(), *rows.remaining_leaves()),
+        (None, Leaf::all().collect())
+    );
+    let references = sources.compare_references::<Sound>(&local.tree, &summaries).unwrap();
     assert!(references.on_raised().is_some());
 }
 
 /// A sync of a node that is not open. Gates have the keys from 10 to 19.
-fn entering() -> Sync<u8, Text, Sound> {
-    let mut sync = Sync::entering(Sources::of::<Sound>(&moved(), ME, P, Health::Whole), 10..20);
+fn entering_sync() -> Sync<u8, Text, Sound> {
+    let mut sync = Sync::entering(Sources::of::<Sound>(&in_transition(), ME, P, Health::Whole), 10..20);
     assert_eq!(sync.start(), pull(1, Some(10)));
     sync
 }
@@ -259,17 +271,17 @@ fn gate(key: u8, time: u64) -> KeyedRow {
 
 #[test]
 fn entering_node_stores_the_newest_gates_of_every_page_before_it_opens() {
-    let mut sync = entering();
-    let page = pulled(vec![gate(10, 4), gate(11, 6)], Some(12));
+    let mut sync = entering_sync();
+    let page = pulled_page(vec![gate(10, 4), gate(11, 6)], Some(12));
     assert_eq!(sync.on_pulled(1, NodeId(1), page), SyncStep::Wait);
-    let step = sync.on_pulled(1, NodeId(2), pulled(vec![gate(10, 5), gate(13, 7)], Some(25)));
+    let step = sync.on_pulled(1, NodeId(2), pulled_page(vec![gate(10, 5), gate(13, 7)], Some(25)));
     assert_eq!(
         step,
         SyncStep::Copy(vec![(10, value(5, "gate")), (11, value(6, "gate"))])
     );
     assert_eq!(sync.on_copied(Vec::new()), pull(2, Some(12)));
 
-    let page = || pulled(vec![gate(13, 7), (25, cell(8, Some(value(8, "object"))))], Some(26));
+    let page = || pulled_page(vec![gate(13, 7), (25, cell(8, Some(value(8, "object"))))], Some(26));
     assert_eq!(sync.on_pulled(2, NodeId(2), page()), SyncStep::Wait);
     let step = sync.on_pulled(2, NodeId(3), page());
     assert_eq!(step, SyncStep::Copy(vec![(13, value(7, "gate"))]));
@@ -279,19 +291,19 @@ fn entering_node_stores_the_newest_gates_of_every_page_before_it_opens() {
 
 #[test]
 fn entering_node_opens_after_one_round_if_there_are_no_gates() {
-    let mut sync = entering();
+    let mut sync = entering_sync();
     assert_eq!(
-        sync.on_pulled(1, NodeId(1), pulled(Vec::new(), Some(20))),
+        sync.on_pulled(1, NodeId(1), pulled_page(Vec::new(), Some(20))),
         SyncStep::Wait
     );
-    let step = sync.on_pulled(1, NodeId(2), pulled(Vec::new(), None));
+    let step = sync.on_pulled(1, NodeId(2), pulled_page(Vec::new(), None));
     assert_eq!(step, SyncStep::Raise(stamp(3)));
 }
 
 #[test]
 fn entering_node_pulls_all_gates_again_when_its_view_rises() {
-    let mut sync = entering();
-    let [_, step] = [1, 2].map(|node| sync.on_pulled(1, NodeId(node), pulled(Vec::new(), Some(15))));
+    let mut sync = entering_sync();
+    let [_, step] = [1, 2].map(|node| sync.on_pulled(1, NodeId(node), pulled_page(Vec::new(), Some(15))));
     assert_eq!(step, pull(2, Some(15)));
     assert_eq!(sync.on_view(sync.sources().clone()), pull(3, Some(10)));
 }

@@ -39,8 +39,8 @@ impl LayoutMark {
 /// The unit of placement: a subset of all rows, or of all blocks, that is stored on the same replicas.
 ///
 /// Each entry of a layout's table describes one row partition and one block partition. With P entries, partitions 0 to
-/// P-1 hold rows, and P to 2P-1 hold blocks. Each has a separate view, because rows and blocks are synced at different
-/// times.
+/// P-1 hold rows, and P to 2P-1 hold blocks. Each has a separate [view](super::View), because rows and blocks are
+/// synced at different times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Partition(pub u16);
 
@@ -111,7 +111,7 @@ impl Member {
 }
 
 impl Layout {
-    /// The row partition of a placement key.
+    /// The row partition of an encoded [`Placement`](crate::row::Placement).
     pub fn partition_of(&self, placement: &[u8]) -> Partition {
         let mut hash = Blake2b::<U32>::new();
         hash.update(placement);
@@ -135,13 +135,18 @@ impl Layout {
     }
 
     /// Whether this is a block partition.
-    pub fn is_of_blocks(&self, partition: Partition) -> bool {
+    pub fn is_block_partition(&self, partition: Partition) -> bool {
         let entry_count = self.entry_count();
         // Twice the maximum number of entries would overflow a `u16`.
         partition
             .0
             .checked_sub(entry_count)
             .is_some_and(|entry| entry < entry_count)
+    }
+
+    #[doc(hidden)]
+    pub fn is_of_blocks(&self, partition: Partition) -> bool {
+        self.is_block_partition(partition)
     }
 
     /// All row and block partitions.
@@ -231,10 +236,14 @@ impl FieldHasher {
         self.0.update(bytes);
     }
 
-    fn list<T>(&mut self, items: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>, put: impl Fn(&mut Self, T)) {
+    fn list<T>(
+        &mut self,
+        items: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
+        hash_item: impl Fn(&mut Self, T),
+    ) {
         let items = items.into_iter();
         self.number(items.len() as u64);
-        items.for_each(|item| put(self, item));
+        items.for_each(|item| hash_item(self, item));
     }
 
     fn node(&mut self, node: &NodeId) {
@@ -295,15 +304,15 @@ impl Layout {
     /// A first layout with nodes numbered from 1 to `nodes`. `replicas` are the member indices of every partition.
     pub(crate) fn test(nodes: u64, partitions: u32, replicas: &[u16]) -> Self {
         let members = (1..=nodes).map(|id| Member::test(id, "z")).collect();
-        let any = super::initial(members, 3, partitions).expect("enough nodes for three replicas");
+        let base = super::initial(members, 3, partitions).expect("enough nodes for three replicas");
         Layout {
-            assignment: alloc::vec![replicas.to_vec(); any.assignment.len()],
-            ..any
+            assignment: alloc::vec![replicas.to_vec(); base.assignment.len()],
+            ..base
         }
     }
 
     /// The successor of this layout, in which every partition has these member indices.
-    pub(crate) fn then(&self, replicas: &[u16]) -> Self {
+    pub(crate) fn followed_by(&self, replicas: &[u16]) -> Self {
         Layout {
             version: self.version.next(),
             previous: self.hash(),
@@ -313,6 +322,7 @@ impl Layout {
     }
 }
 
+/// The first eight bytes of a hash, as a big-endian number.
 pub(super) fn leading_u64(hash: &[u8]) -> u64 {
     hash.iter()
         .take(8)

@@ -1,8 +1,8 @@
 //! How a node learns of layouts.
 //!
-//! A node's knowledge comes entirely from updates, which report elected layouts, other nodes' views, and completed
-//! syncs, including its own. [`apply_update`] merges an update into the knowledge and returns the delta. Nothing else
-//! is persisted, so trace replay can reconstruct the knowledge from the same updates.
+//! A node's [`Knowledge`] comes entirely from updates, which report elected layouts, other nodes' [views](View), and
+//! completed [syncs](super::Sync), including its own. [`apply_update`] merges an update into the knowledge and returns
+//! the delta. Nothing else is persisted, so trace replay can reconstruct the knowledge from the same updates.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -91,16 +91,22 @@ pub fn apply_update<R: Rules>(
 
 impl LayoutDelta {
     /// Whether the update changed nothing.
-    pub fn is_none(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         *self == LayoutDelta::default()
+    }
+
+    #[doc(hidden)]
+    pub fn is_none(&self) -> bool {
+        self.is_empty()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec;
+
     use super::*;
     use crate::flaw::Sound;
-    use alloc::vec;
 
     const P: Partition = Partition(0);
 
@@ -125,33 +131,36 @@ mod tests {
 
     #[test]
     fn delta_omits_known_layouts_and_updates_that_arrive_early() {
-        let one = Layout::test(4, 1, &[0, 1, 2]);
-        let (two, three) = (one.then(&[1, 2, 3]), one.then(&[1, 2, 3]).then(&[0, 1, 2]));
+        let layout1 = Layout::test(4, 1, &[0, 1, 2]);
+        let (layout2, layout3) = (
+            layout1.followed_by(&[1, 2, 3]),
+            layout1.followed_by(&[1, 2, 3]).followed_by(&[0, 1, 2]),
+        );
         let mut node = Node {
-            knowledge: Knowledge::of(one.clone()),
+            knowledge: Knowledge::of(layout1.clone()),
             synced_nodes: AnnouncementSet::default(),
         };
         assert!(
-            node.apply(LayoutUpdate::Elected(vec![three.clone()]))
+            node.apply(LayoutUpdate::Elected(vec![layout3.clone()]))
                 .unwrap()
-                .is_none()
+                .is_empty()
         );
-        assert!(node.apply(LayoutUpdate::Synced(vec![synced(2)])).unwrap().is_none());
-        let all = LayoutUpdate::Elected(vec![one.clone(), two, three]);
+        assert!(node.apply(LayoutUpdate::Synced(vec![synced(2)])).unwrap().is_empty());
+        let all_layouts = LayoutUpdate::Elected(vec![layout1.clone(), layout2, layout3]);
         let learned = vec![LayoutVersion(2), LayoutVersion(3)];
-        assert_eq!(node.apply(all.clone()).unwrap().learned, learned);
-        assert!(node.apply(all).unwrap().is_none());
-        let forged = LayoutUpdate::Elected(vec![one.then(&[0, 2, 3])]);
+        assert_eq!(node.apply(all_layouts.clone()).unwrap().learned, learned);
+        assert!(node.apply(all_layouts).unwrap().is_empty());
+        let forged = LayoutUpdate::Elected(vec![layout1.followed_by(&[0, 2, 3])]);
         assert_eq!(node.apply(forged), Err(Contradiction(LayoutVersion(2))));
     }
 
     #[test]
     fn synced_majority_or_newer_view_raises_the_oldest_layout() {
-        let one = Layout::test(4, 1, &[0, 1, 2]);
+        let layout1 = Layout::test(4, 1, &[0, 1, 2]);
         let raised = vec![(P, LayoutVersion(2))];
         let node = || {
-            let mut knowledge = Knowledge::of(one.clone());
-            knowledge.learn(one.then(&[1, 2, 3])).unwrap();
+            let mut knowledge = Knowledge::of(layout1.clone());
+            knowledge.learn(layout1.followed_by(&[1, 2, 3])).unwrap();
             let synced_nodes = AnnouncementSet::default();
             Node {
                 knowledge,
@@ -171,8 +180,8 @@ mod tests {
             .unwrap();
         assert_eq!((delta.heard, delta.raised), (vec![synced(4)], raised.clone()));
         let (lo, hi) = (LayoutVersion(2), LayoutVersion(2));
-        let seen = LayoutUpdate::Viewed(P, View { lo, hi });
-        assert_eq!(node().apply(seen.clone()).unwrap().raised, raised);
-        assert!(informed.apply(seen).unwrap().is_none());
+        let newer_view = LayoutUpdate::Viewed(P, View { lo, hi });
+        assert_eq!(node().apply(newer_view.clone()).unwrap().raised, raised);
+        assert!(informed.apply(newer_view).unwrap().is_empty());
     }
 }

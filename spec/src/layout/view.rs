@@ -2,9 +2,9 @@
 //!
 //! A view is the pair of the oldest active layout and the newest known layout. Every request carries its coordinator's
 //! view. A replica that is ahead rejects the request and reports its own view. A replica that is behind persists the
-//! newer view and then serves the request. This is the *wedge* of elastic replication: no phase under an older view is
-//! ever served again. Both components are compared, because a coordinator with a stale oldest layout would count nodes
-//! that have dropped their rows.
+//! newer view and then serves the request. This is *epoch fencing* (the wedge of elastic replication): no phase under
+//! an older view is ever served again. Both components are compared, because a coordinator with a stale oldest layout
+//! would count nodes that have dropped their rows.
 //!
 //! A node that re-enters a partition must not serve the rows that it held there earlier. Rows are therefore stored
 //! under the layout at which their node entered ([`Knowledge::entered`]), which is derived from the known layouts.
@@ -41,8 +41,8 @@ pub enum Refusal {
     NeedLayout(LayoutVersion),
     /// The node is not a replica of the partition in any layout of this view.
     NotOwner(View),
-    /// The replica has just entered the partition, and does not have its gates, fences and purge watermark yet
-    /// ([`is_open`](super::is_open)). The sender must retry.
+    /// The replica has just entered the partition, and does not have its gates, fences and [purge
+    /// watermark](crate::tombstone) yet ([`is_open`](super::is_open)). The sender must retry.
     Entering,
 }
 
@@ -55,7 +55,7 @@ pub struct Admitted {
     partition: Partition,
     view: View,
     entered: LayoutVersion,
-    raised: bool,
+    raises_view: bool,
 }
 
 /// A node's durable knowledge of layouts. It only grows.
@@ -105,12 +105,12 @@ impl View {
 
 impl Admitted {
     /// Creates the proof. Only epoch fencing may call this.
-    pub(super) fn new(partition: Partition, view: View, entered: LayoutVersion, raised: bool) -> Self {
+    pub(super) fn new(partition: Partition, view: View, entered: LayoutVersion, raises_view: bool) -> Self {
         Admitted {
             partition,
             view,
             entered,
-            raised,
+            raises_view,
         }
     }
 
@@ -131,7 +131,7 @@ impl Admitted {
 
     /// Whether the node must durably [adopt](Knowledge::adopt_view) the view before it replies.
     pub fn raises_view(&self) -> bool {
-        self.raised
+        self.raises_view
     }
 }
 
@@ -242,8 +242,8 @@ impl Knowledge {
 
     /// Adds a layout, which must be already known or the successor of the newest known layout.
     pub fn learn(&mut self, layout: Layout) -> Result<Learned, LearnError> {
-        if let Some(known) = self.layouts.get(&layout.version) {
-            return if **known == layout {
+        if let Some(existing) = self.layouts.get(&layout.version) {
+            return if **existing == layout {
                 Ok(Learned::Known)
             } else {
                 Err(LearnError::Conflict(layout.version))
@@ -301,20 +301,20 @@ impl Knowledge {
 
     fn latest_tenure(&self, me: NodeId, partition: Partition) -> Option<Tenure> {
         let newest_first = self.layouts.iter().rev();
-        let mut run = newest_first
+        let mut layouts = newest_first
             .skip_while(|(_, layout)| !layout.holds(me, partition))
             .take_while(|(_, layout)| layout.holds(me, partition));
-        let (&last, _) = run.next()?;
-        let entered = run.last().map_or(last, |(&version, _)| version);
+        let (&last, _) = layouts.next()?;
+        let entered = layouts.last().map_or(last, |(&version, _)| version);
         Some(Tenure { entered, last })
     }
 
     /// The state against which the node `me` checks requests for a partition.
     pub fn fencing_state(&self, me: NodeId, partition: Partition) -> FencingState {
-        let part = self.latest_tenure(me, partition).filter(|_| !self.lost.contains(&me));
+        let tenure = self.latest_tenure(me, partition).filter(|_| !self.lost.contains(&me));
         FencingState {
             view: self.view(partition),
-            part,
+            tenure,
         }
     }
 
@@ -337,16 +337,17 @@ fn lost_in(layout: &Layout) -> impl Iterator<Item = NodeId> + '_ {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::flaw::Sound;
     use alloc::vec;
 
+    use super::*;
+    use crate::flaw::Sound;
+
     /// All partitions are on nodes 1, 2 and 3 in layout 1, on 1, 2 and 4 in layout 2, and on 1, 2 and 3 in layout 3.
-    fn moving() -> (Knowledge, [Layout; 3]) {
-        let one = Layout::test(4, 4, &[0, 1, 2]);
-        let two = one.then(&[0, 1, 3]);
-        let three = two.then(&[0, 1, 2]);
-        (Knowledge::of(one.clone()), [one, two, three])
+    fn three_layouts() -> (Knowledge, [Layout; 3]) {
+        let layout1 = Layout::test(4, 4, &[0, 1, 2]);
+        let layout2 = layout1.followed_by(&[0, 1, 3]);
+        let layout3 = layout2.followed_by(&[0, 1, 2]);
+        (Knowledge::of(layout1.clone()), [layout1, layout2, layout3])
     }
 
     fn view(lo: u64, hi: u64) -> View {
@@ -360,7 +361,7 @@ mod tests {
 
     #[test]
     fn owner_admits_a_request_with_the_same_view() {
-        let (knowledge, _) = moving();
+        let (knowledge, _) = three_layouts();
         let admitted = knowledge.admit::<Sound>(NodeId(2), P, view(1, 1)).unwrap();
         assert_eq!(
             (admitted.partition(), admitted.view(), admitted.raises_view()),
@@ -371,55 +372,55 @@ mod tests {
 
     #[test]
     fn request_is_rejected_for_a_stale_view_an_unknown_layout_or_a_non_owner() {
-        let (mut knowledge, [_, two, _]) = moving();
+        let (mut knowledge, [_, layout2, _]) = three_layouts();
         let admit = |knowledge: &Knowledge, node, view| knowledge.admit::<Sound>(NodeId(node), P, view);
         assert_eq!(
             admit(&knowledge, 2, view(1, 2)),
             Err(Refusal::NeedLayout(LayoutVersion(2)))
         );
         assert_eq!(admit(&knowledge, 9, view(1, 1)), Err(Refusal::NotOwner(view(1, 1))));
-        assert_eq!(knowledge.learn(two), Ok(Learned::New));
+        assert_eq!(knowledge.learn(layout2), Ok(Learned::New));
         assert_eq!(admit(&knowledge, 2, view(1, 1)), Err(Refusal::Stale(view(1, 2))));
-        let raising = admit(&knowledge, 2, view(2, 2)).unwrap();
-        assert!(raising.raises_view());
-        knowledge.adopt_view(P, raising.view());
+        let admitted_newer = admit(&knowledge, 2, view(2, 2)).unwrap();
+        assert!(admitted_newer.raises_view());
+        knowledge.adopt_view(P, admitted_newer.view());
         assert_eq!(admit(&knowledge, 2, view(1, 2)), Err(Refusal::Stale(view(2, 2))));
         assert_eq!(admit(&knowledge, 3, view(2, 2)), Err(Refusal::NotOwner(view(2, 2))));
     }
 
     #[test]
     fn layouts_are_learned_in_order_and_never_replaced() {
-        let (mut knowledge, [one, two, three]) = moving();
-        assert_eq!(knowledge.learn(three.clone()), Err(LearnError::Gap(LayoutVersion(2))));
-        assert_eq!(knowledge.learn(two.clone()), Ok(Learned::New));
-        assert_eq!(knowledge.learn(two.clone()), Ok(Learned::Known));
-        let forged = one.then(&[1, 2, 3]);
+        let (mut knowledge, [layout1, layout2, layout3]) = three_layouts();
+        assert_eq!(knowledge.learn(layout3.clone()), Err(LearnError::Gap(LayoutVersion(2))));
+        assert_eq!(knowledge.learn(layout2.clone()), Ok(Learned::New));
+        assert_eq!(knowledge.learn(layout2.clone()), Ok(Learned::Known));
+        let forged = layout1.followed_by(&[1, 2, 3]);
         assert_eq!(
             knowledge.learn(forged.clone()),
             Err(LearnError::Conflict(LayoutVersion(2)))
         );
-        let after_forged = forged.then(&[0, 1, 2]);
+        let after_forged = forged.followed_by(&[0, 1, 2]);
         assert_eq!(
             knowledge.learn(after_forged),
             Err(LearnError::Conflict(LayoutVersion(2)))
         );
-        assert_eq!(knowledge.learn(three), Ok(Learned::New));
+        assert_eq!(knowledge.learn(layout3), Ok(Learned::New));
     }
 
     #[test]
     fn node_that_reenters_starts_a_new_tenure() {
-        let (mut knowledge, [_, two, three]) = moving();
+        let (mut knowledge, [_, layout2, layout3]) = three_layouts();
         let entered = |knowledge: &Knowledge, node| knowledge.entered(NodeId(node), P).map(|version| version.0);
         assert_eq!(
             [1, 3, 4].map(|node| entered(&knowledge, node)),
             [Some(1), Some(1), None]
         );
-        knowledge.learn(two).unwrap();
+        knowledge.learn(layout2).unwrap();
         assert_eq!(
             [1, 3, 4].map(|node| entered(&knowledge, node)),
             [Some(1), Some(1), Some(2)]
         );
-        knowledge.learn(three).unwrap();
+        knowledge.learn(layout3).unwrap();
         assert_eq!(
             [1, 3, 4].map(|node| entered(&knowledge, node)),
             [Some(1), Some(3), Some(2)]
@@ -428,8 +429,8 @@ mod tests {
 
     #[test]
     fn replica_sets_cover_the_layouts_of_the_view() {
-        let (mut knowledge, [_, two, _]) = moving();
-        knowledge.learn(two).unwrap();
+        let (mut knowledge, [_, layout2, _]) = three_layouts();
+        knowledge.learn(layout2).unwrap();
         let sets = knowledge.replica_sets::<Sound>(P, view(1, 2));
         assert_eq!(sets.members(), [1, 2, 3, 4].map(NodeId).to_vec());
         let newest = ReplicaSet::all([1, 2, 4].map(NodeId).to_vec());

@@ -1,4 +1,4 @@
-//! Merging the replies of a quorum into one page.
+//! Merging the replies of a quorum into one page of a [listing](super). A row on which no quorum agrees is a *suspect*.
 
 use alloc::vec::{IntoIter, Vec};
 use core::cmp::Ordering;
@@ -18,8 +18,8 @@ pub(super) fn merge<K: Ord + Clone, V: Value, R: Rules>(
     replies: Vec<(NodeId, Scanned<K, V>)>,
 ) -> Page<K, V> {
     let bound = common_bound::<K, V, R>(&replies);
-    let rest = |(node, scanned)| (node, rows_below::<K, V, R>(scanned, bound.as_ref()));
-    let mut replies: Vec<(NodeId, RemainingRows<K, V>)> = replies.into_iter().map(rest).collect();
+    let truncated = |(node, scanned)| (node, rows_below::<K, V, R>(scanned, bound.as_ref()));
+    let mut replies: Vec<(NodeId, RemainingRows<K, V>)> = replies.into_iter().map(truncated).collect();
     let (mut rows, mut suspects) = (Vec::new(), Vec::new());
     let mut holders = Vec::with_capacity(replies.len());
     while let Some((key, newest)) = next_row(&mut replies, &mut holders) {
@@ -41,23 +41,25 @@ fn next_row<K: Ord, V: Value>(
     replies: &mut [(NodeId, RemainingRows<K, V>)],
     holders: &mut Vec<NodeId>,
 ) -> Option<(K, Accepted<V>)> {
-    let keys = replies.iter_mut().map(|(_, rest)| rest.peek().map(|(key, _)| key));
-    let (_, first) = keys.zip(0..).filter_map(|(key, at)| Some((key?, at))).min()?;
-    let (node, rest) = replies.get_mut::<usize>(first)?;
-    let (key, mut newest) = rest.next()?;
+    let keys = replies
+        .iter_mut()
+        .map(|(_, remaining)| remaining.peek().map(|(key, _)| key));
+    let (_, first) = keys.zip(0..).filter_map(|(key, index)| Some((key?, index))).min()?;
+    let (node, remaining) = replies.get_mut::<usize>(first)?;
+    let (key, mut newest) = remaining.next()?;
     holders.clear();
     holders.push(*node);
-    for (node, rest) in replies.iter_mut().skip(first + 1) {
-        let Some((_, held)) = rest.next_if(|(next, _)| *next == key) else {
+    for (node, remaining) in replies.iter_mut().skip(first + 1) {
+        let Some((_, accepted)) = remaining.next_if(|(next, _)| *next == key) else {
             continue;
         };
-        match held.ballot.cmp(&newest.ballot) {
+        match accepted.ballot.cmp(&newest.ballot) {
             Ordering::Less => continue,
             Ordering::Equal => {}
             Ordering::Greater => holders.clear(),
         }
         holders.push(*node);
-        newest = held;
+        newest = accepted;
     }
     Some((key, newest))
 }
@@ -67,8 +69,8 @@ fn next_row<K: Ord, V: Value>(
 fn common_bound<K: Ord + Clone, V, R: Rules>(replies: &[(NodeId, Scanned<K, V>)]) -> Option<K> {
     let bounds = replies.iter().filter_map(|(_, scanned)| scanned.bound.clone());
     if R::lacks(Flaw::MergeBeyondBound) {
-        let to_the_end = replies.iter().any(|(_, scanned)| scanned.bound.is_none());
-        return bounds.max().filter(|_| !to_the_end);
+        let reaches_end = replies.iter().any(|(_, scanned)| scanned.bound.is_none());
+        return bounds.max().filter(|_| !reaches_end);
     }
     bounds.min()
 }
@@ -79,15 +81,15 @@ fn rows_below<K: Ord, V: Value, R: Rules>(scanned: Scanned<K, V>, bound: Option<
         rows.truncate(rows.partition_point(|(key, _)| key < bound));
     }
     if R::lacks(Flaw::FilterBeforeMerge) {
-        rows.retain(|(_, held)| held.content.live().is_some());
+        rows.retain(|(_, accepted)| accepted.content.live().is_some());
     }
     rows.into_iter().peekable()
 }
 
 /// Whether no quorum holds the newest value, so that the row needs a repair.
 fn is_suspect<V: Value, R: Rules>(sets: &ReplicaSets, holders: &[NodeId], newest: &Accepted<V>) -> bool {
-    let live = newest.content.live().is_some();
-    if R::lacks(Flaw::ListingWithoutRepair) || (!live && R::lacks(Flaw::RepairLiveRowsOnly)) {
+    let is_live = newest.content.live().is_some();
+    if R::lacks(Flaw::ListingWithoutRepair) || (!is_live && R::lacks(Flaw::RepairLiveRowsOnly)) {
         return false;
     }
     let vote = |node| match holders.contains(&node) {

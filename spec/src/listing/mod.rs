@@ -1,4 +1,4 @@
-//! Listing: reading a range of rows from a majority (claim C11).
+//! Listing: reading a range of rows from a majority (model-checked as claim C11).
 //!
 //! Replicas send their raw rows in key order, including tombstones, with the bound up to which they scanned. The
 //! coordinator merges the replies of a majority row by row, *before* any filtering, up to the smallest bound. A row or
@@ -35,7 +35,7 @@ pub struct Scanned<K, V> {
     pub rows: Vec<(K, Accepted<V>)>,
     /// The reply includes every row below this key. `None` if the replica scanned to the end of the range.
     pub bound: Option<K>,
-    /// The gate, as it was before the rows were read.
+    /// The bucket's [gate](crate::gate), as it was before the rows were read.
     pub gate: GateState,
 }
 
@@ -64,7 +64,7 @@ pub enum ReplyFilter {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Listing<K, V, R> {
     sets: ReplicaSets,
-    counted: ReplyFilter,
+    filter: ReplyFilter,
     replies: BTreeMap<NodeId, Scanned<K, V>>,
     rules: PhantomData<R>,
 }
@@ -92,10 +92,10 @@ impl<K: Ord + Clone, V: Value, R: Rules> Machine<(NodeId, Scanned<K, V>)> for Li
 
 impl<K: Ord + Clone, V: Value, R: Rules> Listing<K, V, R> {
     /// Creates a listing whose request is sent to every replica of `sets`.
-    pub fn new(sets: ReplicaSets, counted: ReplyFilter) -> Self {
+    pub fn new(sets: ReplicaSets, filter: ReplyFilter) -> Self {
         Listing {
             sets: sets.for_reads::<R>(),
-            counted,
+            filter,
             replies: BTreeMap::new(),
             rules: PhantomData,
         }
@@ -104,20 +104,20 @@ impl<K: Ord + Clone, V: Value, R: Rules> Listing<K, V, R> {
     /// Handles one replica's reply. Any result other than [`ListingStep::Wait`] finishes the listing.
     pub fn on_scanned(&mut self, from: NodeId, scanned: Scanned<K, V>) -> ListingStep<K, V> {
         self.replies.entry(from).or_insert(scanned);
-        let missing = usize::from(R::lacks(Flaw::ListingFromOne));
-        match self.sets.verdict_short_of(missing, |node| self.vote(node)) {
+        let quorum_reduction = usize::from(R::lacks(Flaw::ListingFromOne));
+        match self.sets.verdict_short_of(quorum_reduction, |node| self.vote(node)) {
             Verdict::Pending => ListingStep::Wait,
             Verdict::Impossible => ListingStep::Overtaken,
             Verdict::Reached => {
                 let replies = core::mem::take(&mut self.replies).into_iter();
-                let counted = replies.filter(|(_, scanned)| self.counts(scanned)).collect();
-                ListingStep::Done(merge::merge::<K, V, R>(&self.sets, counted))
+                let matching = replies.filter(|(_, scanned)| self.counts(scanned)).collect();
+                ListingStep::Done(merge::merge::<K, V, R>(&self.sets, matching))
             }
         }
     }
 
     fn counts(&self, scanned: &Scanned<K, V>) -> bool {
-        match self.counted {
+        match self.filter {
             ReplyFilter::All => true,
             ReplyFilter::GateClosedUnder(ballot) => scanned.gate.counts_for::<R>(ballot),
         }
@@ -134,12 +134,17 @@ impl<K: Ord + Clone, V: Value, R: Rules> Listing<K, V, R> {
 
 impl<K: Ord + Clone, V: Value> Page<K, V> {
     /// Replaces a suspect with the result of reading it.
-    pub fn repaired(&mut self, key: &K, found: Option<Accepted<V>>) {
+    pub fn resolve_suspect(&mut self, key: &K, repaired_row: Option<Accepted<V>>) {
         self.suspects.retain(|suspect| suspect != key);
-        match found {
-            Some(found) => self.rows.insert(key.clone(), found),
+        match repaired_row {
+            Some(repaired_row) => self.rows.insert(key.clone(), repaired_row),
             None => self.rows.remove(key),
         };
+    }
+
+    #[doc(hidden)]
+    pub fn repaired(&mut self, key: &K, repaired_row: Option<Accepted<V>>) {
+        self.resolve_suspect(key, repaired_row);
     }
 
     /// Whether the page shows the bucket to be empty, for a deletion. A live row on any counted replica makes it
@@ -149,9 +154,9 @@ impl<K: Ord + Clone, V: Value> Page<K, V> {
     /// report the row as absent, and one of them could accept it immediately afterwards, which would put the row on a
     /// majority.
     pub fn emptiness<R: Rules>(&self) -> Emptiness {
-        let skipped = |key: &K| R::lacks(Flaw::DeletionSkipsSuspects) && self.suspects.contains(key);
-        let live = |(key, held): (&K, &Accepted<V>)| held.content.live().is_some() && !skipped(key);
-        if self.rows.iter().any(live) {
+        let is_skipped = |key: &K| R::lacks(Flaw::DeletionSkipsSuspects) && self.suspects.contains(key);
+        let is_live = |(key, accepted): (&K, &Accepted<V>)| accepted.content.live().is_some() && !is_skipped(key);
+        if self.rows.iter().any(is_live) {
             Emptiness::Live
         } else {
             Emptiness::Empty

@@ -1,8 +1,8 @@
 //! Skipping runs of tombstones.
 //!
-//! A listing that finds only tombstones queries the replicas for the end of the run, and for its digest. If a majority
-//! agrees on both, the range contains no live row and no suspect, and the listing continues after it. Otherwise, it
-//! reads normal pages.
+//! A [listing](super) that finds only tombstones queries the replicas for the end of the run, and for its digest. If a
+//! majority agrees on both, the range contains no live row and no row that needs a repair, and the listing continues
+//! after it. Otherwise, it reads normal pages.
 //!
 //! Agreement on the end is not enough. A delete that reached only one replica could then take effect, and a later
 //! listing could show the object again.
@@ -36,13 +36,18 @@ impl Tombstones {
 
     /// Adds the next row and returns true, unless the run ends before it because the row is live or `limit` has been
     /// reached.
-    pub fn take<V: Value>(&mut self, key: &[u8], held: &Accepted<V>, limit: u64) -> bool {
-        let is_taken = held.content.live().is_none() && self.count < limit;
-        if is_taken {
-            let sum = hash(key, &[&row_digest(held)]);
+    pub fn try_add<V: Value>(&mut self, key: &[u8], accepted: &Accepted<V>, limit: u64) -> bool {
+        let is_added = accepted.content.live().is_none() && self.count < limit;
+        if is_added {
+            let sum = hash(key, &[&row_digest(accepted)]);
             self.add_all(Tombstones { count: 1, sum });
         }
-        is_taken
+        is_added
+    }
+
+    #[doc(hidden)]
+    pub fn take<V: Value>(&mut self, key: &[u8], accepted: &Accepted<V>, limit: u64) -> bool {
+        self.try_add::<V>(key, accepted, limit)
     }
 }
 
@@ -92,8 +97,8 @@ impl<K, R: Rules> Skip<K, R> {
             true => Vote::Yes,
             false => Vote::No,
         };
-        let missing = usize::from(R::lacks(Flaw::ListingFromOne));
-        self.sets.verdict_short_of(missing, vote) == Verdict::Reached
+        let quorum_reduction = usize::from(R::lacks(Flaw::ListingFromOne));
+        self.sets.verdict_short_of(quorum_reduction, vote) == Verdict::Reached
     }
 }
 

@@ -1,3 +1,5 @@
+//! Tests of merging the replies of a listing. A *suspect* is a row on which no quorum agrees.
+
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -69,8 +71,8 @@ fn differing_rows_and_tombstones_are_suspects_until_repaired() {
         scanned(vec![(1, live(7, 2)), (2, live(3, 9))], None),
     );
     assert_eq!(page.suspects, vec![1, 2]);
-    page.repaired(&1, Some(live(7, 2)));
-    page.repaired(&2, Some(tombstone(6)));
+    page.resolve_suspect(&1, Some(live(7, 2)));
+    page.resolve_suspect(&2, Some(tombstone(6)));
     assert_eq!(page.live().collect::<Vec<_>>(), vec![(&1, &Number(2))]);
 }
 
@@ -95,9 +97,9 @@ fn live_row_missing_on_one_replica_is_a_suspect() {
 
 #[test]
 fn a_deletion_counts_a_live_row_that_one_replica_shows() {
-    let seen = page(scanned(vec![(1, live(5, 1))], None), scanned(vec![], None));
+    let with_live_row = page(scanned(vec![(1, live(5, 1))], None), scanned(vec![], None));
     assert_eq!(
-        (seen.suspects.as_slice(), seen.emptiness::<Sound>()),
+        (with_live_row.suspects.as_slice(), with_live_row.emptiness::<Sound>()),
         (&[1][..], Emptiness::Live)
     );
     let deleted = page(

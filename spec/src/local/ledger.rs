@@ -1,4 +1,8 @@
-//! The replica's record of confirmed rows and of its own staleness.
+//! The *ledger*: a replica's record of confirmed rows and of its own staleness, which the [parent module](super)
+//! defines.
+//!
+//! A *comparison* is one run of [anti-entropy](crate::digest::comparison) on the partition. A [`Fence`] records the
+//! version of a shard's key range.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::mem;
@@ -8,7 +12,7 @@ use crate::digest::leaves::{Leaf, LeafSet};
 use crate::flaw::{Flaw, Rules};
 use crate::register::Accepted;
 use crate::row::RowKey;
-use crate::shard::{Fence, ShardId, position, shard_of_row};
+use crate::shard::{Fence, ShardId, object_key_of, shard_of_row};
 use crate::stamp::Stamp;
 
 /// The number of confirmations in one generation. A confirmation that is discarded costs at most one quorum read.
@@ -31,6 +35,7 @@ pub struct Ledger {
     confirmed: [BTreeSet<(RowKey, Stamp)>; 2],
 }
 
+/// One anti-entropy comparison, and the changes to the partition since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Comparison {
     started_ms: u64,
@@ -47,7 +52,8 @@ struct Comparison {
 }
 
 impl Ledger {
-    /// Records that a row has accepted a new ballot. It must be called in the transaction that makes the change visible.
+    /// Records that a row has accepted a new ballot. It must be called in the transaction that makes the change
+    /// visible.
     pub fn record_change(&mut self, key: &[u8], ballot: Stamp) {
         let group = group_of(key);
         for comparison in self.running.iter_mut().chain(&mut self.finished) {
@@ -82,8 +88,8 @@ impl Ledger {
 
     /// Whether a comparison of such digests may be passed to [`finish_comparison`](Self::finish_comparison).
     ///
-    /// If a digest omits a tombstone, its replica seems to agree with one that has no row. The tombstone may belong to a
-    /// failed delete, and a replica without it can still accept the deleted value.
+    /// If a digest omits a tombstone, its replica seems to agree with one that has no row. The tombstone may belong to
+    /// a failed delete, and a replica without it can still accept the deleted value.
     pub fn is_renewed_by<R: Rules>(digests: DigestScope) -> bool {
         matches!(digests, DigestScope::ALL_ROWS | DigestScope::Everything) || R::lacks(Flaw::ComparedTombstoneConfirmed)
     }
@@ -93,10 +99,11 @@ impl Ledger {
         self.running.as_ref().is_some_and(|running| !running.purged.is_empty())
     }
 
-    /// Records that the comparison which started at `started_ms` has succeeded, and that its `differing` leaves were repaired.
+    /// Records that the comparison which started at `started_ms` has succeeded, and that its `differing` leaves were
+    /// repaired.
     ///
-    /// `newest` has the newest fences that a quorum reported after the repair. They can be omitted if one quorum had the
-    /// replica's root digest, because that digest includes the fences.
+    /// `newest` has the newest fences that a quorum reported after the repair. They can be omitted if one quorum had
+    /// the replica's root digest, because that digest includes the fences.
     pub fn finish_comparison<R: Rules>(&mut self, started_ms: u64, now_ms: u64, differing: LeafSet, newest: &Fences) {
         let Some(mut comparison) = self.running.take_if(|running| running.started_ms == started_ms) else {
             return;
@@ -114,14 +121,16 @@ impl Ledger {
 
     /// Whether the value that a row holds is known to be chosen.
     pub fn is_confirmed<V, R: Rules>(&self, key: &[u8], row: &Accepted<V>) -> bool {
-        self.was_compared::<R>(key, row.ballot) || self.was_announced::<R>(key, row.ballot)
+        self.is_confirmed_by_comparison::<R>(key, row.ballot) || self.is_confirmed_by_coordinator::<R>(key, row.ballot)
     }
 
     /// Like [`is_confirmed`](Self::is_confirmed), for the current row of a versioned key together with the row of the
     /// version that it refers to. A version that is live only on a minority can still be aborted.
     pub fn is_version_confirmed<R: Rules>(&self, current: (&[u8], Stamp), version: (&[u8], Stamp)) -> bool {
-        let is_live = || self.was_compared::<R>(version.0, version.1) || R::lacks(Flaw::UnconfirmedVersionServed);
-        (self.was_compared::<R>(current.0, current.1) && is_live()) || self.was_announced::<R>(current.0, current.1)
+        let is_live =
+            || self.is_confirmed_by_comparison::<R>(version.0, version.1) || R::lacks(Flaw::UnconfirmedVersionServed);
+        (self.is_confirmed_by_comparison::<R>(current.0, current.1) && is_live())
+            || self.is_confirmed_by_coordinator::<R>(current.0, current.1)
     }
 
     /// Whether a missing row is known to have been missing since the last comparison started.
@@ -136,7 +145,7 @@ impl Ledger {
         if let Some(shard) = shard_of_row(key) {
             // A comparison covers only the keys that the shard served throughout.
             let is_same_fence = comparison.fence(shard) == fence.map_or(0, |fence| fence.version);
-            let is_stable = fence.is_none_or(|fence| fence.stable.contains(&position(key)));
+            let is_stable = fence.is_none_or(|fence| fence.stable.contains(&object_key_of(key)));
             let is_covered = (is_same_fence || R::lacks(Flaw::ComparisonOutlivesFence))
                 && (is_stable || R::lacks(Flaw::MovingRangeServedLocally))
                 && (!comparison.moving.contains(&shard) || R::lacks(Flaw::NewerFenceIgnored));
@@ -148,7 +157,7 @@ impl Ledger {
     }
 
     /// Whether the last comparison found the row, as it is now, on a quorum.
-    fn was_compared<R: Rules>(&self, key: &[u8], ballot: Stamp) -> bool {
+    fn is_confirmed_by_comparison<R: Rules>(&self, key: &[u8], ballot: Stamp) -> bool {
         self.finished.as_ref().is_some_and(|comparison| {
             let is_unchanged = (comparison.lowest.get(&group_of(key))).is_none_or(|lowest| ballot < *lowest);
             let is_on_quorum = comparison.differing.is_empty() || !comparison.differing.has(Leaf::of(key));
@@ -157,7 +166,7 @@ impl Ledger {
         })
     }
 
-    fn was_announced<R: Rules>(&self, key: &[u8], ballot: Stamp) -> bool {
+    fn is_confirmed_by_coordinator<R: Rules>(&self, key: &[u8], ballot: Stamp) -> bool {
         if R::lacks(Flaw::ConfirmationIgnoresBallot) {
             return self.confirmed.iter().flatten().any(|(confirmed, _)| confirmed == key);
         }
@@ -176,7 +185,8 @@ impl Comparison {
     }
 }
 
-/// Groups limit the effect of a repair, which gives one row an old ballot. Every write computes this, so it is only FNV-1a.
+/// The group of a row. A repair gives one row an old ballot, and with groups, only that row's group loses its
+/// confirmations. Every write computes this, so the hash is the cheap FNV-1a.
 fn group_of(key: &[u8]) -> u32 {
     let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
     (key.iter().fold(0x811c_9dc5, step) >> 8) % GROUPS

@@ -1,4 +1,4 @@
-//! Local reads: reads that one replica serves without a quorum (claims L1 to L4 and A2).
+//! Local reads: reads that one replica serves without a quorum (model-checked as claims L1 to L4 and A2).
 //!
 //! A coordinator requests a [`Report`] from the nearest replica, and returns its value if the read's [`Mode`]
 //! [accepts](Mode::accepts) it. Otherwise, it runs an ordinary linearizable read. Writes do not change.
@@ -13,8 +13,9 @@
 //!
 //! A report rests on two facts, which the replica keeps in a [`Ledger`].
 //!
-//! - A row is *confirmed* if its ballot is known to be on a majority, like a clean version in CRAQ (Terrace and Freedman
-//!   2009). Either a coordinator has confirmed it after an operation, or anti-entropy has found the same row on a quorum.
+//! - A row is *confirmed* if its ballot is known to be on a majority, like a clean version in CRAQ (Terrace and
+//!   Freedman 2009). Either a coordinator has confirmed it after an operation, or anti-entropy has found the same row
+//!   on a quorum.
 //! - The *staleness* of a replica is the time since the start of the last anti-entropy comparison that left it with
 //!   everything that a quorum held. It is measured on the replica's own monotonic clock.
 //!
@@ -39,15 +40,15 @@ pub enum Request {
     Read {
         /// The row.
         key: RowKey,
-        /// The gate of its bucket.
+        /// The [gate](crate::gate) of its bucket.
         gate: Option<RowKey>,
         /// Whether the inline body is needed.
         fetch: Fetch,
         /// The staleness that the reader needs. The replica schedules its comparisons accordingly.
         max_stale_ms: u64,
     },
-    /// States that a majority has accepted this ballot for the row. For the current row of a versioned key, it also states
-    /// that the version was live on a majority.
+    /// States that a majority has accepted this ballot for the row. For the current row of a versioned key, it also
+    /// states that the version was live on a majority.
     Confirm {
         /// The row.
         key: RowKey,

@@ -1,4 +1,5 @@
-//! The coordinator's decision whether one replica's report can be returned.
+//! The coordinator's decision whether one replica's report can be returned as a [local read](super). The parent module
+//! states the claims L1 to L4 and A2.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +18,7 @@ pub struct Report<V> {
     pub is_confirmed: bool,
     /// The replica's [staleness](super::Ledger::staleness_ms).
     pub staleness_ms: Option<u64>,
-    /// The replica's gate for the row's bucket.
+    /// The replica's [gate](crate::gate) for the row's bucket.
     pub gate: Gate,
     /// For a versioned key, whether the current row [agrees](crate::version::KeyRows::agrees) with the version rows.
     pub agrees: Option<bool>,
@@ -37,19 +38,20 @@ pub enum Token {
 /// The guarantee that a local read must meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mode {
-    /// L1 and L2.
+    /// The value was chosen, and is within the staleness bound (L1 and L2).
     Bounded {
         /// The staleness bound.
         max_stale_ms: u64,
     },
-    /// L1, L2 and L4.
+    /// Like `Bounded`, and the value is no older than the one that the session last read or wrote (L4).
     Session {
         /// The staleness bound.
         max_stale_ms: u64,
         /// The client's token for the row.
         token: Token,
     },
-    /// L2 and L3. A coordinator uses it only if no quorum responds.
+    /// Like `Bounded`, but the value may come from a write with an unknown outcome (L2 and L3). A coordinator uses it
+    /// only if no quorum responds.
     Offline {
         /// The staleness bound.
         max_stale_ms: u64,
@@ -76,7 +78,7 @@ impl Token {
     fn is_met_by<R: Rules>(self, ballot: Stamp) -> bool {
         match self {
             Token::None => true,
-            Token::Ballot(seen) => ballot >= seen || R::lacks(Flaw::TokenBallotIgnored),
+            Token::Ballot(session_ballot) => ballot >= session_ballot || R::lacks(Flaw::TokenBallotIgnored),
             Token::Quorum => false,
         }
     }

@@ -1,3 +1,6 @@
+//! Tests of the [`Ledger`], in which a replica records the rows that it may serve without a quorum. A *comparison* is
+//! one run of anti-entropy.
+
 use super::*;
 use crate::digest::comparison::DigestScope;
 use crate::digest::leaves::{Leaf, LeafSet};

@@ -1,8 +1,12 @@
 //! The coordinator's side of the protocol: the parts that all attempts share.
 //!
-//! An attempt consumes events (`start`, `on_reply`, `on_patience`, `on_view`, `again`) and returns the next action
-//! ([`Step`]). It proceeds in numbered rounds, each of which sends one request to all replicas. Replies to earlier
-//! rounds are ignored, so replies from different phases, stamps or views are never combined.
+//! An *attempt* is one operation in flight on its coordinator. It consumes events (`start`, `on_reply`, `on_patience`,
+//! `on_view`, `again`) and returns the next action ([`Step`]). It proceeds in numbered rounds, each of which sends one
+//! request to all replicas. Replies to earlier rounds are ignored, so replies from different phases, stamps or views
+//! are never combined.
+//!
+//! The [view](crate::layout::View) determines the replicas. *Patience* is the straggler timeout, and `floor` is a
+//! replica's [purge watermark](crate::tombstone).
 
 use alloc::collections::BTreeMap;
 
@@ -10,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cell::{Accepted, Value};
 use super::message::{Reply, Request};
-use crate::flaw::Rules;
+use crate::flaw::{Flaw, Rules};
 use crate::machine::Machine;
 use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use crate::stamp::Stamp;
@@ -135,10 +139,10 @@ impl<A> Round<A> {
         self.replies.iter().map(|(node, reply)| (*node, reply))
     }
 
-    /// Tests whether a quorum of the replies satisfies `agree`. `missing` shrinks the quorum, and is zero except in
-    /// flawed rules.
-    pub(super) fn verdict(&self, sets: &ReplicaSets, missing: usize, agree: impl Fn(&A) -> bool) -> Verdict {
-        sets.verdict_short_of(missing, |node| match self.replies.get(&node) {
+    /// Tests whether a quorum of the replies satisfies `agree`. `quorum_reduction` shrinks the quorum, and is zero
+    /// except in flawed rules.
+    pub(super) fn verdict(&self, sets: &ReplicaSets, quorum_reduction: usize, agree: impl Fn(&A) -> bool) -> Verdict {
+        sets.verdict_short_of(quorum_reduction, |node| match self.replies.get(&node) {
             Some(reply) if agree(reply) => Vote::Yes,
             Some(_) => Vote::No,
             None => Vote::Open,
@@ -156,7 +160,7 @@ pub(super) enum AcceptReply {
 }
 
 impl AcceptReply {
-    pub(super) fn of<V>(reply: &Reply<V>) -> Option<Self> {
+    pub(super) fn from_reply<V>(reply: &Reply<V>) -> Option<Self> {
         match reply {
             Reply::Accept => Some(AcceptReply::Yes),
             Reply::Nack { seen } => Some(AcceptReply::Newer(*seen)),
@@ -174,11 +178,11 @@ impl AcceptReply {
 impl Round<AcceptReply> {
     /// The highest stamp reported in a rejection.
     pub(super) fn newest_nack(&self) -> Option<Stamp> {
-        let seen = |vote: &AcceptReply| match vote {
+        let nack_stamp = |vote: &AcceptReply| match vote {
             AcceptReply::Newer(seen) => Some(*seen),
             AcceptReply::Yes | AcceptReply::Gated | AcceptReply::TooFarAhead => None,
         };
-        self.replies().filter_map(|(_, vote)| seen(vote)).max()
+        self.replies().filter_map(|(_, vote)| nack_stamp(vote)).max()
     }
 
     pub(super) fn is_gated(&self) -> bool {
@@ -196,7 +200,7 @@ pub(super) enum PrepareReply<V> {
 }
 
 impl<V: Value> PrepareReply<V> {
-    pub(super) fn of(reply: Reply<V>) -> Option<Self> {
+    pub(super) fn from_reply(reply: Reply<V>) -> Option<Self> {
         match reply {
             Reply::Promise { accepted, floor } => Some(PrepareReply::Yes(ReadReply { accepted }, floor)),
             Reply::Nack { seen } => Some(PrepareReply::Newer(seen)),
@@ -209,9 +213,9 @@ impl<V: Value> PrepareReply<V> {
         matches!(self, PrepareReply::Yes(..))
     }
 
-    fn held(&self) -> Option<&Accepted<V>> {
+    fn accepted(&self) -> Option<&Accepted<V>> {
         match self {
-            PrepareReply::Yes(held, _) => held.accepted.as_ref(),
+            PrepareReply::Yes(reported, _) => reported.accepted.as_ref(),
             PrepareReply::Newer(_) | PrepareReply::TooFarAhead => None,
         }
     }
@@ -220,34 +224,35 @@ impl<V: Value> PrepareReply<V> {
 impl<V: Value> Round<PrepareReply<V>> {
     /// The newest value among the promises.
     pub(super) fn newest(&self) -> Option<&Accepted<V>> {
-        newest(self.replies().filter_map(|(_, promised)| promised.held()))
+        newest(self.replies().filter_map(|(_, promise)| promise.accepted()))
     }
 
     /// Whether a quorum of promises reports the value that was accepted under `ballot`, or no value if `ballot` is
     /// zero.
     pub(super) fn agrees_on(&self, sets: &ReplicaSets, ballot: Stamp) -> bool {
-        let holds = |promised: &PrepareReply<V>| promised.held().map_or(Stamp::ZERO, |held| held.ballot) == ballot;
-        self.verdict(sets, 0, |promised| promised.is_yes() && holds(promised)) == Verdict::Reached
+        let holds =
+            |promise: &PrepareReply<V>| promise.accepted().map_or(Stamp::ZERO, |reported| reported.ballot) == ballot;
+        self.verdict(sets, 0, |promise| promise.is_yes() && holds(promise)) == Verdict::Reached
     }
 
     /// The highest purge watermark among the promises without a row. A tombstone at or below it may have existed and
     /// been purged.
     pub(super) fn floor(&self) -> Stamp {
-        let floor = |promised: &PrepareReply<V>| match promised {
-            PrepareReply::Yes(held, floor) if held.accepted.is_none() => Some(*floor),
+        let floor = |promise: &PrepareReply<V>| match promise {
+            PrepareReply::Yes(reported, floor) if reported.accepted.is_none() => Some(*floor),
             PrepareReply::Yes(..) | PrepareReply::Newer(_) | PrepareReply::TooFarAhead => None,
         };
-        let floors = self.replies().filter_map(|(_, promised)| floor(promised));
+        let floors = self.replies().filter_map(|(_, promise)| floor(promise));
         floors.max().unwrap_or(Stamp::ZERO)
     }
 
     /// The highest stamp reported in a rejection.
     pub(super) fn newest_nack(&self) -> Option<Stamp> {
-        let seen = |promised: &PrepareReply<V>| match promised {
+        let nack_stamp = |promise: &PrepareReply<V>| match promise {
             PrepareReply::Newer(seen) => Some(*seen),
             PrepareReply::Yes(..) | PrepareReply::TooFarAhead => None,
         };
-        self.replies().filter_map(|(_, promised)| seen(promised)).max()
+        self.replies().filter_map(|(_, promise)| nack_stamp(promise)).max()
     }
 }
 
@@ -258,7 +263,7 @@ pub(super) struct ReadReply<V> {
 }
 
 impl<V: Value> ReadReply<V> {
-    pub(super) fn of(reply: Reply<V>) -> Option<Self> {
+    pub(super) fn from_reply(reply: Reply<V>) -> Option<Self> {
         match reply {
             Reply::Row { accepted } => Some(ReadReply { accepted }),
             Reply::Accept | Reply::Promise { .. } | Reply::Nack { .. } | Reply::Gated | Reply::TooFarAhead => None,
@@ -266,18 +271,18 @@ impl<V: Value> ReadReply<V> {
     }
 
     pub(super) fn ballot(&self) -> Stamp {
-        self.accepted.as_ref().map_or(Stamp::ZERO, |held| held.ballot)
+        self.accepted.as_ref().map_or(Stamp::ZERO, |reported| reported.ballot)
     }
 }
 
 impl<V: Value> Round<ReadReply<V>> {
     pub(super) fn newest(&self) -> Option<&Accepted<V>> {
-        newest(self.replies().filter_map(|(_, held)| held.accepted.as_ref()))
+        newest(self.replies().filter_map(|(_, reported)| reported.accepted.as_ref()))
     }
 
     /// Whether a quorum holds the value that was accepted under `ballot`, or no value if `ballot` is zero.
     pub(super) fn agrees_on(&self, sets: &ReplicaSets, ballot: Stamp) -> bool {
-        self.verdict(sets, 0, |held| held.ballot() == ballot) == Verdict::Reached
+        self.verdict(sets, 0, |reported| reported.ballot() == ballot) == Verdict::Reached
     }
 }
 
@@ -287,6 +292,6 @@ pub(super) fn newest<'a, V: Value>(rows: impl Iterator<Item = &'a Accepted<V>>) 
 }
 
 /// The number of votes by which a quorum is reduced: one if the rules have `flaw`, and otherwise zero.
-pub(super) fn quorum_shortfall<R: Rules>(flaw: crate::flaw::Flaw) -> usize {
+pub(super) fn quorum_shortfall<R: Rules>(flaw: Flaw) -> usize {
     usize::from(R::lacks(flaw))
 }

@@ -1,4 +1,4 @@
-//! The replica's side of the protocol: one pure rule on one row.
+//! The replica's side of the [register protocol](super): one pure rule on one row.
 
 use core::fmt::Debug;
 use core::hash::Hash;
@@ -21,8 +21,9 @@ pub trait Value: Clone + Debug + PartialEq + Eq + PartialOrd + Ord + Hash {
     }
     /// Whether the value is complete: it includes its inline body, or has none.
     fn is_whole(&self) -> bool;
-    /// Whether the value's stamp has a meaning beyond its order, as for a gate or a fence. Only unconditional writes
-    /// create such values. A new owner copies the newest one unchanged, because settling would change its stamp.
+    /// Whether the value's stamp has a meaning beyond its order, as for a [gate](crate::gate) or the fence of a
+    /// [shard](crate::shard). Only unconditional writes create such values. A [sync](crate::layout::Sync) copies the
+    /// newest one unchanged, because [settling](super::Settle) would change its stamp.
     fn keeps_stamp(&self) -> bool {
         false
     }
@@ -134,8 +135,13 @@ impl<V: Value> Accepted<V> {
     }
 
     /// The same value under a higher ballot.
-    pub fn under(self, ballot: Stamp) -> Self {
+    pub fn with_ballot(self, ballot: Stamp) -> Self {
         Accepted { ballot, ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn under(self, ballot: Stamp) -> Self {
+        self.with_ballot(ballot)
     }
 }
 
@@ -147,8 +153,13 @@ impl<V: Value> Cell<V> {
 
     /// Whether the row has a promise above its value. The coordinator that obtained it may still propose a value, or
     /// may have failed.
-    pub fn is_outbid(&self) -> bool {
+    pub fn has_open_promise(&self) -> bool {
         self.promised > self.ballot()
+    }
+
+    #[doc(hidden)]
+    pub fn is_outbid(&self) -> bool {
+        self.has_open_promise()
     }
 
     /// Serves one request. The caller must not send the reply until `changed`, and all state that the reply reports, is
@@ -163,16 +174,16 @@ impl<V: Value> Cell<V> {
                 accepted: self.fetched(*fetch),
             }),
             Request::Write(new) => {
-                let promise_kept = new.ballot > self.promised || R::lacks(Flaw::WriteIgnoresPromise);
-                self.accept::<R>(floor, new, promise_kept)
+                let respects_promise = new.ballot > self.promised || R::lacks(Flaw::WriteIgnoresPromise);
+                self.accept::<R>(floor, new, respects_promise)
             }
             Request::WriteBack(new) => {
-                let promise_kept = new.ballot >= self.promised || R::lacks(Flaw::WriteBackIgnoresPromise);
-                self.accept::<R>(floor, new, promise_kept)
+                let respects_promise = new.ballot >= self.promised || R::lacks(Flaw::WriteBackIgnoresPromise);
+                self.accept::<R>(floor, new, respects_promise)
             }
             Request::Accept(new) => {
-                let promise_kept = new.ballot >= self.promised || R::lacks(Flaw::AcceptIgnoresPromise);
-                self.accept::<R>(floor, new, promise_kept)
+                let respects_promise = new.ballot >= self.promised || R::lacks(Flaw::AcceptIgnoresPromise);
+                self.accept::<R>(floor, new, respects_promise)
             }
             Request::Prepare { ballot, .. } => self.promise::<R>(floor, *ballot),
         }
@@ -180,40 +191,45 @@ impl<V: Value> Cell<V> {
 
     /// Stores a value that a majority of every older layout holds without a promise above it. The purge watermark and
     /// the gate are not checked, because the value passed them when it was first accepted.
-    pub fn copy<R: Rules>(&self, held: &Accepted<V>) -> Copied<V> {
-        if self.ballot() < held.ballot && held.ballot < self.promised && !R::lacks(Flaw::SyncJoins) {
+    pub fn copy<R: Rules>(&self, value: &Accepted<V>) -> Copied<V> {
+        if self.ballot() < value.ballot && value.ballot < self.promised && !R::lacks(Flaw::SyncJoins) {
             return Copied::Promised(self.promised);
         }
-        self.merge(held)
+        self.merge(value)
     }
 
     /// Like [`copy`](Self::copy), but ignores promises. It is for a [frozen](crate::shard::Fence::is_frozen) shard, in
     /// which no operation that holds a promise can complete.
-    pub fn merge(&self, held: &Accepted<V>) -> Copied<V> {
-        if held.ballot <= self.ballot() {
+    pub fn merge(&self, value: &Accepted<V>) -> Copied<V> {
+        if value.ballot <= self.ballot() {
             return Copied::Held;
         }
         Copied::Taken(Cell {
-            promised: self.promised.max(held.ballot),
-            accepted: Some(held.clone()),
+            promised: self.promised.max(value.ballot),
+            accepted: Some(value.clone()),
         })
     }
 
     /// The stamp that a new value must exceed, apart from promises: the ballot of the accepted value, or `floor` if
     /// there is none.
-    pub fn reports(&self, floor: Stamp) -> Stamp {
-        self.accepted.as_ref().map_or(floor, |held| held.ballot)
+    pub fn ballot_or_floor(&self, floor: Stamp) -> Stamp {
+        self.accepted.as_ref().map_or(floor, |accepted| accepted.ballot)
     }
 
-    fn accept<R: Rules>(&self, floor: Stamp, new: &Accepted<V>, promise_kept: bool) -> Served<V> {
-        let repeated = |held: &Accepted<V>| held.ballot == new.ballot && held.op == new.op;
-        if self.accepted.as_ref().is_some_and(repeated) {
+    #[doc(hidden)]
+    pub fn reports(&self, floor: Stamp) -> Stamp {
+        self.ballot_or_floor(floor)
+    }
+
+    fn accept<R: Rules>(&self, floor: Stamp, new: &Accepted<V>, respects_promise: bool) -> Served<V> {
+        let is_repetition = |accepted: &Accepted<V>| accepted.ballot == new.ballot && accepted.op == new.op;
+        if self.accepted.as_ref().is_some_and(is_repetition) {
             return self.unchanged(Reply::Accept);
         }
         let newer = new.ballot > self.ballot() || R::lacks(Flaw::GoesBack);
-        if !promise_kept || !newer || self.is_below_floor::<R>(floor, new.ballot) {
+        if !respects_promise || !newer || self.is_below_floor::<R>(floor, new.ballot) {
             return self.unchanged(Reply::Nack {
-                seen: self.newest(floor),
+                seen: self.highest_stamp(floor),
             });
         }
         let raised = if R::lacks(Flaw::GoesBack) {
@@ -234,7 +250,7 @@ impl<V: Value> Cell<V> {
     fn promise<R: Rules>(&self, floor: Stamp, ballot: Stamp) -> Served<V> {
         if ballot <= self.promised || ballot <= self.ballot() || self.is_below_floor::<R>(floor, ballot) {
             return self.unchanged(Reply::Nack {
-                seen: self.newest(floor),
+                seen: self.highest_stamp(floor),
             });
         }
         let changed = Cell {
@@ -254,7 +270,7 @@ impl<V: Value> Cell<V> {
         self.accepted.is_none() && stamp <= floor && !R::lacks(Flaw::FloorUnchecked)
     }
 
-    fn newest(&self, floor: Stamp) -> Stamp {
+    fn highest_stamp(&self, floor: Stamp) -> Stamp {
         let floor = if self.accepted.is_none() { floor } else { Stamp::ZERO };
         self.promised.max(self.ballot()).max(floor)
     }

@@ -3,13 +3,15 @@
 //! The coordinator prepares a ballot on a majority, evaluates the condition on the newest value among the promises, and
 //! proposes the new value under the same ballot (CASPaxos). Model checking showed that two more rules are needed:
 //!
-//! - *Look for the operation's own proposal.* A proposal that did not reach a majority may still have been read and
-//!   built upon, so a coordinator looks for it before it retries. If it finds its own operation ID, it proposes that
+//! - *Check for the operation's own proposal.* A proposal that did not reach a majority may still have been read and
+//!   built upon, so a coordinator checks for it before it retries. If it finds its own operation ID, it proposes that
 //!   value again unchanged. If it finds a value that may have been based on the proposal, the outcome is unknown; this
 //!   includes a tombstone that may have been purged. If the proposal is on no majority and in no value's lineage, it is
 //!   void.
 //! - *Settle before reporting a failed condition.* A failed condition reveals a value, so that value must be on a
 //!   majority first.
+//!
+//! `floor` is a [purge watermark](crate::tombstone), and a value's [head](Value::head) omits its inline body.
 
 use core::marker::PhantomData;
 
@@ -47,7 +49,7 @@ pub enum ConditionalOutcome<V> {
     Written(Accepted<V>),
     /// The condition failed on this value, which is on a majority. Nothing was written.
     Refused(Option<Accepted<V>>),
-    /// The bucket's gate is closed at too many replicas. A minority may hold the value.
+    /// The bucket's [gate](crate::gate) is closed at too many replicas. A minority may hold the value.
     Gated,
     /// The write may have taken effect, may take effect later, or may never do so.
     Unknown,
@@ -61,11 +63,13 @@ pub struct Conditional<V, C, R> {
     sets: ReplicaSets,
     pub(crate) op: OpId,
     pub(crate) change: C,
+    /// The time of the last stamp under which the value may be proposed, in microseconds.
     pub(crate) until: u64,
-    /// Whether a failed condition settles the value even if a majority holds it, which voids lower ballots on a minority.
+    /// Whether a failed condition settles the value even if a majority holds it, which voids lower ballots on a
+    /// minority.
     pub(crate) settles_refusals: bool,
     /// The ballot of the first proposal that was sent.
-    first: Option<Stamp>,
+    first_proposal: Option<Stamp>,
     ballot: Stamp,
     rounds: u32,
     phase: Phase<V>,
@@ -107,7 +111,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
             change,
             until,
             settles_refusals: false,
-            first: None,
+            first_proposal: None,
             ballot: Stamp::ZERO,
             rounds: 0,
             phase,
@@ -139,7 +143,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
         if self.ballot.time > self.until && !R::lacks(Flaw::ProposedBeyondUntil) {
             return Step::Done(self.on_deadline());
         }
-        self.first = self.first.or(Some(self.ballot));
+        self.first_proposal = self.first_proposal.or(Some(self.ballot));
         self.rounds += 1;
         self.phase = Phase::Proposing(value.clone(), Round::numbered(self.rounds));
         self.send(Request::Accept(value))
@@ -160,28 +164,28 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
         })
     }
 
-    fn on_read_reply(&mut self, from: NodeId, held: ReadReply<V>) -> ConditionalStep<V> {
+    fn on_read_reply(&mut self, from: NodeId, reply: ReadReply<V>) -> ConditionalStep<V> {
         let Phase::Rechecking(round) = &mut self.phase else {
             return Step::Wait;
         };
-        round.insert(from, held);
+        round.insert(from, reply);
         if round.verdict(&self.sets, 0, |_| true) != Verdict::Reached {
             return Step::Wait;
         }
         let newest = round.newest();
-        let on_majority = round.agrees_on(&self.sets, newest.map_or(Stamp::ZERO, |held| held.ballot));
-        let own = newest.is_some_and(|held| held.op == self.op);
-        if on_majority && !own && self.change.decide(newest) == Decision::Refuse {
+        let on_majority = round.agrees_on(&self.sets, newest.map_or(Stamp::ZERO, |accepted| accepted.ballot));
+        let is_own = newest.is_some_and(|accepted| accepted.op == self.op);
+        if on_majority && !is_own && self.change.decide(newest) == Decision::Refuse {
             return Step::Done(ConditionalOutcome::Refused(newest.cloned()));
         }
         self.prepare()
     }
 
-    fn on_promise(&mut self, from: NodeId, promised: PrepareReply<V>) -> ConditionalStep<V> {
+    fn on_promise(&mut self, from: NodeId, promise: PrepareReply<V>) -> ConditionalStep<V> {
         let Phase::Preparing(round) = &mut self.phase else {
             return Step::Wait;
         };
-        round.insert(from, promised);
+        round.insert(from, promise);
         match round.verdict(
             &self.sets,
             quorum_shortfall::<R>(Flaw::PrepareBelowQuorum),
@@ -190,7 +194,10 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
             Verdict::Reached => {
                 let floor = round.floor();
                 let current = round.newest().cloned();
-                let on_majority = round.agrees_on(&self.sets, current.as_ref().map_or(Stamp::ZERO, |held| held.ballot));
+                let on_majority = round.agrees_on(
+                    &self.sets,
+                    current.as_ref().map_or(Stamp::ZERO, |accepted| accepted.ballot),
+                );
                 self.evaluate(current, floor, on_majority)
             }
             Verdict::Pending => Step::Wait,
@@ -201,13 +208,14 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
     }
 
     fn evaluate(&mut self, current: Option<Accepted<V>>, floor: Stamp, on_majority: bool) -> ConditionalStep<V> {
-        let is_settled = on_majority && self.first.is_none() && !self.settles_refusals;
+        let is_settled = on_majority && self.first_proposal.is_none() && !self.settles_refusals;
         match (self.lineage(current.as_ref(), floor), current) {
-            (Lineage::Own, Some(own)) => self.propose(own.under(self.ballot)),
+            (Lineage::Own, Some(own)) => self.propose(own.with_ballot(self.ballot)),
             (Lineage::Replaced, _) => Step::Done(ConditionalOutcome::Unknown),
             (Lineage::Own | Lineage::Void, current) => match self.change.decide(current.as_ref()) {
                 Decision::Write(content) => {
-                    let base = Some(current.map_or_else(|| purged_ballot_bound::<R>(floor), |held| held.ballot));
+                    let base =
+                        Some(current.map_or_else(|| purged_ballot_bound::<R>(floor), |accepted| accepted.ballot));
                     self.propose(Accepted {
                         ballot: self.ballot,
                         op: self.op,
@@ -235,7 +243,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
         if current.op == self.op {
             return Lineage::Own;
         }
-        match self.first {
+        match self.first_proposal {
             Some(first) if current.ballot > first && current.base.is_none_or(|base| base >= first) => {
                 if R::lacks(Flaw::RepeatsReplacedProposal) {
                     Lineage::Void
@@ -250,7 +258,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
     /// The lineage of an absent row. If the purge watermark has reached the first proposal, the row may have held a
     /// tombstone that replaced the proposal, or that was the proposal itself.
     fn lineage_of_absent_row(&self, floor: Stamp) -> Lineage {
-        match self.first {
+        match self.first_proposal {
             Some(first) if floor >= first && !R::lacks(Flaw::ForgottenTakenForNever) => Lineage::Replaced,
             Some(_) | None => Lineage::Void,
         }
@@ -300,7 +308,7 @@ impl<V: Value, C: Change<V>, R: Rules> Attempt<V> for Conditional<V, C, R> {
 
     fn again(&mut self, stamp: Stamp) -> ConditionalStep<V> {
         self.ballot = stamp;
-        if self.first.is_none() {
+        if self.first_proposal.is_none() {
             self.recheck()
         } else {
             self.prepare()
@@ -312,12 +320,14 @@ impl<V: Value, C: Change<V>, R: Rules> Attempt<V> for Conditional<V, C, R> {
             return Step::Wait;
         }
         match &self.phase {
-            Phase::Rechecking(_) => ReadReply::of(reply).map_or(Step::Wait, |held| self.on_read_reply(from, held)),
+            Phase::Rechecking(_) => {
+                ReadReply::from_reply(reply).map_or(Step::Wait, |reply| self.on_read_reply(from, reply))
+            }
             Phase::Preparing(_) => {
-                PrepareReply::of(reply).map_or(Step::Wait, |promised| self.on_promise(from, promised))
+                PrepareReply::from_reply(reply).map_or(Step::Wait, |promise| self.on_promise(from, promise))
             }
             Phase::Proposing(..) | Phase::Settling(..) => {
-                AcceptReply::of(&reply).map_or(Step::Wait, |vote| self.on_accept_reply(from, vote))
+                AcceptReply::from_reply(&reply).map_or(Step::Wait, |vote| self.on_accept_reply(from, vote))
             }
         }
     }
@@ -337,7 +347,7 @@ impl<V: Value, C: Change<V>, R: Rules> Attempt<V> for Conditional<V, C, R> {
     }
 
     fn on_deadline(&self) -> ConditionalOutcome<V> {
-        if self.first.is_none() {
+        if self.first_proposal.is_none() {
             ConditionalOutcome::Unreached
         } else {
             ConditionalOutcome::Unknown

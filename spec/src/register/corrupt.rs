@@ -1,20 +1,22 @@
-//! A replica whose stored row is corrupt (claim C15).
+//! A replica whose stored row is corrupt (model-checked as claim C15).
 //!
-//! A corrupt row is not an absent row. It may have held a promise or an accepted value that a quorum relies on, so the replica
-//! abstains from every request that would report the row (Alagappan et al., *Protocol-Aware Recovery for Consensus-Based
-//! Storage*, FAST 2018).
+//! A corrupt row is not an absent row. It may have held a promise or an accepted value that a quorum relies on, so the
+//! replica abstains from every request that would report the row (Alagappan et al., *Protocol-Aware Recovery for
+//! Consensus-Based Storage*, FAST 2018).
 //!
-//! Accepting a value requires only an upper bound on the lost promise. Each replica therefore keeps a durable *ceiling* for
-//! each partition, at or above every ballot that it has promised or accepted there. A corrupt row accepts a value above the
-//! ceiling, as the intact row would have, and rejects all others. The accepted value replaces the corrupt row, so any write
-//! repairs it, and so does [settling](super::Settle) the row on the other replicas. Copying their value would not be safe: it
-//! would discard a promise that only this replica has made so far.
+//! Accepting a value requires only an upper bound on the lost promise. Each replica therefore keeps a durable *ceiling*
+//! for each partition, at or above every ballot that it has promised or accepted there. A corrupt row accepts a value
+//! above the ceiling, as the intact row would have, and rejects all others. The accepted value replaces the corrupt
+//! row, so any write repairs it, and so does [settling](super::Settle) the row on the other replicas. Copying their
+//! value would not be safe: it would discard a promise that only this replica has made so far.
 //!
 //! # The sole replica (claim `sole-replica`)
 //!
 //! If a layout has one replica, every quorum includes it, and its abstention would block the row forever. It therefore
 //! [promises without a lost body](promises_without_body), and lets a version whose metadata is lost be
 //! [discarded](discards_version). Other replicas must do neither, because an intact copy can exist.
+//!
+//! A row's [head](Value::head) is its value without the inline body.
 
 use super::cell::{Accepted, Cell, Content, Value};
 use super::message::Request;
@@ -30,21 +32,23 @@ pub fn abstains<V, R: Rules>(request: &Request<V>) -> bool {
     }
 }
 
-/// Whether a replica that has lost only the inline body of a row serves `request` from the head, instead of abstaining. Conditions
-/// and locks need only the head. A value that is proposed again from such a promise has no body, and stays corrupt.
+/// Whether a replica that has lost only the inline body of a row serves `request` from the head, instead of abstaining.
+/// Conditions and locks need only the head. A value that is proposed again from such a promise has no body, and stays
+/// corrupt.
 pub fn promises_without_body<V, R: Rules>(request: &Request<V>, is_sole_replica: bool) -> bool {
     matches!(request, Request::Prepare { .. }) && (is_sole_replica || R::lacks(Flaw::AnyReplicaPromisesWithoutBody))
 }
 
-/// Whether the row of a version, which otherwise rejects unconditional writes, serves `request` from its [`substitute`]. The
-/// deletion of a version needs a promise, which a row without its head cannot make.
+/// Whether the row of a version, which otherwise rejects unconditional writes, serves `request` from its
+/// [`substitute`]. The deletion of a version needs a promise, which a row without its head cannot make.
 pub fn discards_version<V, R: Rules>(request: &Request<V>, has_lost_head: bool, is_sole_replica: bool) -> bool {
     matches!(request, Request::Write(new) if matches!(new.content, Content::Tombstone))
         && (has_lost_head || R::lacks(Flaw::IntactVersionDiscarded))
         && (is_sole_replica || R::lacks(Flaw::AnyReplicaDiscardsVersion))
 }
 
-/// The row from which a replica serves the other requests while its own is corrupt. It is never stored.
+/// The row that stands in for a corrupt one, for the requests from which the replica does not abstain. It is never
+/// stored.
 pub fn substitute<V, R: Rules>(ceiling: Stamp) -> Cell<V> {
     Cell {
         promised: match R::lacks(Flaw::CorruptIgnoresCeiling) {
@@ -56,15 +60,15 @@ pub fn substitute<V, R: Rules>(ceiling: Stamp) -> Cell<V> {
     }
 }
 
-/// The ceiling that must become durable together with `stored`, unless the current one covers it. With `headroom_us`, the
-/// ceiling changes once in that much time rather than with every write.
+/// The ceiling that must become durable together with `stored`, unless the current one covers it. With `headroom_us`,
+/// the ceiling changes once in that much time rather than with every write.
 pub fn raised_ceiling<V: Value>(ceiling: Stamp, stored: &Cell<V>, headroom_us: u64) -> Option<Stamp> {
     let time = stored.promised.max(stored.ballot()).time;
     (time > ceiling.time).then(|| Stamp::new(time.saturating_add(headroom_us), 0))
 }
 
-/// Whether `offered`, from another replica, supplies the corrupt inline body of the intact head `held`. The row keeps its ballot
-/// and its promise, so no quorum is needed.
-pub fn restores<V: Value>(held: &Accepted<V>, offered: &Accepted<V>) -> bool {
-    offered.content.is_whole() && offered.op == held.op && offered.head().content == held.head().content
+/// Whether `offered`, from another replica, supplies the corrupt inline body of the intact head `stored`. The row keeps
+/// its ballot and its promise, so no quorum is needed.
+pub fn restores<V: Value>(stored: &Accepted<V>, offered: &Accepted<V>) -> bool {
+    offered.content.is_whole() && offered.op == stored.op && offered.head().content == stored.head().content
 }

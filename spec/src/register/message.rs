@@ -66,7 +66,7 @@ pub enum Reply<V> {
         /// The highest such ballot, which a retry must exceed.
         seen: Stamp,
     },
-    /// Rejected by the bucket's gate. Nothing was changed.
+    /// Rejected by the bucket's [gate](crate::gate). Nothing was changed.
     Gated,
     /// Rejected, because the stamp is too far ahead of the replica's clock. Nothing was changed.
     TooFarAhead,

@@ -1,4 +1,5 @@
-//! One register per key, which is both a last-writer-wins cell and a consensus acceptor (claims C1 to C5).
+//! One register per key, which is both a last-writer-wins cell and a consensus acceptor (model-checked as claims C1 to
+//! C5).
 //!
 //! An unconditional write takes one round trip. The value is sent to all replicas under a fresh [`Stamp`], and is
 //! acknowledged when a majority has accepted it (Attiya, Bar-Noy and Dolev 1995, with the tags of Lynch and

@@ -2,7 +2,7 @@
 //!
 //! The result is the newest value reported by a majority. If a majority already holds it, it is returned immediately.
 //! Otherwise, it is first written back, so that no later read can miss it (Attiya, Bar-Noy and Dolev 1995). If a
-//! promise or a purge watermark blocks the write-back, the row is settled.
+//! promise or a [purge watermark](crate::tombstone) blocks the write-back, the row is [settled](Settle).
 //!
 //! If its quorum changes, a read starts again, even during a write-back. The value may be on only one replica of the
 //! previous quorum, and the new replicas may have decided without it: they may have [locked](crate::gate) the version
@@ -50,7 +50,7 @@ enum Phase<V, R> {
     Fetching {
         newest: Accepted<V>,
         holders: Vec<NodeId>,
-        then: AfterFetch,
+        after_fetch: AfterFetch,
     },
     /// Writing the newest value back to a majority.
     WritingBack(Accepted<V>, Round<AcceptReply>),
@@ -93,11 +93,11 @@ impl<V: Value, R: Rules> Read<V, R> {
         })
     }
 
-    fn on_read_reply(&mut self, from: NodeId, held: ReadReply<V>) -> ReadStep<V> {
+    fn on_read_reply(&mut self, from: NodeId, reply: ReadReply<V>) -> ReadStep<V> {
         let Phase::Reading(round) = &mut self.phase else {
             return Step::Wait;
         };
-        round.insert(from, held);
+        round.insert(from, reply);
         if round.verdict(&self.sets, quorum_shortfall::<R>(Flaw::ReadBelowQuorum), |_| true) != Verdict::Reached {
             return Step::Wait;
         }
@@ -108,33 +108,37 @@ impl<V: Value, R: Rules> Read<V, R> {
         // any majority would hold the tombstone, or would have purged it and rejected older values since. If a
         // watermark rejects the write-back, the row is settled.
         let on_majority = round.agrees_on(&self.sets, newest.ballot);
-        let then = if on_majority || R::lacks(Flaw::NoWriteBack) {
+        let after_fetch = if on_majority || R::lacks(Flaw::NoWriteBack) {
             AfterFetch::Return
         } else {
             AfterFetch::WriteBack
         };
-        self.with_newest(newest, then)
+        self.with_newest(newest, after_fetch)
     }
 
-    fn with_newest(&mut self, newest: Accepted<V>, then: AfterFetch) -> ReadStep<V> {
-        let is_whole = newest.content.is_whole() || R::lacks(Flaw::HeadTakenForWhole);
-        match then {
+    fn with_newest(&mut self, newest: Accepted<V>, after_fetch: AfterFetch) -> ReadStep<V> {
+        let is_complete = newest.content.is_whole() || R::lacks(Flaw::HeadTakenForWhole);
+        match after_fetch {
             AfterFetch::Return if self.fetch == Fetch::Head => Step::Done(ReadOutcome::Found(Some(newest.head()))),
-            AfterFetch::Return if is_whole => Step::Done(ReadOutcome::Found(Some(newest))),
-            AfterFetch::WriteBack if is_whole => self.write_back(newest),
-            AfterFetch::Return | AfterFetch::WriteBack => self.fetch_body(newest, then),
+            AfterFetch::Return if is_complete => Step::Done(ReadOutcome::Found(Some(newest))),
+            AfterFetch::WriteBack if is_complete => self.write_back(newest),
+            AfterFetch::Return | AfterFetch::WriteBack => self.fetch_body(newest, after_fetch),
         }
     }
 
     /// Requests the inline body from the next replica that holds the value. All these requests share one round number,
     /// so that a late reply from an earlier replica is still used.
-    fn fetch_body(&mut self, newest: Accepted<V>, then: AfterFetch) -> ReadStep<V> {
+    fn fetch_body(&mut self, newest: Accepted<V>, after_fetch: AfterFetch) -> ReadStep<V> {
         if !matches!(self.phase, Phase::Fetching { .. }) {
             self.rounds += 1;
         }
         let mut holders = self.holders(newest.ballot);
         let Some(holder) = holders.pop() else { return Step::Wait };
-        self.phase = Phase::Fetching { newest, holders, then };
+        self.phase = Phase::Fetching {
+            newest,
+            holders,
+            after_fetch,
+        };
         self.send(Audience::One(holder), Request::Read(Fetch::Full))
     }
 
@@ -143,7 +147,7 @@ impl<V: Value, R: Rules> Read<V, R> {
         match &self.phase {
             Phase::Reading(round) => round
                 .replies()
-                .filter(|(_, held)| held.ballot() == ballot)
+                .filter(|(_, reply)| reply.ballot() == ballot)
                 .map(|(node, _)| node)
                 .collect(),
             Phase::Fetching { holders, .. } => holders.clone(),
@@ -151,17 +155,20 @@ impl<V: Value, R: Rules> Read<V, R> {
         }
     }
 
-    fn on_fetch_reply(&mut self, held: ReadReply<V>) -> ReadStep<V> {
-        let Phase::Fetching { newest, then, .. } = &self.phase else {
+    fn on_fetch_reply(&mut self, reply: ReadReply<V>) -> ReadStep<V> {
+        let Phase::Fetching {
+            newest, after_fetch, ..
+        } = &self.phase
+        else {
             return Step::Wait;
         };
-        let then = *then;
-        match held.accepted {
+        let after_fetch = *after_fetch;
+        match reply.accepted {
             // Comparing operation IDs is not enough: the retries of one SDK call share an ID, but can differ in
             // content.
-            Some(whole) if whole.head().content == newest.head().content && whole.content.is_whole() => {
-                let whole = whole.under(newest.ballot);
-                self.with_newest(whole, then)
+            Some(complete) if complete.head().content == newest.head().content && complete.content.is_whole() => {
+                let complete = complete.with_ballot(newest.ballot);
+                self.with_newest(complete, after_fetch)
             }
             Some(_) | None => self.read(),
         }
@@ -195,10 +202,10 @@ impl<V: Value, R: Rules> Read<V, R> {
         }
     }
 
-    fn settling(step: Step<V, SettleOutcome<V>>) -> ReadStep<V> {
+    fn from_settle_step(step: Step<V, SettleOutcome<V>>) -> ReadStep<V> {
         match step {
             Step::Wait => Step::Wait,
-            Step::Ask(ask) => Step::Ask(ask),
+            Step::Ask(request) => Step::Ask(request),
             Step::Again { above } => Step::Again { above },
             Step::Done(SettleOutcome::Settled(value)) => Step::Done(ReadOutcome::Found(Some(value))),
             Step::Done(SettleOutcome::Gated) => Step::Done(ReadOutcome::Gated),
@@ -222,21 +229,25 @@ impl<V: Value, R: Rules> Attempt<V> for Read<V, R> {
         let Phase::Settling(settle) = &mut self.phase else {
             return Step::Wait;
         };
-        Self::settling(settle.again(stamp))
+        Self::from_settle_step(settle.again(stamp))
     }
 
     fn on_reply(&mut self, round: u32, from: NodeId, reply: Reply<V>) -> ReadStep<V> {
         if let Phase::Settling(settle) = &mut self.phase {
-            return Self::settling(settle.on_reply(round, from, reply));
+            return Self::from_settle_step(settle.on_reply(round, from, reply));
         }
         if round != self.rounds {
             return Step::Wait;
         }
         match &self.phase {
-            Phase::Reading(_) => ReadReply::of(reply).map_or(Step::Wait, |held| self.on_read_reply(from, held)),
-            Phase::Fetching { .. } => ReadReply::of(reply).map_or(Step::Wait, |held| self.on_fetch_reply(held)),
+            Phase::Reading(_) => {
+                ReadReply::from_reply(reply).map_or(Step::Wait, |reply| self.on_read_reply(from, reply))
+            }
+            Phase::Fetching { .. } => {
+                ReadReply::from_reply(reply).map_or(Step::Wait, |reply| self.on_fetch_reply(reply))
+            }
             Phase::WritingBack(..) => {
-                AcceptReply::of(&reply).map_or(Step::Wait, |vote| self.on_accept_reply(from, vote))
+                AcceptReply::from_reply(&reply).map_or(Step::Wait, |vote| self.on_accept_reply(from, vote))
             }
             Phase::Settling(_) => Step::Wait,
         }
@@ -245,12 +256,14 @@ impl<V: Value, R: Rules> Attempt<V> for Read<V, R> {
     fn on_patience(&mut self) -> ReadStep<V> {
         match &mut self.phase {
             Phase::Reading(_) => Step::Wait,
-            Phase::Fetching { newest, then, .. } => {
-                let (newest, then) = (newest.clone(), *then);
-                self.fetch_body(newest, then)
+            Phase::Fetching {
+                newest, after_fetch, ..
+            } => {
+                let (newest, after_fetch) = (newest.clone(), *after_fetch);
+                self.fetch_body(newest, after_fetch)
             }
             Phase::WritingBack(_, round) => round.newest_nack().map_or(Step::Wait, |above| Step::Again { above }),
-            Phase::Settling(settle) => Self::settling(settle.on_patience()),
+            Phase::Settling(settle) => Self::from_settle_step(settle.on_patience()),
         }
     }
 
@@ -267,7 +280,7 @@ impl<V: Value, R: Rules> Attempt<V> for Read<V, R> {
                 self.write_back(value)
             }
             Phase::Reading(_) | Phase::Fetching { .. } | Phase::WritingBack(..) => self.read(),
-            Phase::Settling(settle) => Self::settling(settle.on_view(self.sets.clone())),
+            Phase::Settling(settle) => Self::from_settle_step(settle.on_view(self.sets.clone())),
         }
     }
 

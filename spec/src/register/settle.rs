@@ -1,7 +1,8 @@
 //! Settling: having the current value accepted again under a new ballot.
 //!
 //! Settling repairs any row, regardless of promises and purge watermarks, and does not change its value. The value
-//! keeps its operation ID and its lineage. An absent value is settled as a tombstone.
+//! keeps its operation ID and its [`base`](Accepted::base). `floor` is a replica's [purge watermark](crate::tombstone).
+//! An absent value is settled as a tombstone.
 
 use core::marker::PhantomData;
 
@@ -19,7 +20,7 @@ use crate::stamp::Stamp;
 pub enum SettleOutcome<V> {
     /// A majority has accepted this value under the ballot that it carries.
     Settled(Accepted<V>),
-    /// The value is live and the bucket's gate is closed.
+    /// The value is live and the bucket's [gate](crate::gate) is closed.
     Gated,
     /// No majority replied in time.
     Unreached,
@@ -50,16 +51,16 @@ pub(super) fn value_to_settle<V: Value, R: Rules>(
     floor: Stamp,
     ballot: Stamp,
 ) -> Accepted<V> {
-    let looks_new = R::lacks(Flaw::SettledLooksNew);
+    let omits_base = R::lacks(Flaw::SettledLooksNew);
     let mut value = match newest {
-        Some(held) => Accepted {
-            base: held.base.or((!looks_new).then_some(held.ballot)),
-            ..held.clone().under(ballot)
+        Some(accepted) => Accepted {
+            base: accepted.base.or((!omits_base).then_some(accepted.ballot)),
+            ..accepted.clone().with_ballot(ballot)
         },
         None => Accepted {
             ballot,
             op: OpId::default(),
-            base: (!looks_new).then(|| purged_ballot_bound::<R>(floor)),
+            base: (!omits_base).then(|| purged_ballot_bound::<R>(floor)),
             content: Content::Tombstone,
         },
     };
@@ -127,11 +128,11 @@ impl<V: Value, R: Rules> Settle<V, R> {
         }
     }
 
-    fn on_promise(&mut self, from: NodeId, promised: PrepareReply<V>) -> Step<V, SettleOutcome<V>> {
+    fn on_promise(&mut self, from: NodeId, promise: PrepareReply<V>) -> Step<V, SettleOutcome<V>> {
         let Phase::Preparing(round) = &mut self.phase else {
             return Step::Wait;
         };
-        round.insert(from, promised);
+        round.insert(from, promise);
         match round.verdict(
             &self.sets,
             quorum_shortfall::<R>(Flaw::PrepareBelowQuorum),
@@ -181,9 +182,11 @@ impl<V: Value, R: Rules> Attempt<V> for Settle<V, R> {
         }
         match &self.phase {
             Phase::Preparing(_) => {
-                PrepareReply::of(reply).map_or(Step::Wait, |promised| self.on_promise(from, promised))
+                PrepareReply::from_reply(reply).map_or(Step::Wait, |promise| self.on_promise(from, promise))
             }
-            Phase::Accepting(..) => AcceptReply::of(&reply).map_or(Step::Wait, |vote| self.on_accept_reply(from, vote)),
+            Phase::Accepting(..) => {
+                AcceptReply::from_reply(&reply).map_or(Step::Wait, |vote| self.on_accept_reply(from, vote))
+            }
         }
     }
 

@@ -30,7 +30,7 @@ struct IfAbsent(Text);
 
 impl Change<Text> for IfAbsent {
     fn decide(&self, current: Option<&Accepted<Text>>) -> Decision<Text> {
-        match current.and_then(|held| held.content.live()) {
+        match current.and_then(|accepted| accepted.content.live()) {
             None => Decision::Write(Content::Value(self.0.clone())),
             Some(_) => Decision::Refuse,
         }
@@ -45,7 +45,7 @@ fn op(id: u8) -> OpId {
     OpId([id; 16])
 }
 
-/// Three replicas of one row. The `up` argument of a method lists those that are reachable.
+/// Three replicas of one row. The `reachable` argument of a method lists those that are reachable.
 struct Replicas(BTreeMap<NodeId, Cell<Text>>);
 
 impl Replicas {
@@ -66,8 +66,8 @@ impl Replicas {
         served.reply
     }
 
-    /// Runs an attempt to completion while only the replicas in `up` reply. `times` supplies the fresh stamps.
-    fn run<A: Attempt<Text>>(&mut self, attempt: &mut A, up: &[u64], times: &[u64]) -> A::Outcome {
+    /// Runs an attempt to completion while only the replicas in `reachable` reply. `times` supplies the fresh stamps.
+    fn run<A: Attempt<Text>>(&mut self, attempt: &mut A, reachable: &[u64], times: &[u64]) -> A::Outcome {
         let mut times = times.iter().copied();
         let mut fresh = move || stamp(times.next().expect("the scenario supplies enough stamps"));
         let mut step = attempt.start(fresh());
@@ -76,12 +76,12 @@ impl Replicas {
                 Step::Done(outcome) => return outcome,
                 Step::Again { .. } => attempt.again(fresh()),
                 Step::Wait => return attempt.on_deadline(),
-                Step::Ask(ask) => {
+                Step::Ask(round_request) => {
                     let mut next = Step::Wait;
-                    for node in up.iter().map(|id| NodeId(*id)) {
-                        if matches!(next, Step::Wait) && matches!(ask.audience, Audience::All) {
-                            let reply = self.serve(node, &ask.request);
-                            next = attempt.on_reply(ask.round, node, reply);
+                    for node in reachable.iter().map(|id| NodeId(*id)) {
+                        if matches!(next, Step::Wait) && matches!(round_request.audience, Audience::All) {
+                            let reply = self.serve(node, &round_request.request);
+                            next = attempt.on_reply(round_request.round, node, reply);
                         }
                     }
                     if matches!(next, Step::Wait) {
@@ -94,27 +94,27 @@ impl Replicas {
         }
     }
 
-    fn write(&mut self, id: u8, value: &'static str, up: &[u64], times: &[u64]) -> WriteOutcome {
+    fn write(&mut self, id: u8, value: &'static str, reachable: &[u64], times: &[u64]) -> WriteOutcome {
         let content = Content::Value(Text(value));
         self.run(
             &mut Write::<_, Sound>::new(WriteMode::Available, Self::sets(), op(id), content, u64::MAX),
-            up,
+            reachable,
             times,
         )
     }
 
-    fn read(&mut self, up: &[u64], times: &[u64]) -> Option<&'static str> {
-        match self.run(&mut Read::<_, Sound>::new(Self::sets(), Fetch::Full), up, times) {
-            ReadOutcome::Found(found) => found.and_then(|held| held.content.live().map(|text| text.0)),
+    fn read(&mut self, reachable: &[u64], times: &[u64]) -> Option<&'static str> {
+        match self.run(&mut Read::<_, Sound>::new(Self::sets(), Fetch::Full), reachable, times) {
+            ReadOutcome::Found(found) => found.and_then(|accepted| accepted.content.live().map(|text| text.0)),
             outcome @ (ReadOutcome::Gated | ReadOutcome::Unreached) => panic!("{outcome:?}"),
         }
     }
 
-    fn create(&mut self, id: u8, value: &'static str, up: &[u64], times: &[u64]) -> ConditionalOutcome<Text> {
+    fn create(&mut self, id: u8, value: &'static str, reachable: &[u64], times: &[u64]) -> ConditionalOutcome<Text> {
         let change = IfAbsent(Text(value));
         self.run(
             &mut Conditional::<_, _, Sound>::new(Self::sets(), op(id), change, u64::MAX),
-            up,
+            reachable,
             times,
         )
     }
@@ -156,8 +156,10 @@ fn second_conditional_create_fails_on_the_value_of_the_first() {
         replicas.create(1, "a", &[1, 2], &[10]),
         ConditionalOutcome::Written(_)
     ));
-    let refused = replicas.create(2, "b", &[2, 3], &[20]);
-    assert!(matches!(refused, ConditionalOutcome::Refused(Some(held)) if held.op == op(1) && held.ballot == stamp(20)));
+    let outcome = replicas.create(2, "b", &[2, 3], &[20]);
+    assert!(
+        matches!(outcome, ConditionalOutcome::Refused(Some(accepted)) if accepted.op == op(1) && accepted.ballot == stamp(20))
+    );
     assert_eq!(replicas.read(&[1, 3], &[30]), Some("a"));
 }
 
@@ -172,7 +174,7 @@ fn a_promise_left_by_a_dead_coordinator_does_not_stop_a_read() {
     replicas.serve(NodeId(2), &prepare);
     replicas.serve(NodeId(3), &prepare);
     assert_eq!(replicas.read(&[1, 2], &[0, 50]), Some("a"));
-    assert_eq!(replicas.read(&[2, 3], &[0]), None.or(Some("a")));
+    assert_eq!(replicas.read(&[2, 3], &[0]), Some("a"));
 }
 
 #[test]
@@ -182,10 +184,10 @@ fn retry_that_finds_its_own_proposal_does_not_reevaluate_the_condition() {
     replicas.propose_to_one(&mut attempt);
     // A reader writes the proposal back to replica 2, so the proposer finds its own value when it retries.
     assert_eq!(replicas.read(&[1, 2], &[0, 20]), Some("a"));
-    let again = attempt.again(stamp(30));
-    let outcome = replicas.resume(&mut attempt, again, &[1, 2, 3]);
+    let retry = attempt.again(stamp(30));
+    let outcome = replicas.resume(&mut attempt, retry, &[1, 2, 3]);
     assert!(
-        matches!(outcome, Some(ConditionalOutcome::Written(held)) if held.op == op(1)),
+        matches!(outcome, Some(ConditionalOutcome::Written(accepted)) if accepted.op == op(1)),
         "the condition was evaluated on the operation's own proposal"
     );
 }
@@ -207,8 +209,8 @@ fn concurrent_settle_does_not_fail_a_conditional_write() {
         let mut settle = Settle::<_, Sound>::new(Replicas::sets(), 0);
         let settled = replicas.run(&mut settle, &[2, 3], &[20]);
         assert!(matches!(settled, SettleOutcome::Settled(_)));
-        let again = attempt.again(stamp(30));
-        let outcome = replicas.resume(&mut attempt, again, &[1, 2, 3]);
+        let retry = attempt.again(stamp(30));
+        let outcome = replicas.resume(&mut attempt, retry, &[1, 2, 3]);
         assert!(matches!(outcome, Some(ConditionalOutcome::Written(_))), "{outcome:?}");
     }
 }
@@ -217,12 +219,14 @@ impl Replicas {
     /// Starts a conditional write, for which two replicas make a promise and only one accepts the value.
     fn propose_to_one(&mut self, attempt: &mut Conditional<Text, IfAbsent, Sound>) {
         let mut step = attempt.start(stamp(10));
-        for up in [[1, 2].as_slice(), &[1]] {
-            let Step::Ask(ask) = step else { panic!("{step:?}") };
+        for reachable in [[1, 2].as_slice(), &[1]] {
+            let Step::Ask(round_request) = step else {
+                panic!("{step:?}")
+            };
             step = Step::Wait;
-            for node in up.iter().map(|id| NodeId(*id)) {
-                let reply = self.serve(node, &ask.request);
-                step = attempt.on_reply(ask.round, node, reply);
+            for node in reachable.iter().map(|id| NodeId(*id)) {
+                let reply = self.serve(node, &round_request.request);
+                step = attempt.on_reply(round_request.round, node, reply);
             }
         }
         assert_eq!(step, Step::Wait);
@@ -232,21 +236,21 @@ impl Replicas {
         &mut self,
         attempt: &mut A,
         mut step: Step<Text, A::Outcome>,
-        up: &[u64],
+        reachable: &[u64],
     ) -> Option<A::Outcome> {
         let mut requests: Vec<RoundRequest<Text>> = Vec::new();
         loop {
             match step {
                 Step::Done(outcome) => return Some(outcome),
                 Step::Wait | Step::Again { .. } => return None,
-                Step::Ask(ask) => requests.push(ask),
+                Step::Ask(round_request) => requests.push(round_request),
             }
-            let ask = requests.pop()?;
+            let round_request = requests.pop()?;
             step = Step::Wait;
-            for node in up.iter().map(|id| NodeId(*id)) {
+            for node in reachable.iter().map(|id| NodeId(*id)) {
                 if matches!(step, Step::Wait) {
-                    let reply = self.serve(node, &ask.request);
-                    step = attempt.on_reply(ask.round, node, reply);
+                    let reply = self.serve(node, &round_request.request);
+                    step = attempt.on_reply(round_request.round, node, reply);
                 }
             }
         }
@@ -297,12 +301,12 @@ fn a_read_whose_quorum_changes_during_its_write_back_starts_again() {
         panic!()
     };
     let [_, step] = [1, 2].map(|id| read.on_reply(first.round, NodeId(id), replicas.serve(NodeId(id), &first.request)));
-    assert!(matches!(step, Step::Ask(ask) if matches!(ask.request, Request::WriteBack(_))));
+    assert!(matches!(step, Step::Ask(round_request) if matches!(round_request.request, Request::WriteBack(_))));
 
-    let Step::Ask(again) = read.on_view(ReplicaSets::new(vec![vec![NodeId(3)]])) else {
+    let Step::Ask(retry) = read.on_view(ReplicaSets::new(vec![vec![NodeId(3)]])) else {
         panic!()
     };
-    assert_eq!(again.request, first.request);
-    let done = read.on_reply(again.round, NodeId(3), replicas.serve(NodeId(3), &again.request));
+    assert_eq!(retry.request, first.request);
+    let done = read.on_reply(retry.round, NodeId(3), replicas.serve(NodeId(3), &retry.request));
     assert_eq!(done, Step::Done(ReadOutcome::Found(None)));
 }

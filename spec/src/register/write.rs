@@ -32,7 +32,7 @@ pub enum WriteMode {
 pub enum WriteOutcome {
     /// The value is durable on a majority under this stamp.
     Written(Stamp),
-    /// The bucket's gate is closed at too many replicas. A minority may hold the value.
+    /// The bucket's [gate](crate::gate) is closed at too many replicas. A minority may hold the value.
     Gated,
     /// The write may take effect at any time, or never.
     Unknown,
@@ -45,6 +45,7 @@ pub struct Write<V, R> {
     sets: ReplicaSets,
     pub(crate) op: OpId,
     pub(crate) content: Content<V>,
+    /// The time of the last stamp under which the value may be proposed, in microseconds.
     pub(crate) until: u64,
     ballot: Stamp,
     round: Round<AcceptReply>,
@@ -124,7 +125,7 @@ impl<V: Value, R: Rules> Attempt<V> for Write<V, R> {
         if round != self.round.number && !R::lacks(Flaw::EarlierMajorityCounts) {
             return Step::Wait;
         }
-        let Some(vote) = AcceptReply::of(&reply) else {
+        let Some(vote) = AcceptReply::from_reply(&reply) else {
             return Step::Wait;
         };
         self.round.insert(from, vote);

@@ -8,22 +8,22 @@
 //! | `b` | bucket | system | bucket id |
 //! | `n` | bucket name | system | name |
 //! | `k` | access key | system | access key id |
-//! | `e` | entry | system | kind, end, name |
+//! | `e` | [entry](super::Entry) | system | kind, end, name |
 //! | `f` | [fence](crate::shard::Fence) | index shard | shard id |
-//! | `g` | gate | index shard | bucket id |
+//! | `g` | [gate](crate::gate) | index shard | bucket id |
 //! | `g` | gate of K2V items | item shard | bucket id, `k` |
 //! | `o` | object, its null version | index shard | bucket id, key |
 //! | `c` | current version of a versioned key | index shard | bucket id, key |
 //! | `v` | version | index shard | bucket id, key, end, inverted stamp |
-//! | `l` | attempt log | index shard | bucket id, key, end, version id |
+//! | `l` | [attempt log](crate::version::attempts) | index shard | bucket id, key, end, version id |
 //! | `u` | upload | index shard | bucket id, key, end, upload id |
 //! | `a` | annotation | index shard | bucket id, shard, version id of its object, name |
 //! | `p` | part | upload | upload id, number, operation |
 //! | `m` | page of a manifest | manifest | version id, page |
 //! | `r` | reference to a block | block | block name, version id |
 //!
-//! Addresses always name the bucket. If it has [shards](crate::shard), the coordinator replaces the bucket's ID with that of
-//! a shard when it sends a request.
+//! *End* is a terminator ([`terminate_key`] for object keys). Addresses always name the bucket. If it has
+//! [shards](crate::shard), the coordinator replaces the bucket's ID with that of a shard when it sends a request.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -167,10 +167,10 @@ impl Address {
 
     /// An upload's row, in the shard of its object.
     pub fn upload(bucket: BucketId, shards: u16, key: &ObjectKey, upload: UploadId) -> Self {
-        let sorted = join(&[b"u", &bucket.0, &terminate_key(key), &upload.0]);
+        let row_key = join(&[b"u", &bucket.0, &terminate_key(key), &upload.0]);
         Address {
             placement: Placement::Index(bucket, shard_of(shards, key)),
-            key: sorted,
+            key: row_key,
         }
     }
 
@@ -396,8 +396,9 @@ pub(super) fn join(parts: &[&[u8]]) -> RowKey {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
+
+    use super::*;
 
     const BUCKET: BucketId = BucketId([7; 16]);
 
@@ -443,13 +444,13 @@ mod tests {
             let annotations = Address::annotations(BUCKET, 9, &key, VersionId([4; 16]));
             let annotation = Address::annotation(&annotations, "name");
             let others = [Address::part(upload, 1, OpId([4; 16])), Address::manifest(VersionId([4; 16]), 1)];
-            for of_key in others.into_iter().chain([annotation]) {
-                prop_assert!(is_purgeable(&of_key.key));
-                prop_assert_eq!(Address::of_key(of_key.key.clone()), Some(of_key));
+            for dependent in others.into_iter().chain([annotation]) {
+                prop_assert!(is_purgeable(&dependent.key));
+                prop_assert_eq!(Address::of_key(dependent.key.clone()), Some(dependent));
             }
-            let kept = [Address::upload(BUCKET, 1, &key, upload), Address::gate(BUCKET, 0), Address::bucket(BUCKET)];
-            for kept in kept.into_iter().chain([Address::name("name"), Address::access_key("id"), Address::entry("kind", "name")]) {
-                prop_assert!(!is_purgeable(&kept.key));
+            let permanent = [Address::upload(BUCKET, 1, &key, upload), Address::gate(BUCKET, 0), Address::bucket(BUCKET)];
+            for address in permanent.into_iter().chain([Address::name("name"), Address::access_key("id"), Address::entry("kind", "name")]) {
+                prop_assert!(!is_purgeable(&address.key));
             }
         }
 

@@ -35,7 +35,7 @@ pub enum Base {
     Upload(Upload),
     /// One uploaded part.
     Part(Part),
-    /// The gate of a bucket's index shard.
+    /// The [gate](crate::gate) of a bucket's index shard.
     Gate(Gate),
     /// A bucket.
     Bucket(Bucket),
@@ -59,9 +59,9 @@ impl Extended {
         let digest =
             |document: &Option<Document>| document.as_ref().map(|document| (document.size, document.text.digest));
         let same_base = match (&self.base, base) {
-            (Base::Object(one), Base::Object(other)) => one.has_same_head(other),
-            (Base::Part(one), Base::Part(other)) => one.has_same_head(other),
-            (one, other) => one == other,
+            (Base::Object(this), Base::Object(other)) => this.has_same_head(other),
+            (Base::Part(this), Base::Part(other)) => this.has_same_head(other),
+            (this, other) => this == other,
         };
         same_base && digest(&self.document) == digest(document) && self.fields == *fields
     }

@@ -1,8 +1,8 @@
 //! The rows of the object store, which are the values of the registers.
 //!
-//! There are rows for objects, versions, annotations, uploads, parts, buckets, bucket names, access keys and gates. Each row is a
-//! separate register, and no update is proportional to the size of an object. A row's [`Address`] determines its
-//! location.
+//! There are rows for objects, versions, annotations, uploads, parts, buckets, bucket names, access keys and
+//! [gates](crate::gate). Each row is a separate register, and no update is proportional to the size of an object. A
+//! row's [`Address`] determines its location.
 
 mod address;
 mod annotation;
@@ -77,9 +77,10 @@ pub enum Row {
     Annotation(Annotation),
     /// A version of a key, or its copy in the current row. Releases before format 8 cannot read it.
     Version(Version<Object>),
-    /// The owner of a versioned object's blocks. Releases before format 8 cannot read it.
+    /// The [log](crate::version::attempts) that owns a versioned object's blocks. Releases before format 8 cannot read
+    /// it.
     AttemptLog(AttemptLog),
-    /// The fence of a shard. Releases before format 10 cannot read it.
+    /// The fence of a [shard](crate::shard). Releases before format 10 cannot read it.
     Fence(Fence),
 }
 
@@ -256,7 +257,8 @@ impl Row {
         }
     }
 
-    /// The owner of a manifest page, an annotation or a part. The row is collected once its owner is dead.
+    /// The owner of a manifest page, an annotation or a part. The row is collected once its owner is
+    /// [dead](crate::block::Dead).
     pub fn needed_by(&self) -> Option<NeededBy> {
         if let Row::Page(page) = self {
             return Some(page.needed_by.clone());
@@ -290,12 +292,12 @@ impl Row {
     /// Whether the rows are equal, ignoring whether their inline bodies and documents are present.
     pub fn has_same_head(&self, other: &Row) -> bool {
         match (self, other) {
-            (Row::Object(one), Row::Object(other)) => one.has_same_head(other),
-            (Row::Part(one), Row::Part(other)) => one.has_same_head(other),
-            (Row::Extended(one), Row::Extended(other)) => one.has_same_head(other),
-            (Row::Annotation(one), Row::Annotation(other)) => one.has_same_head(other),
-            (Row::Version(one), Row::Version(other)) => one.head() == other.head(),
-            (one, other) => one == other,
+            (Row::Object(this), Row::Object(other)) => this.has_same_head(other),
+            (Row::Part(this), Row::Part(other)) => this.has_same_head(other),
+            (Row::Extended(this), Row::Extended(other)) => this.has_same_head(other),
+            (Row::Annotation(this), Row::Annotation(other)) => this.has_same_head(other),
+            (Row::Version(this), Row::Version(other)) => this.head() == other.head(),
+            (this, other) => this == other,
         }
     }
 

@@ -1,4 +1,7 @@
 //! Objects, their bodies and manifests.
+//!
+//! A *manifest* lists the blocks or parts of a large body, in pages that are separate rows. The *head* of a row omits
+//! its inline body. A version is [dead](crate::block::Dead) once it can never be current again.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -97,8 +100,8 @@ impl Object {
     /// The header that identifies the [owner of the body](Self::body_owner), in hexadecimal.
     pub const BODY_OWNER: &str = "x-trellis-body-owner";
 
-    /// The write that stored the object's blocks, pages and parts. It differs from [`version`](Self::version) for a restored
-    /// version, which shares the body of its source.
+    /// The write that stored the object's blocks, pages and parts. It differs from [`version`](Self::version) for a
+    /// restored version, which shares the body of its source.
     pub fn body_owner(&self) -> VersionId {
         let owner = self.headers.get(Self::BODY_OWNER);
         let owner = owner.and_then(|text| u128::from_str_radix(text, 16).ok());
@@ -125,8 +128,8 @@ impl Body {
     /// Whether the bodies are equal, ignoring whether their inline bytes are present.
     pub(super) fn has_same_head(&self, other: &Body) -> bool {
         match (self, other) {
-            (Body::Inline(one), Body::Inline(other)) => one.digest == other.digest,
-            (one, other) => one == other,
+            (Body::Inline(this), Body::Inline(other)) => this.digest == other.digest,
+            (this, other) => this == other,
         }
     }
 }

@@ -50,7 +50,7 @@ impl Match {
     fn matches(&self, etag: Option<&str>) -> bool {
         match (self, etag) {
             (Match::Any, etag) => etag.is_some(),
-            (Match::Etags(etags), Some(etag)) => etags.iter().any(|wanted| wanted == etag),
+            (Match::Etags(etags), Some(etag)) => etags.iter().any(|listed| listed == etag),
             (Match::Etags(_), None) => false,
         }
     }
@@ -64,11 +64,11 @@ impl Condition {
 
     /// Whether the preconditions hold for an object with this ETag or, if `etag` is `None`, for a missing object.
     pub fn holds(&self, etag: Option<&str>) -> bool {
-        self.if_match.as_ref().is_none_or(|wanted| wanted.matches(etag))
+        self.if_match.as_ref().is_none_or(|required| required.matches(etag))
             && self
                 .if_none_match
                 .as_ref()
-                .is_none_or(|unwanted| !unwanted.matches(etag))
+                .is_none_or(|excluded| !excluded.matches(etag))
     }
 }
 
@@ -99,27 +99,28 @@ impl Change<Row> for Swap {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use alloc::string::ToString;
     use alloc::vec;
+
+    use super::*;
 
     #[test]
     fn conditions_follow_http_semantics() {
         let etags = |etag: &str| Some(Match::Etags(vec![etag.to_string()]));
-        let none = Condition {
+        let if_absent = Condition {
             if_none_match: Some(Match::Any),
             ..Condition::default()
         };
-        assert!(none.holds(None) && !none.holds(Some("a")));
+        assert!(if_absent.holds(None) && !if_absent.holds(Some("a")));
         let matching = Condition {
             if_match: etags("a"),
             ..Condition::default()
         };
         assert!(matching.holds(Some("a")) && !matching.holds(Some("b")) && !matching.holds(None));
-        let other = Condition {
+        let not_matching = Condition {
             if_none_match: etags("a"),
             ..Condition::default()
         };
-        assert!(other.holds(Some("b")) && other.holds(None) && !other.holds(Some("a")));
+        assert!(not_matching.holds(Some("b")) && not_matching.holds(None) && !not_matching.holds(Some("a")));
     }
 }

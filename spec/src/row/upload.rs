@@ -41,7 +41,8 @@ impl Upload {
         self.headers.contains_key(Self::VERSIONED)
     }
 
-    /// The rows that can keep the object of the upload at `address` alive. Its parts are needed unless it is dead in all of them.
+    /// The rows that can keep the object of the upload at `address` alive. Its parts are needed unless the object is
+    /// [dead](crate::block::Dead) in all of them.
     pub fn owners(&self, address: &Address) -> Vec<Address> {
         let Some((object, upload)) = address.uploaded_object() else {
             return Vec::new();

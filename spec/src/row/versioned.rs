@@ -1,4 +1,6 @@
 //! The rows of a key in a versioned bucket: their addresses, and the conditions on their objects.
+//!
+//! The [versioning protocol](crate::version) defines the *current row* of a key, and the rows of its versions.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -117,8 +119,8 @@ impl BucketId {
 pub struct ObjectChange {
     /// The client's conditions.
     pub condition: Condition,
-    /// If set, the version must hold exactly this object, apart from its inline body. `Some(None)` requires a delete marker or
-    /// a missing key.
+    /// If set, the version must hold exactly this object, apart from its inline body. `Some(None)` requires a delete
+    /// marker or a missing key.
     pub expected: Option<Option<Object>>,
     /// The headers to set or, if `None`, to remove.
     pub headers: BTreeMap<String, Option<String>>,

@@ -1,4 +1,4 @@
-//! The replica's side of a search: dividing the scanned rows into chunks.
+//! The replica's side of a [search](super): dividing the scanned rows into chunks.
 
 use alloc::vec::Vec;
 use core::marker::PhantomData;
@@ -57,8 +57,8 @@ impl<K: Ord + Clone, M, R: Rules> Chunker<K, M, R> {
     }
 
     /// Adds a row or tombstone to the current chunk. `key` is its encoded key, and `matched` is set if it matches.
-    pub fn add<V>(&mut self, key: &[u8], held: &Accepted<V>, matched: Option<(K, M)>) {
-        let is_omitted = match held.content {
+    pub fn add<V>(&mut self, key: &[u8], accepted: &Accepted<V>, matched: Option<(K, M)>) {
+        let is_omitted = match accepted.content {
             Content::Tombstone => R::lacks(Flaw::ChunkOmitsTombstones),
             Content::Value(_) => matched.is_none() && R::lacks(Flaw::ChunkOmitsMismatches),
         };
@@ -66,7 +66,7 @@ impl<K: Ord + Clone, M, R: Rules> Chunker<K, M, R> {
             hash.update((key.len() as u64).to_le_bytes());
             hash.update(key);
             if !R::lacks(Flaw::ChunkOmitsBallots) {
-                hash.update(row_digest(held));
+                hash.update(row_digest(accepted));
             }
         }
         self.matches.extend(matched);

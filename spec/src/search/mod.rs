@@ -1,12 +1,13 @@
-//! Search: a listing whose filter is evaluated by the replicas (claim Q1).
+//! Search: a listing whose filter is evaluated by the replicas (model-checked as claim Q1).
 //!
 //! Each replica divides the range into [chunks](Chunk). For each chunk, it returns the matching rows and a digest of
 //! *all* rows. If a majority reports the same bounds and digest, it holds the same rows, so a
 //! [listing](crate::listing) would have found nothing to repair, and the matches are the result. The rest of the range
 //! is *disputed*: the coordinator reads it as ordinary pages, which repairs it, and evaluates the filter itself.
 //!
-//! Reading the reported matches again would not be enough. Suppose that A and B acknowledged a matching object, a failed
-//! write replaced it on A, and C never received it. Neither A nor C reports a match, but the object is still current.
+//! Reading the reported matches again would not be enough. Suppose that A and B acknowledged a matching object, a
+//! failed write replaced it on A, and C never received it. Neither A nor C reports a match, but the object is still
+//! current.
 
 mod chunk;
 
@@ -41,7 +42,7 @@ pub struct Request {
 pub struct Response {
     /// Consecutive chunks from the start of the range. They use object keys, so two shards can agree during a move.
     pub chunks: Vec<Chunk<RowKey, Hit>>,
-    /// The replica's gate.
+    /// The replica's [gate](crate::gate).
     pub gate: Gate,
 }
 
@@ -102,7 +103,7 @@ impl<K: Ord + Clone, M, R: Rules> Machine<(NodeId, Vec<Chunk<K, M>>)> for Search
 }
 
 /// The start and end of a section, and its chunk unless it is disputed.
-type Planned<'s, K, M> = (&'s K, Option<&'s K>, Option<&'s Chunk<K, M>>);
+type SectionRef<'s, K, M> = (&'s K, Option<&'s K>, Option<&'s Chunk<K, M>>);
 
 impl<K: Ord + Clone, M, R: Rules> Search<K, M, R> {
     /// Creates a round in which the replicas of `sets` scan from the key `from`.
@@ -121,7 +122,7 @@ impl<K: Ord + Clone, M, R: Rules> Search<K, M, R> {
     where
         M: Clone,
     {
-        let section = |(from, end, agreed): Planned<'_, K, M>| Section {
+        let section = |(from, end, agreed): SectionRef<'_, K, M>| Section {
             from: from.clone(),
             end: end.cloned(),
             matches: match agreed {
@@ -133,7 +134,7 @@ impl<K: Ord + Clone, M, R: Rules> Search<K, M, R> {
             .then(|| self.plan().into_iter().map(section).collect())
     }
 
-    fn plan(&self) -> Vec<Planned<'_, K, M>> {
+    fn plan(&self) -> Vec<SectionRef<'_, K, M>> {
         let chunks = self.replies.values().flatten();
         let agreed: BTreeMap<&K, _> = chunks
             .filter(|chunk| self.is_agreed(chunk))
@@ -158,13 +159,13 @@ impl<K: Ord + Clone, M, R: Rules> Search<K, M, R> {
     }
 
     fn is_agreed(&self, chunk: &Chunk<K, M>) -> bool {
-        let is_alike = |other: &Chunk<K, M>| {
+        let is_equal = |other: &Chunk<K, M>| {
             other.digest == chunk.digest && (other.end == chunk.end || R::lacks(Flaw::ChunkEndUnchecked))
         };
         chunk.digest.is_some()
             && self.is_majority(|chunks| {
                 let found = chunks.binary_search_by(|other| other.from.cmp(&chunk.from));
-                found.is_ok_and(|index| is_alike(&chunks[index]))
+                found.is_ok_and(|index| is_equal(&chunks[index]))
             })
     }
 
@@ -186,8 +187,8 @@ impl<K: Ord + Clone, M, R: Rules> Search<K, M, R> {
             true => Vote::Yes,
             false => Vote::No,
         };
-        let missing = usize::from(R::lacks(Flaw::SearchBelowQuorum));
-        self.sets.verdict_short_of(missing, vote) == Verdict::Reached
+        let quorum_reduction = usize::from(R::lacks(Flaw::SearchBelowQuorum));
+        self.sets.verdict_short_of(quorum_reduction, vote) == Verdict::Reached
     }
 }
 

@@ -1,3 +1,6 @@
+//! Tests of combining the [chunks](Chunk) that replicas report for a search. A section of the range is *disputed* if no
+//! majority agrees on it.
+
 use alloc::{format, vec};
 
 use super::*;
@@ -14,13 +17,13 @@ fn chunks(rows: &[(u8, u64)], bound: Option<u8>) -> Chunks {
         if key % 10 == 0 {
             chunker.cut(key);
         }
-        let held = Accepted {
+        let accepted = Accepted {
             ballot: Stamp::new(time, 1),
             op: OpId::default(),
             base: None,
             content: Content::Value(()),
         };
-        chunker.add(&[key], &held, (time % 2 == 1).then_some((key, time)));
+        chunker.add(&[key], &accepted, (time % 2 == 1).then_some((key, time)));
     }
     chunker.finish(bound)
 }

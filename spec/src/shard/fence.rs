@@ -1,4 +1,7 @@
-//! The replica's side of the protocol.
+//! The replica's side of the [sharding protocol](super): the *fence* with which it rejects requests under an older
+//! shard map.
+//!
+//! The *mover* is the node that copies a range of keys from the source shard to the destination shard.
 
 use serde::{Deserialize, Serialize};
 
@@ -28,9 +31,11 @@ pub struct Fence {
 pub struct Header {
     /// The fence according to the sender.
     pub fence: Fence,
-    /// The lowest purge watermark with which the shard may serve. It stands for the tombstones that earlier shards purged.
+    /// The lowest [purge watermark](crate::tombstone) with which the shard may serve. It stands for the tombstones that
+    /// earlier shards purged.
     pub floor: Stamp,
-    /// The versioned gate that the shard must [adopt](GateState::adopted), so that it rejects unversioned requests.
+    /// The versioned [gate](crate::gate) that the shard must [adopt](GateState::adopted), so that it rejects
+    /// unversioned requests.
     pub gate: GateState,
 }
 
@@ -56,26 +61,32 @@ impl Fence {
     }
 
     /// Whether a replica with this fence rejects a request that carries a fence of this version.
-    pub fn rejects<R: Rules>(&self, carried: u64) -> bool {
-        self.version > carried && !R::lacks(Flaw::StaleMapServed)
+    pub fn rejects<R: Rules>(&self, request_version: u64) -> bool {
+        self.version > request_version && !R::lacks(Flaw::StaleMapServed)
     }
 
-    /// Whether a replica with this fence may report or purge the tombstone of a key, for a request that carries a fence of this
-    /// version. The source would lose a deletion that the mover has not copied. The destination would accept a late copy of
-    /// the deleted value, because a copy ignores the purge watermark.
-    pub fn allows_purge<R: Rules>(&self, carried: u64, key: &[u8]) -> bool {
-        let is_current = self.version == carried || R::lacks(Flaw::PurgeUnderOlderFence);
+    /// Whether a replica with this fence may report or purge the tombstone of a key, for a request that carries a fence
+    /// of this version. A key that is moving must not be purged: the source would lose a deletion that the mover has
+    /// not copied. The destination would accept a late copy of the deleted value, because a copy ignores the purge
+    /// watermark.
+    pub fn allows_purge<R: Rules>(&self, request_version: u64, key: &[u8]) -> bool {
+        let is_current = self.version == request_version || R::lacks(Flaw::PurgeUnderOlderFence);
         (is_current && self.stable.contains(key) && !self.is_frozen()) || R::lacks(Flaw::PurgesWhileMoving)
     }
 
-    /// The keys whose rows the replica may remove without a trace. Keys below the shard's start are not among them, because
-    /// they may be arriving under a newer fence.
-    pub fn departed<R: Rules>(&self) -> Option<KeySpan> {
+    /// The keys whose rows the replica may remove without leaving tombstones. Keys below the shard's start are not
+    /// among them, because they may be arriving under a newer fence.
+    pub fn removable_keys<R: Rules>(&self) -> Option<KeySpan> {
         let from = match R::lacks(Flaw::SourceRemovesEarly) {
             true => self.stable.to.clone(),
             false => self.end.clone(),
         };
         from.map(|from| KeySpan { from, to: None })
+    }
+
+    #[doc(hidden)]
+    pub fn departed<R: Rules>(&self) -> Option<KeySpan> {
+        self.removable_keys::<R>()
     }
 }
 

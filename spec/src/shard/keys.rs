@@ -1,4 +1,4 @@
-//! The relation between object keys and the keys of the rows that move with them.
+//! The relation between object keys and the keys of the rows that move with them between [shards](super).
 
 use alloc::vec::Vec;
 
@@ -9,8 +9,8 @@ use crate::row::{BucketId, RowKey, successor, terminate_key};
 /// The identity of a shard. It has the type of a bucket's ID, whose place it takes in row keys.
 pub type ShardId = BucketId;
 
-/// The tables whose rows move with their object key: current rows, attempt logs, objects, uploads and versions. Annotations
-/// are keyed by version, and stay under the bucket's ID.
+/// The tables whose rows move with their object key: current rows, attempt logs, objects, uploads and versions.
+/// Annotations are keyed by version, and stay under the bucket's ID.
 pub const TABLES: [u8; 5] = *b"clouv";
 
 /// The length of the table's letter and the ID that follows it.
@@ -45,8 +45,9 @@ pub fn shard_of_row(row: &[u8]) -> Option<ShardId> {
     TABLES.contains(table).then_some(BucketId(*id))
 }
 
-/// The object key of such a row. `row` can also be the start of a scan, in which the object key is incomplete.
-pub fn position(row: &[u8]) -> RowKey {
+/// The object key of a row that moves with it. `row` can also be the start of a scan, in which the object key is
+/// incomplete.
+pub fn object_key_of(row: &[u8]) -> RowKey {
     let rest = row.get(PREFIX_BYTES..).unwrap_or_default();
     if !row.first().copied().is_some_and(is_escaped) {
         return rest.to_vec();
@@ -93,12 +94,12 @@ pub fn row_range(table: u8, shard: ShardId, keys: &KeySpan) -> (RowKey, RowKey) 
 /// The shortest prefix of `upper` that is above `lower`. It ends at a character boundary, because listings return the
 /// boundary of a shard as text.
 pub fn separator(lower: &[u8], upper: &[u8]) -> RowKey {
-    let common = lower.iter().zip(upper).take_while(|(one, other)| one == other).count();
+    let common = lower.iter().zip(upper).take_while(|(a, b)| a == b).count();
     let continuation = upper.iter().skip(common + 1).take_while(|byte| *byte & 0xc0 == 0x80);
     upper.iter().copied().take(common + 1 + continuation.count()).collect()
 }
 
-/// Whether the table's rows have an [`ended`] object key, followed by more.
+/// Whether the table's rows have a [terminated](terminate_key) object key, followed by further fields.
 fn is_escaped(table: u8) -> bool {
     matches!(table, b'l' | b'u' | b'v')
 }

@@ -1,4 +1,7 @@
-//! The shard map, and the routing of requests.
+//! The map of a bucket's [shards](super), and the routing of requests.
+//!
+//! A [`Move`] transfers a range of keys from a source shard to a destination. In its [joint stage](Stage::Joint), a
+//! request needs a quorum of both.
 
 use alloc::vec::Vec;
 
@@ -22,9 +25,9 @@ pub struct ShardMap {
     /// In key order. The first one starts at the empty key.
     pub(super) shards: Vec<Shard>,
     pub(super) moving: Option<Move>,
-    /// The highest purge watermark of any source so far.
+    /// The highest [purge watermark](crate::tombstone) of any source so far.
     pub(super) floor: Stamp,
-    /// The bucket's versioned gate at the last change.
+    /// The bucket's versioned [gate](crate::gate) at the last change.
     pub(super) gate: GateState,
 }
 
@@ -48,7 +51,7 @@ pub struct Route {
     pub shard: ShardId,
     /// A second shard, whose quorum is also required.
     pub joint: Option<ShardId>,
-    /// The first higher key that has another route.
+    /// The exclusive end of the keys that have this route, or `None` if all higher keys have it.
     pub end: Option<RowKey>,
 }
 
@@ -99,8 +102,13 @@ impl ShardMap {
     }
 
     /// The move in progress.
-    pub fn moving(&self) -> Option<&Move> {
+    pub fn current_move(&self) -> Option<&Move> {
         self.moving.as_ref()
+    }
+
+    #[doc(hidden)]
+    pub fn moving(&self) -> Option<&Move> {
+        self.current_move()
     }
 
     /// The position of the shard that has a key.
@@ -140,9 +148,9 @@ impl ShardMap {
         }
     }
 
-    /// How a repair or a layout sync settles a row that `shard` stores: through the map, or not at all if the shard does not
-    /// serve the key. Settling the row in the destination alone would choose "absent" under a high ballot. The map must have
-    /// been read after the row, because the destination may have started to serve.
+    /// How a repair or a layout sync settles a row that `shard` stores: through the map, or not at all if the shard
+    /// does not serve the key. Settling the row in the destination alone would choose "absent" under a high ballot. The
+    /// map must have been read after the row, because the destination may have started to serve.
     pub fn repair_route<R: Rules>(&self, shard: ShardId, key: &[u8]) -> Option<Route> {
         let route = self.route::<R>(key);
         if R::lacks(Flaw::RepairBypassesMap) {
@@ -174,7 +182,7 @@ impl ShardMap {
         }
     }
 
-    /// The header that requests to a shard carry.
+    /// The [`Header`] that requests to a shard carry.
     pub fn header<R: Rules>(&self, shard: ShardId) -> Header {
         let mut header = Header::from(self.fence(shard));
         if !R::lacks(Flaw::FloorNotInherited) {
@@ -187,15 +195,20 @@ impl ShardMap {
     }
 
     /// The IDs under which the bucket's data is counted: those of its shards, and its own, which has the annotations.
-    pub fn counted(&self) -> Vec<ShardId> {
+    pub fn counted_ids(&self) -> Vec<ShardId> {
         let shards = self.shards.iter().map(|shard| shard.id);
         let others = shards.filter(|id| *id != self.bucket);
         [self.bucket].into_iter().chain(others).collect()
     }
 
+    #[doc(hidden)]
+    pub fn counted(&self) -> Vec<ShardId> {
+        self.counted_ids()
+    }
+
     /// The shards whose gates follow the bucket's row. A deletion takes them from the map that it has claimed.
     pub fn gates(&self) -> Vec<ShardId> {
-        let mut gates = self.counted();
+        let mut gates = self.counted_ids();
         let destination = self.moving.as_ref().map(|moving| moving.destination);
         let destination = destination.filter(|destination| !gates.contains(destination));
         gates.extend(destination);
@@ -203,7 +216,7 @@ impl ShardMap {
     }
 }
 
-/// The name of a destination's replica in a joint quorum. One node can be a replica of both shards, and then replies for
+/// The ID of a destination's replica in a joint quorum. One node can be a replica of both shards, and then replies for
 /// each. The function is its own inverse.
 pub const fn destination_member(node: NodeId) -> NodeId {
     NodeId(!node.0)
@@ -213,7 +226,7 @@ pub const fn destination_member(node: NodeId) -> NodeId {
 pub fn joint_quorum<R: Rules>(source: &ReplicaSets, destination: &ReplicaSets) -> ReplicaSets {
     let source = source.iter().filter(|_| !R::lacks(Flaw::JointSkipsSource));
     let destination = destination.iter().filter(|_| !R::lacks(Flaw::JointSkipsDestination));
-    let destination = destination.map(|set| set.renamed(destination_member));
+    let destination = destination.map(|set| set.with_mapped_ids(destination_member));
     source.cloned().chain(destination).collect()
 }
 

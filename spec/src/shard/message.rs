@@ -1,4 +1,5 @@
-//! The requests with which a node plans and drives a move, and the replicas' responses.
+//! The requests with which a node plans and drives the move of a key range between [shards](super), and the replicas'
+//! responses.
 
 use alloc::vec::Vec;
 
@@ -10,10 +11,11 @@ use crate::register::Accepted;
 use crate::row::{Row, RowKey};
 use crate::stamp::Stamp;
 
-/// A request to a replica of a shard. Row keys contain the shard's ID. The first four must carry a [header](super::Header).
+/// A request to a replica of a shard. Row keys contain the shard's ID. The first four must carry a
+/// [header](super::Header).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Request {
-    /// Requests the purge watermark.
+    /// Requests the [purge watermark](crate::tombstone).
     Floor,
     /// Requests a page of rows with their promises, without inline bodies.
     Pull {
@@ -24,7 +26,7 @@ pub enum Request {
     },
     /// Stores settled rows.
     Copy(Vec<(RowKey, Accepted<Row>)>),
-    /// Queries whether the rows that have departed from the shard are removed.
+    /// Queries whether the rows that have moved out of the shard are removed.
     IsClean,
     /// Requests rows with their inline bodies, whether or not the shard serves them.
     Fetch(Vec<RowKey>),
@@ -36,7 +38,7 @@ pub enum Request {
         shard: ShardId,
         /// The shard's keys.
         keys: KeySpan,
-        /// The share of its size that should be above the cut, in thousandths.
+        /// The fraction of its size that should be above the cut, in thousandths.
         upper_permille: u16,
     },
     /// Makes the node check for moves to drive.
@@ -52,7 +54,7 @@ pub enum Response {
     Pulled(Pulled<RowKey, Row>),
     /// One result for each row, in response to `Copy`.
     Copied(Vec<CopyResult>),
-    /// Whether the departed rows are removed, in response to `IsClean`.
+    /// Whether the rows that have moved out are removed, in response to `IsClean`.
     IsClean(bool),
     /// As many of the requested rows as fit in a message, in order, in response to `Fetch`.
     Rows(Vec<Option<Accepted<Row>>>),
@@ -78,9 +80,9 @@ pub enum CopyResult {
 /// A key at which a shard can be split.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Cut {
-    /// The first key of the requested share.
+    /// The first key of the requested upper part.
     pub key: RowKey,
-    /// The share of the size that is above that key, in thousandths. One key can have many rows.
+    /// The fraction of the size that is above that key, in thousandths. One key can have many rows.
     pub upper_permille: u16,
     /// A key just below the last one, if the most recent write is near the end of the shard.
     pub tail: Option<RowKey>,

@@ -1,4 +1,4 @@
-//! The stages of a move, and the changes of the map that enter them.
+//! The stages in which a range of keys moves between [shards](super), and the changes of the shard map that enter them.
 
 use alloc::vec::Vec;
 
@@ -17,7 +17,7 @@ pub const SHARDS_MAX: usize = 1024;
 /// The maximum total length of the shards' first keys. The bucket's row must fit in a message.
 const BOUNDARIES_MAX_BYTES: usize = 128 << 10;
 
-/// A range on its way from one shard to another.
+/// A range of keys that is moving from one shard to another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Move {
     /// The shard that the range leaves.
@@ -76,7 +76,7 @@ pub enum Change {
         /// The overlap of an existing destination.
         overlap: Option<Overlap>,
     },
-    /// Enter the joint stage, with the highest purge watermark on a quorum of the fenced source.
+    /// Enter the joint stage, with the highest [purge watermark](crate::tombstone) on a quorum of the fenced source.
     Join(Stamp),
     /// Hand the range over to the destination, with the overlap of the source.
     Commit(Option<Overlap>),
@@ -102,7 +102,7 @@ pub enum Rejected {
 /// One step of the node that drives a move. It works under one version of the map, and a step that fails is repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MoverStep {
-    /// Send the destination's header to a quorum of its replicas.
+    /// Send the destination's [header](super::Header), which includes its fence, to a quorum of its replicas.
     FenceDestination,
     /// Send the source's header to a quorum of its replicas, and record the highest purge watermark in the replies.
     FenceSource,
@@ -110,7 +110,8 @@ pub enum MoverStep {
     Precopy,
     /// Copy every settled row of the range to a quorum of the destination, and settle every other row in both shards.
     Transfer,
-    /// Wait until a quorum of each shard has removed the rows that have [departed](super::Fence::departed).
+    /// Wait until a quorum of each shard has removed the rows that have [moved out](super::Fence::removable_keys) of
+    /// it.
     AwaitRemoval,
 }
 
@@ -134,8 +135,8 @@ impl Stage {
 }
 
 impl Overlap {
-    /// Estimates the usage of the shard's own keys. The shard has between none and all of the range's rows, so the error is at
-    /// most the size of the range, and is zero if no client has changed the shard.
+    /// Estimates the usage of the shard's own keys. The shard has between none and all of the range's rows, so the
+    /// error is at most the size of the range, and is zero if no client has changed the shard.
     pub fn correct(&self, reported: Usage) -> Usage {
         let estimate = |reported: u64, range: u64, rest: u64| rest.clamp(reported.saturating_sub(range), reported);
         Usage {
@@ -149,7 +150,8 @@ impl Overlap {
 
 impl ShardMap {
     /// The next map. It must replace this one by compare-and-swap on the bucket's row, whose state is `state` and whose
-    /// versioned gate is `gate`. The map of a bucket that is being deleted does not change, so the deletion knows all gates.
+    /// versioned [gate](crate::gate) is `gate`. The map of a bucket that is being deleted does not change, so the
+    /// deletion knows all gates.
     pub fn changed<R: Rules>(&self, change: Change, state: &BucketState, gate: GateState) -> Result<Self, Rejected> {
         if *state != BucketState::Active && !R::lacks(Flaw::MovesDuringDeletion) {
             return Err(Rejected::Inactive);
@@ -215,7 +217,8 @@ impl ShardMap {
         Ok(next)
     }
 
-    /// Whether the move can be abandoned. An existing destination would keep its copies, and serve them after a later move.
+    /// Whether the move can be abandoned. An existing destination would keep its copies, and serve them after a later
+    /// move.
     pub fn can_abandon<R: Rules>(&self) -> bool {
         self.moving.as_ref().is_some_and(|moving| {
             let is_new = self.shards.iter().all(|shard| shard.id != moving.destination);
@@ -226,7 +229,7 @@ impl ShardMap {
     fn range_to_move(&self, from: RowKey, destination: ShardId) -> Result<(ShardId, KeySpan), Rejected> {
         let index = self.index_of(&from);
         let is_next = self.shards.get(index + 1).is_some_and(|next| next.id == destination);
-        if !is_next && self.counted().contains(&destination) {
+        if !is_next && self.counted_ids().contains(&destination) {
             return Err(Rejected::WrongDestination);
         }
         let source = &self.shards[index];

@@ -1,16 +1,18 @@
 //! Rebuilding a shard map after a forced layout has rolled back the bucket's row ([`crate::recovery`]).
 //!
-//! The surviving fences can stem from different maps, and do not show which moves were in progress. The rebuild therefore does
-//! not depend on finding the true owner of a key. It selects an owner, and gives it the rows of all other shards.
+//! The surviving [fences](Fence) can stem from different maps, and do not show which moves were in progress. The
+//! rebuild therefore does not depend on finding the true owner of a key. It selects an owner, and gives it the rows of
+//! all other shards.
 //!
 //! 1. [Freeze](ShardMap::frozen) every shard, so that no request under any map changes its rows.
-//! 2. A shard *claims* the keys from its start to its end. Of two overlapping claims, the newer one wins. Unclaimed keys go to
-//!    a new shard. So do the keys of a shard that has rows below its start, because no fence can remove those.
+//! 2. A shard *claims* the keys from its start to its end. Of two overlapping claims, the newer one wins. Unclaimed
+//!    keys go to a new shard. So do the keys of a shard that has rows below its start, because no fence can remove
+//!    those.
 //! 3. [Merge](Merge) all rows outside a shard's new range into their owners, where the higher ballot wins.
 //! 4. Replace the map by compare-and-swap.
 //!
-//! The upper half of a version is its *era*, which is odd in a frozen fence. The lower half keeps its order during a rebuild, so
-//! an interrupted or concurrent rebuild computes the same map.
+//! The upper half of a version is its *era*, which is odd in a frozen fence. The lower half keeps its order during a
+//! rebuild, so an interrupted or concurrent rebuild computes the same map.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -26,7 +28,8 @@ use crate::stamp::Stamp;
 
 /// The number of versions in an era.
 const ERA: u64 = 1 << 32;
-/// A rebuilt map skips this many versions, so that its claims are also newer than those that only an unreachable replica stores.
+/// A rebuilt map skips this many versions, so that its claims are also newer than those that only an unreachable
+/// replica stores.
 const SKIPPED_VERSIONS: u64 = 1000;
 
 /// The state that a quorum of a frozen shard has reported.
@@ -43,11 +46,11 @@ pub struct FrozenShard {
 /// The inputs of a rebuild that concern the whole bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RebuildContext {
-    /// The highest purge watermark of the shards.
+    /// The highest [purge watermark](crate::tombstone) of the shards.
     pub floor: Stamp,
-    /// A stamp below all writes that followed the force, if the date of the force is known.
+    /// A stamp below all writes that followed the forced layout, if its date is known.
     pub forced: Option<Stamp>,
-    /// The bucket's versioned gate, which new shards need before they store a version.
+    /// The bucket's versioned [gate](crate::gate), which new shards need before they store a version.
     pub gate: GateState,
     /// The time, in milliseconds since the Unix epoch.
     pub now_ms: u64,
@@ -71,7 +74,8 @@ pub struct Merge {
     pub destination: Fence,
     /// The range.
     pub keys: KeySpan,
-    /// Rows with a ballot up to this one are skipped, because the owner may have deleted them and purged their tombstones.
+    /// Rows with a ballot up to this one are skipped, because the owner may have deleted them and purged their
+    /// tombstones.
     pub cutoff: Stamp,
 }
 
@@ -82,8 +86,8 @@ struct Range<'a> {
 }
 
 impl Fence {
-    /// Whether a rebuild has stored this fence. No map has such a version, so the shard rejects all clients. A replica therefore
-    /// stores copies under it regardless of promises, and even before it is synced.
+    /// Whether a rebuild has stored this fence. No map has such a version, so the shard rejects all clients. A replica
+    /// therefore stores copies under it regardless of promises, and even before it is synced.
     pub fn is_frozen(&self) -> bool {
         is_frozen_version(self.version)
     }
@@ -96,7 +100,8 @@ impl Fence {
         }
     }
 
-    /// `None` for a new destination, and for a first shard that moves as a whole, which has the same fence.
+    /// The keys that the shard claims. Returns `None` for a new destination, and for a first shard that moves as a
+    /// whole, which has the same fence.
     fn claim(&self) -> Option<KeySpan> {
         let (from, to) = (self.stable.from.clone(), self.end.clone());
         (self.stable != KeySpan::EMPTY).then_some(KeySpan { from, to })
@@ -114,15 +119,16 @@ pub const fn is_frozen_version(version: u64) -> bool {
 }
 
 impl ShardMap {
-    /// Whether a fence stems from a later map, or from a rival of this one. That is impossible if this map was read after the
-    /// fence, unless the bucket's row was rolled back, possibly to a map that was proposed but not chosen.
+    /// Whether a fence stems from a later map, or from a rival of this one. That is impossible if this map was read
+    /// after the fence, unless the bucket's row was rolled back, possibly to a map that was proposed but not chosen.
     pub fn is_contradicted_by(&self, fence: &Fence) -> bool {
-        let own = self.fence(fence.shard);
-        fence.version >= own.version && *fence != own
+        let expected_fence = self.fence(fence.shard);
+        fence.version >= expected_fence.version && *fence != expected_fence
     }
 
-    /// The destination of a merge that has just started, and the keys below the moving range. A row there also contradicts the
-    /// map: it stems from a rival merge of the same shards, whose fence in the destination is identical.
+    /// The destination of a merge that has just started, and the keys below the moving range. A row there also
+    /// contradicts the map: it stems from a rival merge of the same shards, whose fence in the destination is
+    /// identical.
     pub fn rival_merge(&self) -> Option<(ShardId, KeySpan)> {
         let moving = self.moving.as_ref().filter(|moving| moving.stage == Stage::Copying)?;
         let (from, to) = (RowKey::new(), Some(moving.keys.from.clone()));
@@ -130,8 +136,8 @@ impl ShardMap {
         is_merge.then_some((moving.destination, KeySpan { from, to }))
     }
 
-    /// The fences with which a rebuild starts, one for each shard; `None` if nothing contradicts this map. `has_rival_rows` is
-    /// the result of searching the keys of [`Self::rival_merge`].
+    /// The fences with which a rebuild starts, one for each shard; `None` if nothing contradicts this map.
+    /// `has_rival_rows` is the result of searching the keys of [`Self::rival_merge`].
     pub fn frozen<R: Rules>(&self, surviving: &[Fence], has_rival_rows: bool) -> Option<Vec<Fence>> {
         let is_contradicted = has_rival_rows || surviving.iter().any(|fence| self.is_contradicted_by(fence));
         if !is_contradicted || R::lacks(Flaw::SurvivingFencesIgnored) {
@@ -146,8 +152,8 @@ impl ShardMap {
         Some(fences)
     }
 
-    /// The map that replaces this one. `new_shard` returns an ID that depends only on the bucket and on its arguments, which are
-    /// the first version of the era and the range.
+    /// The map that replaces this one. `new_shard` returns an ID that depends only on the bucket and on its arguments,
+    /// which are the first version of the era and the range.
     pub fn rebuilt<R: Rules>(
         &self,
         frozen: &[FrozenShard],
@@ -178,7 +184,7 @@ impl ShardMap {
             merges.extend(sources.filter_map(|source| {
                 let is_filtered = range.has_all_rows_of(source) && !R::lacks(Flaw::PurgedRowsMerged);
                 Some(Merge {
-                    keys: intersection(&source.held()?, &range.keys)?,
+                    keys: intersection(&source.stored_keys()?, &range.keys)?,
                     source: source.fence.clone(),
                     destination: destination.clone(),
                     cutoff: if is_filtered { cutoff } else { Stamp::ZERO },
@@ -208,23 +214,23 @@ impl ShardMap {
         Rebuilt { map, merges }
     }
 
-    /// The newest fence of each shard, according to the survivors and to this map. The move of this map may not have been
-    /// chosen, so its source counts as not moving, and a new destination has version 0.
+    /// The newest fence of each shard, according to the survivors and to this map. The move of this map may not have
+    /// been chosen, so its source counts as not moving, and a new destination has version 0.
     pub fn newest_fences(&self, surviving: &[Fence]) -> Vec<Fence> {
         let mut newest: BTreeMap<ShardId, Fence> = BTreeMap::new();
-        let at_rest = ShardMap {
+        let without_move = ShardMap {
             moving: None,
             ..self.clone()
         };
-        let counted = self.counted();
-        let own = self.gates().into_iter().map(|shard| match counted.contains(&shard) {
-            true => at_rest.fence(shard),
+        let counted = self.counted_ids();
+        let map_fences = self.gates().into_iter().map(|shard| match counted.contains(&shard) {
+            true => without_move.fence(shard),
             false => Fence {
                 version: 0,
                 ..self.fence(shard)
             },
         });
-        for fence in surviving.iter().cloned().chain(own) {
+        for fence in surviving.iter().cloned().chain(map_fences) {
             if newest
                 .get(&fence.shard)
                 .is_none_or(|old| old.sequence() < fence.sequence())
@@ -244,7 +250,7 @@ impl ShardMap {
 
 impl FrozenShard {
     /// The keys for which the shard can have rows.
-    fn held(&self) -> Option<KeySpan> {
+    fn stored_keys(&self) -> Option<KeySpan> {
         let from = (self.lowest_unclaimed.clone()).or_else(|| Some(self.fence.claim()?.from))?;
         let to = self.fence.end.clone();
         Some(KeySpan { from, to })
@@ -252,8 +258,8 @@ impl FrozenShard {
 }
 
 impl Range<'_> {
-    /// Whether the claimant has received every row that another shard had before the force. The destination of its move can have
-    /// rows that an earlier force has removed from the claimant.
+    /// Whether the claimant has received every row that another shard had before the force. The destination of its move
+    /// can have rows that an earlier force has removed from the claimant.
     fn has_all_rows_of(&self, source: &FrozenShard) -> bool {
         self.claimant.is_some_and(|FrozenShard { fence, is_damaged, .. }| {
             let may_be_destination = fence.stable.to != fence.end && source.fence.sequence() + 1 >= fence.sequence();
@@ -262,11 +268,12 @@ impl Range<'_> {
     }
 }
 
-/// Divides all keys into ranges. Only the upper part of a shard moves, so a claim ends where the first newer one overlaps it.
+/// Divides all keys into ranges. Only the upper part of a shard moves, so a claim ends where the first newer one
+/// overlaps it.
 fn ranges(frozen: &[FrozenShard]) -> Vec<Range<'_>> {
     let rank = |shard: &FrozenShard| (shard.fence.sequence(), shard.fence.shard);
     let claims = Vec::from_iter(frozen.iter().filter_map(|shard| Some((shard, shard.fence.claim()?))));
-    let mut won = Vec::new();
+    let mut winning = Vec::new();
     for (shard, claim) in &claims {
         let newer = claims.iter().filter(|(other, _)| rank(other) > rank(shard));
         let overlaps = newer.filter_map(|(_, other)| intersection(claim, other));
@@ -274,16 +281,16 @@ fn ranges(frozen: &[FrozenShard]) -> Vec<Range<'_>> {
         if is_below(&claim.from, to.as_ref()) {
             let (from, claimant) = (claim.from.clone(), Some(*shard));
             let keys = KeySpan { from, to };
-            won.push(Range { keys, claimant });
+            winning.push(Range { keys, claimant });
         }
     }
-    won.sort_by(|one, other| one.keys.from.cmp(&other.keys.from));
+    winning.sort_by(|first, other| first.keys.from.cmp(&other.keys.from));
     let unclaimed = |from, to| Range {
         keys: KeySpan { from, to },
         claimant: None,
     };
     let (mut ranges, mut covered) = (Vec::new(), Some(RowKey::new()));
-    for range in won {
+    for range in winning {
         let gap = covered.filter(|covered| *covered < range.keys.from);
         ranges.extend(gap.map(|from| unclaimed(from, Some(range.keys.from.clone()))));
         covered = range.keys.to.clone();
@@ -293,9 +300,9 @@ fn ranges(frozen: &[FrozenShard]) -> Vec<Range<'_>> {
     ranges
 }
 
-fn intersection(one: &KeySpan, other: &KeySpan) -> Option<KeySpan> {
-    let from = (&one.from).max(&other.from);
-    let to = one.to.iter().chain(&other.to).min();
+fn intersection(first: &KeySpan, other: &KeySpan) -> Option<KeySpan> {
+    let from = (&first.from).max(&other.from);
+    let to = first.to.iter().chain(&other.to).min();
     is_below(from, to).then(|| KeySpan {
         from: from.clone(),
         to: to.cloned(),

@@ -1,3 +1,5 @@
+//! Tests of [rebuilding](super::rebuild) a shard map from the fences that survive a forced layout.
+
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -15,7 +17,7 @@ fn histories(moves: u8) -> Vec<Vec<ShardMap>> {
     if moves == 0 {
         return vec![vec![ShardMap::single(BUCKET)]];
     }
-    let mut all = Vec::new();
+    let mut all_histories = Vec::new();
     for history in histories(moves - 1) {
         let last = history.last().unwrap();
         for from in KEYS {
@@ -38,17 +40,17 @@ fn histories(moves: u8) -> Vec<Vec<ShardMap>> {
                     let map = last.changed::<Sound>(change, &BucketState::Active, GateState::default());
                     history.push(map.unwrap());
                 }
-                all.push(history);
+                all_histories.push(history);
             }
         }
     }
-    all
+    all_histories
 }
 
 /// The fences that a map sends to the shards of its move.
-fn sent(map: &ShardMap) -> Vec<Fence> {
+fn sent_fences(map: &ShardMap) -> Vec<Fence> {
     let shards = map
-        .moving()
+        .current_move()
         .into_iter()
         .flat_map(|moving| [moving.source, moving.destination]);
     shards.map(|shard| map.fence(shard)).collect()
@@ -74,8 +76,8 @@ fn rebuild(map: &ShardMap, frozen: &[Fence], filled: &[ShardId]) -> Rebuilt {
 #[test]
 fn a_map_is_rebuilt_only_if_it_was_rolled_back() {
     for history in histories(3) {
-        for (now, current) in history.iter().enumerate() {
-            let fences: Vec<Fence> = history[..=now].iter().flat_map(sent).collect();
+        for (index, current) in history.iter().enumerate() {
+            let fences: Vec<Fence> = history[..=index].iter().flat_map(sent_fences).collect();
             assert_eq!(current.frozen::<Sound>(&fences, false), None);
         }
     }
@@ -84,7 +86,10 @@ fn a_map_is_rebuilt_only_if_it_was_rolled_back() {
 #[test]
 fn a_bucket_without_a_move_regains_its_shards_without_copying_rows() {
     for history in histories(3) {
-        let (current, fences) = (history.last().unwrap(), Vec::from_iter(history.iter().flat_map(sent)));
+        let (current, fences) = (
+            history.last().unwrap(),
+            Vec::from_iter(history.iter().flat_map(sent_fences)),
+        );
         let frozen = history[0].frozen::<Sound>(&fences, false).unwrap();
         let Rebuilt { map, merges } = rebuild(&history[0], &frozen, &[]);
         assert_eq!(merges, []);
@@ -99,9 +104,9 @@ fn a_bucket_without_a_move_regains_its_shards_without_copying_rows() {
 #[test]
 fn every_row_reaches_its_owner_whichever_fences_survive() {
     for history in histories(2) {
-        let all: Vec<Fence> = history.iter().flat_map(sent).collect();
-        for subset in (0..1u32 << all.len()).step_by(7) {
-            let surviving = all.iter().enumerate().filter(|(bit, _)| subset >> bit & 1 == 1);
+        let all_fences: Vec<Fence> = history.iter().flat_map(sent_fences).collect();
+        for subset in (0..1u32 << all_fences.len()).step_by(7) {
+            let surviving = all_fences.iter().enumerate().filter(|(bit, _)| subset >> bit & 1 == 1);
             let surviving: Vec<Fence> = surviving.map(|(_, fence)| fence.clone()).collect();
             let Some(frozen) = history[0].frozen::<Sound>(&surviving, false) else {
                 continue;
@@ -117,7 +122,7 @@ fn every_row_reaches_its_owner_whichever_fences_survive() {
                 if has_row && owner != fence.shard {
                     let mut covering = merges.iter().filter(|merge| merge.keys.contains(key));
                     assert!(covering.any(|merge| (&merge.source, merge.destination.shard) == (fence, owner)));
-                    assert!(map.fence(fence.shard).departed::<Sound>().unwrap().contains(key));
+                    assert!(map.fence(fence.shard).removable_keys::<Sound>().unwrap().contains(key));
                 }
             }
         }

@@ -1,3 +1,5 @@
+//! Tests of shard maps, fences and moves. The [parent module](super) defines these terms.
+
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -70,13 +72,13 @@ fn fences_forbid_purges_during_a_move_and_release_the_range_after_it() {
         .flat_map(|map| [map.fence(BUCKET), map.fence(SECOND)])
     {
         assert!(!fence.allows_purge::<Sound>(fence.version, b"x"));
-        assert_eq!(fence.departed::<Sound>(), None);
+        assert_eq!(fence.removable_keys::<Sound>(), None);
     }
     let (source, destination) = (moved.fence(BUCKET), moved.fence(SECOND));
     assert!(source.rejects::<Sound>(joint.fence(BUCKET).version));
     assert!(
         source
-            .departed::<Sound>()
+            .removable_keys::<Sound>()
             .is_some_and(|keys| keys.contains(b"m") && !keys.contains(b"l"))
     );
     assert!(destination.allows_purge::<Sound>(destination.version, b"x"));
@@ -94,7 +96,7 @@ fn a_merge_retires_the_source_and_cannot_be_abandoned_or_reversed() {
     assert!(
         merged
             .fence(BUCKET)
-            .departed::<Sound>()
+            .removable_keys::<Sound>()
             .is_some_and(|keys| keys.contains(b""))
     );
     assert_eq!(merged.gates(), [BUCKET, SECOND]);
@@ -109,7 +111,7 @@ fn an_abandoned_destination_is_retired() {
     assert!(
         abandoned
             .fence(SECOND)
-            .departed::<Sound>()
+            .removable_keys::<Sound>()
             .is_some_and(|keys| keys.contains(b"x"))
     );
 }
@@ -137,7 +139,7 @@ fn row_bounds_order_rows_like_their_object_keys() {
             BUCKET.versions_from(key),
         ];
         for row in rows {
-            assert_eq!((shard_of_row(&row), position(&row)), (Some(BUCKET), key.to_vec()));
+            assert_eq!((shard_of_row(&row), object_key_of(&row)), (Some(BUCKET), key.to_vec()));
             for boundary in keys {
                 assert_eq!(row >= row_bound(row[0], BUCKET, boundary), key >= boundary);
             }
@@ -154,17 +156,17 @@ fn a_separator_is_short_and_valid_text() {
     assert_eq!(separator(b"a", "€1".as_bytes()), "€".as_bytes());
 }
 
-fn three() -> ReplicaSets {
+fn three_replicas() -> ReplicaSets {
     ReplicaSets::new(vec![vec![NodeId(1), NodeId(2), NodeId(3)]])
 }
 
 #[test]
 fn a_node_in_both_shards_votes_separately_for_each() {
-    let joint = joint_quorum::<Sound>(&three(), &three());
+    let joint = joint_quorum::<Sound>(&three_replicas(), &three_replicas());
     let verdict = |voters: &[NodeId]| joint.verdict(|node| if voters.contains(&node) { Vote::Yes } else { Vote::No });
-    let (one, two) = (NodeId(1), NodeId(2));
-    assert_eq!(verdict(&[one, two]), Verdict::Impossible);
-    let both = [one, two, destination_member(one), destination_member(two)];
+    let (node1, node2) = (NodeId(1), NodeId(2));
+    assert_eq!(verdict(&[node1, node2]), Verdict::Impossible);
+    let both = [node1, node2, destination_member(node1), destination_member(node2)];
     assert_eq!(verdict(&both), Verdict::Reached);
 }
 
@@ -186,11 +188,11 @@ fn only_rows_that_a_quorum_holds_without_a_higher_promise_are_copied() {
     };
     let first = page(vec![(1, cell(1, 1)), (2, cell(1, 5)), (3, cell(2, 2))]);
     let mut pages = BTreeMap::from([(NodeId(1), first)]);
-    assert_eq!(transfer_page::<_, _, Sound>(&three(), &pages), None);
+    assert_eq!(transfer_page::<_, _, Sound>(&three_replicas(), &pages), None);
     pages.insert(NodeId(2), page(vec![(1, cell(1, 1)), (2, cell(1, 1))]));
-    let found = transfer_page::<_, _, Sound>(&three(), &pages).unwrap();
-    assert_eq!(found.copies, [(1, cell(1, 1).accepted.unwrap())]);
-    assert_eq!(found.unsettled, [(2, Stamp::new(5, 0)), (3, Stamp::new(2, 0))]);
+    let transfer = transfer_page::<_, _, Sound>(&three_replicas(), &pages).unwrap();
+    assert_eq!(transfer.copies, [(1, cell(1, 1).accepted.unwrap())]);
+    assert_eq!(transfer.unsettled, [(2, Stamp::new(5, 0)), (3, Stamp::new(2, 0))]);
 }
 
 #[test]

@@ -1,8 +1,9 @@
-//! Deciding which rows of the source can be copied.
+//! Deciding which rows can be copied when a range of keys moves from a source [shard](super) to a destination.
 //!
 //! A row is *settled* if a quorum of the source holds the same value, and has promised nothing above it. Such a row is
-//! copied with [`Cell::copy`]. Any other row has an operation in flight or incomplete, and is settled on the joint quorum,
-//! which also voids the promises of the source's earlier coordinators in the destination.
+//! copied with [`Cell::copy`]. Any other row has an operation in flight or incomplete, and is settled on the [joint
+//! quorum](super::joint_quorum) of both shards, which also voids the promises of the source's earlier coordinators in
+//! the destination.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -24,14 +25,14 @@ pub struct TransferPage<K, V> {
     pub bound: Option<K>,
 }
 
-/// Merges the pages that replicas of the source returned under one view, after they had adopted the mover's fence. Returns
-/// `None` unless they are a quorum.
+/// Merges the pages that replicas of the source returned under one view, after they had adopted the mover's fence.
+/// Returns `None` unless they are a quorum.
 pub fn transfer_page<K: Ord + Clone, V: Value, R: Rules>(
     source: &ReplicaSets,
     pages: &BTreeMap<NodeId, Pulled<K, V>>,
 ) -> Option<TransferPage<K, V>> {
-    let missing = usize::from(R::lacks(Flaw::TransferBelowQuorum));
-    if !is_quorum(source, missing, |node| pages.contains_key(&node)) {
+    let quorum_reduction = usize::from(R::lacks(Flaw::TransferBelowQuorum));
+    if !is_quorum(source, quorum_reduction, |node| pages.contains_key(&node)) {
         return None;
     }
     let bounds = pages.values().map(|page| page.bound.clone());
@@ -52,17 +53,23 @@ pub fn transfer_page<K: Ord + Clone, V: Value, R: Rules>(
         }
         let is_settled = |candidate: &&Cell<V>| {
             let agrees = |cell: &Cell<V>| {
-                value_id(cell) == value_id(candidate) && (!cell.is_outbid() || R::lacks(Flaw::MoveIgnoresPromises))
+                value_id(cell) == value_id(candidate)
+                    && (!cell.has_open_promise() || R::lacks(Flaw::MoveIgnoresPromises))
             };
-            is_quorum(source, missing, |node| {
+            is_quorum(source, quorum_reduction, |node| {
                 cells.iter().any(|(from, cell)| *from == node && agrees(cell))
             })
         };
         match cells.iter().map(|(_, cell)| *cell).find(is_settled) {
             Some(cell) => {
                 let is_copied =
-                    |held: &Accepted<V>| held.content.live().is_some() || !R::lacks(Flaw::TombstoneNotCopied);
-                copies.extend(cell.accepted.clone().filter(is_copied).map(|held| (key.clone(), held)));
+                    |accepted: &Accepted<V>| accepted.content.live().is_some() || !R::lacks(Flaw::TombstoneNotCopied);
+                copies.extend(
+                    cell.accepted
+                        .clone()
+                        .filter(is_copied)
+                        .map(|accepted| (key.clone(), accepted)),
+                );
             }
             None if R::lacks(Flaw::UnsettledRowSkipped) => {}
             None => {
@@ -84,20 +91,21 @@ pub fn is_copied<R: Rules>(destination: &ReplicaSets, stores: impl Fn(NodeId) ->
     is_quorum(destination, usize::from(R::lacks(Flaw::CopyBelowQuorum)), stores)
 }
 
-/// Whether a replica of the destination may store a mover's copies. It entered the partition at the layout `entered`, and is
-/// synced for the layout `synced`.
+/// Whether a replica of the destination may store a mover's copies. It entered the partition at the layout `entered`,
+/// and is synced for the layout `synced`.
 ///
-/// A copy ignores the purge watermark, so only the fence keeps a superseded mover from restoring a value whose tombstone
-/// was purged after the move. A new owner normally has that fence when it opens, but not if an earlier release opened it.
+/// A copy ignores the [purge watermark](crate::tombstone), so only the fence keeps a superseded mover from restoring a
+/// value whose tombstone was purged after the move. A new owner normally has that fence when it opens, but not if an
+/// earlier release opened it.
 pub fn accepts_copies<R: Rules>(entered: LayoutVersion, synced: LayoutVersion) -> bool {
     synced >= entered || R::lacks(Flaw::CopyBeforeSync)
 }
 
-fn is_quorum(sets: &ReplicaSets, missing: usize, counts: impl Fn(NodeId) -> bool) -> bool {
+fn is_quorum(sets: &ReplicaSets, quorum_reduction: usize, counts: impl Fn(NodeId) -> bool) -> bool {
     let vote = |node| if counts(node) { Vote::Yes } else { Vote::No };
-    sets.verdict_short_of(missing, vote) == Verdict::Reached
+    sets.verdict_short_of(quorum_reduction, vote) == Verdict::Reached
 }
 
 fn value_id<V>(cell: &Cell<V>) -> Option<(Stamp, OpId)> {
-    cell.accepted.as_ref().map(|held| (held.ballot, held.op))
+    cell.accepted.as_ref().map(|accepted| (accepted.ballot, accepted.op))
 }

@@ -1,4 +1,4 @@
-//! The record of one attempt, from start to finish.
+//! The [trace](super) record of one [attempt](Attempt), which is one register operation on its coordinator.
 
 use alloc::vec::Vec;
 
@@ -19,7 +19,7 @@ use crate::row::{Address, Guard, Row, RowKey, Swap, VersionId};
 pub struct AttemptRun {
     /// The key of the attempt's row.
     pub key: RowKey,
-    /// The gate that its requests name.
+    /// The [gate](crate::gate) that its requests name.
     pub gate_key: Option<RowKey>,
     /// The partition of the row.
     pub partition: Partition,
@@ -113,14 +113,19 @@ pub trait Traced: Attempt<Row> {
     /// The kind of the attempt and its arguments.
     fn made(&self, values: &mut Values) -> AttemptKind;
     /// Converts an outcome to its recorded form.
-    fn outcome<F: FnMut(&Row) -> ValueRef>(outcome: &Self::Outcome, mention: &mut F) -> Outcome;
+    fn outcome<F: FnMut(&Row) -> ValueRef>(outcome: &Self::Outcome, intern: &mut F) -> Outcome;
 }
 
 impl AttemptRun {
     /// Records a request that the driver sends for the attempt.
-    pub fn sent(&mut self, to: NodeId, original: &Request<Row>) {
-        let request = values::request(original, &mut |row| self.values.mention(row));
+    pub fn record_sent(&mut self, to: NodeId, original: &Request<Row>) {
+        let request = values::request(original, &mut |row| self.values.intern(row));
         self.events.push(Event::Sent(to, request));
+    }
+
+    #[doc(hidden)]
+    pub fn sent(&mut self, to: NodeId, original: &Request<Row>) {
+        self.record_sent(to, original);
     }
 }
 
@@ -136,12 +141,12 @@ impl<A: Traced> RecordsInput<A, Input<Row>> for AttemptRun {
     type Heard = Input;
 
     fn hear(&mut self, input: &Input<Row>) -> Input {
-        values::input(input, &mut |row| self.values.mention(row))
+        values::input(input, &mut |row| self.values.intern(row))
     }
 
     fn note(&mut self, recorded: Input, output: &Step<Row, A::Outcome>) {
-        let mut mention = |row: &Row| self.values.mention(row);
-        let output = values::step(output, &mut mention, |outcome, mention| A::outcome(outcome, mention));
+        let mut intern = |row: &Row| self.values.intern(row);
+        let output = values::step(output, &mut intern, |outcome, intern| A::outcome(outcome, intern));
         self.events.push(Event::Told(recorded, output));
     }
 }

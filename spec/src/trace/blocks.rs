@@ -1,4 +1,5 @@
-//! Records of blocks: how replicas stored and deleted them, and where coordinators placed them.
+//! [Trace](super) records of [blocks](crate::block): how replicas stored and deleted them, and where coordinators
+//! placed them.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -154,8 +155,8 @@ impl<R: Rules> RecordsInput<Placing<R>, (NodeId, StoreReply)> for PlaceRun {
         *reply
     }
 
-    fn note(&mut self, (from, kept): (NodeId, StoreReply), output: &PlacingStatus) {
-        self.events.push((from, kept, *output));
+    fn note(&mut self, (from, reply): (NodeId, StoreReply), output: &PlacingStatus) {
+        self.events.push((from, reply, *output));
     }
 }
 

@@ -1,4 +1,4 @@
-//! The inputs and outputs of a bucket deletion.
+//! The [trace](super) record of a [bucket deletion](crate::gate).
 
 use alloc::vec::Vec;
 

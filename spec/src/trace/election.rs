@@ -1,7 +1,7 @@
-//! The inputs and outputs of a layout candidacy and its electors.
+//! [Trace](super) records of a [layout election](crate::layout::election), on the proposer and on the electors.
 //!
 //! The election rules read nothing from a layout except the candidate's version, so records identify layouts by their
-//! marks.
+//! [marks](LayoutMark).
 
 use alloc::vec::Vec;
 
@@ -36,8 +36,13 @@ pub struct ElectionRun {
 
 impl ElectionRun {
     /// Records a request that the driver sends for the election.
-    pub fn sent(&mut self, to: NodeId, original: &Request<Layout>) {
+    pub fn record_sent(&mut self, to: NodeId, original: &Request<Layout>) {
         self.events.push(Event::Sent(to, request(original, &mut Candidate::of)));
+    }
+
+    #[doc(hidden)]
+    pub fn sent(&mut self, to: NodeId, original: &Request<Layout>) {
+        self.record_sent(to, original);
     }
 }
 
@@ -96,26 +101,37 @@ impl Value for Candidate {
 
 impl ElectorStep {
     /// Records a step that the elector has just taken.
+    pub fn from_served(
+        version: LayoutVersion,
+        stored: &Cell<Layout>,
+        original: &Request<Layout>,
+        served: &Served<Layout>,
+        replacement: Replacement,
+    ) -> Self {
+        let mut identify = Candidate::of;
+        ElectorStep {
+            version,
+            cell: cell(stored, &mut identify),
+            request: request(original, &mut identify),
+            reply: reply(&served.reply, &mut identify),
+            changed: served.changed.as_ref().map(|changed| cell(changed, &mut identify)),
+            kept: replacement,
+        }
+    }
+
+    #[doc(hidden)]
     pub fn taken(
         version: LayoutVersion,
         stored: &Cell<Layout>,
         original: &Request<Layout>,
         served: &Served<Layout>,
-        kept: Replacement,
+        replacement: Replacement,
     ) -> Self {
-        let mut name = Candidate::of;
-        ElectorStep {
-            version,
-            cell: cell(stored, &mut name),
-            request: request(original, &mut name),
-            reply: reply(&served.reply, &mut name),
-            changed: served.changed.as_ref().map(|changed| cell(changed, &mut name)),
-            kept,
-        }
+        Self::from_served(version, stored, original, served, replacement)
     }
 }
 
 /// Converts the outcome of an election to its recorded form.
-pub fn elected<V>(outcome: &ConditionalOutcome<V>, mut name: impl FnMut(&V) -> Candidate) -> Outcome<Candidate> {
-    Outcome::Conditional(values::conditional(outcome, &mut name))
+pub fn elected<V>(outcome: &ConditionalOutcome<V>, mut identify: impl FnMut(&V) -> Candidate) -> Outcome<Candidate> {
+    Outcome::Conditional(values::conditional(outcome, &mut identify))
 }

@@ -1,4 +1,5 @@
-//! Records of epoch fencing on a replica: the request's view, the node's position and the result.
+//! [Trace](super) records of [epoch fencing](FencingState::admit) on a replica: the request's view, the node's position
+//! and the result.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Records of a node's knowledge of layouts.
+//! [Trace](super) records of a node's [knowledge](Knowledge) of layouts.
 //!
 //! Changes are rare, so all are recorded, and replay has the node's knowledge at every step.
 

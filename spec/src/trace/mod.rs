@@ -8,6 +8,9 @@
 //! does not affect the others: it covers one step of a replica, one complete attempt, one row that was synced or
 //! purged, or one change to the node's knowledge of layouts. Inline bodies are omitted and represented by the digest in
 //! the row's metadata. Pages of rows omit their values entirely.
+//!
+//! A [`Run`] builds the record of one machine. Its [`hear`](RecordsInput::hear) method converts an input to the
+//! recorded form, and [`note`](RecordsInput::note) appends that form with the machine's output.
 
 mod attempt;
 mod blocks;
@@ -115,7 +118,7 @@ pub enum Record<S = RowStep> {
     Reported(ReportStep),
     /// The garbage collector decided from the reports which tombstones to purge.
     Judged(PurgeDecisionStep),
-    /// A sync raised a replica's purge watermark.
+    /// A sync raised a replica's [purge watermark](crate::tombstone).
     Raised(RaisedFloor),
     /// A coordinator listed a range of rows.
     Listing(ListingRun),
@@ -176,7 +179,7 @@ pub struct RowStep<K = RowKey, T = Values> {
     pub shown: FencingInput,
     /// The row's key.
     pub key: K,
-    /// The gate that the request named.
+    /// The [gate](crate::gate) that the request named.
     pub gate_key: Option<K>,
     /// The row's state before the step.
     pub cell: Cell<ValueRef>,
@@ -237,31 +240,41 @@ pub struct RowContext<'a> {
 
 impl<'a> RowStep<&'a [u8], Borrowed<'a>> {
     /// Records a step that the replica has just taken.
-    pub fn taken(
-        at: RowContext<'a>,
+    pub fn from_served(
+        context: RowContext<'a>,
         stored: &'a StoredRow<Row>,
         original: &'a Request<Row>,
         served: &'a Served<Row>,
     ) -> Self {
         let mut values = Borrowed::default();
-        let mut mention = |row: &'a Row| values.mention(row);
+        let mut intern = |row: &'a Row| values.intern(row);
         let changed = served.changed.as_ref();
         RowStep {
-            partition: at.admitted.partition(),
-            entered: at.admitted.entered(),
-            view: at.admitted.view(),
-            shown: at.shown,
-            key: at.key,
-            gate_key: at.gate_key,
-            cell: cell(&stored.cell, &mut mention),
+            partition: context.admitted.partition(),
+            entered: context.admitted.entered(),
+            view: context.admitted.view(),
+            shown: context.shown,
+            key: context.key,
+            gate_key: context.gate_key,
+            cell: cell(&stored.cell, &mut intern),
             floor: stored.floor,
             gate: stored.gate,
-            now_us: at.now_us,
-            skew_us: at.skew_us,
-            request: request(original, &mut mention),
-            reply: reply(&served.reply, &mut mention),
-            changed: changed.map(|changed| cell(changed, &mut mention)),
+            now_us: context.now_us,
+            skew_us: context.skew_us,
+            request: request(original, &mut intern),
+            reply: reply(&served.reply, &mut intern),
+            changed: changed.map(|changed| cell(changed, &mut intern)),
             values,
         }
+    }
+
+    #[doc(hidden)]
+    pub fn taken(
+        context: RowContext<'a>,
+        stored: &'a StoredRow<Row>,
+        original: &'a Request<Row>,
+        served: &'a Served<Row>,
+    ) -> Self {
+        Self::from_served(context, stored, original, served)
     }
 }

@@ -1,4 +1,4 @@
-//! Records of attempts that receive pages of rows.
+//! [Trace](super) records of the machines that receive pages of rows: a [`Listing`] and a [`Sync`].
 //!
 //! Pages are large, and the rules that process them read ballots and operation IDs but not values. Records therefore
 //! omit the values, and replay runs the machine over [`Omitted`]. Drivers limit the number of rows per record and drop
@@ -27,7 +27,7 @@ pub enum Omitted {
     WithBody,
     /// The value has no inline body.
     Whole,
-    /// The value is a gate or a fence, which [keeps its stamp](Value::keeps_stamp).
+    /// The value is a [gate](crate::gate) or a fence, which [keeps its stamp](Value::keeps_stamp).
     Gate,
 }
 
@@ -200,24 +200,24 @@ impl Value for Omitted {
 }
 
 /// Omits the values from a reply to a scan.
-pub fn scanned<V: Shape>(of: &Scanned<RowKey, V>) -> Scanned<RowKey, Omitted> {
+pub fn scanned<V: Shape>(original: &Scanned<RowKey, V>) -> Scanned<RowKey, Omitted> {
     Scanned {
-        rows: of.rows.iter().map(row).collect(),
-        bound: of.bound.clone(),
-        gate: of.gate,
+        rows: original.rows.iter().map(omit_row_value).collect(),
+        bound: original.bound.clone(),
+        gate: original.gate,
     }
 }
 
 /// Omits the values from a step of a listing.
-pub fn listing_step<V: Shape>(of: &ListingStep<RowKey, V>) -> ListingStep<RowKey, Omitted> {
-    match of {
+pub fn listing_step<V: Shape>(original: &ListingStep<RowKey, V>) -> ListingStep<RowKey, Omitted> {
+    match original {
         ListingStep::Wait => ListingStep::Wait,
         ListingStep::Overtaken => ListingStep::Overtaken,
         ListingStep::Done(page) => ListingStep::Done(Page {
             rows: page
                 .rows
                 .iter()
-                .map(|(key, held)| (key.clone(), omitted(held)))
+                .map(|(key, stored)| (key.clone(), omit_value(stored)))
                 .collect(),
             suspects: page.suspects.clone(),
             bound: page.bound.clone(),
@@ -226,26 +226,26 @@ pub fn listing_step<V: Shape>(of: &ListingStep<RowKey, V>) -> ListingStep<RowKey
 }
 
 /// Omits the values from a reply to a pull.
-pub fn pulled(of: &Pulled<RowKey, Row>) -> Pulled<RowKey, Omitted> {
-    let row = |(key, held): &(RowKey, Cell<Row>)| (key.clone(), cell(held, &mut Omitted::of));
+pub fn pulled(original: &Pulled<RowKey, Row>) -> Pulled<RowKey, Omitted> {
+    let row = |(key, stored): &(RowKey, Cell<Row>)| (key.clone(), cell(stored, &mut Omitted::of));
     Pulled {
-        rows: of.rows.iter().map(row).collect(),
-        bound: of.bound.clone(),
-        floor: of.floor,
+        rows: original.rows.iter().map(row).collect(),
+        bound: original.bound.clone(),
+        floor: original.floor,
     }
 }
 
 /// Omits the value from a register reply that a sync received.
-pub fn sync_reply(of: &Reply<Row>) -> Reply<Omitted> {
-    reply(of, &mut Omitted::of)
+pub fn sync_reply(original: &Reply<Row>) -> Reply<Omitted> {
+    reply(original, &mut Omitted::of)
 }
 
 /// Omits the values from a step of a sync.
 pub fn sync_step<V: Value>(
-    of: &SyncStep<RowKey, V>,
+    original: &SyncStep<RowKey, V>,
     mut replace: impl FnMut(&V) -> Omitted,
 ) -> SyncStep<RowKey, Omitted, Announcement> {
-    match of {
+    match original {
         SyncStep::Wait => SyncStep::Wait,
         SyncStep::Pull { round, from } => SyncStep::Pull {
             round: *round,
@@ -253,16 +253,16 @@ pub fn sync_step<V: Value>(
         },
         SyncStep::Raise(floor) => SyncStep::Raise(*floor),
         SyncStep::Copy(rows) => {
-            let row = |(key, held): &(RowKey, Accepted<V>)| (key.clone(), accepted(held, &mut replace));
+            let row = |(key, stored): &(RowKey, Accepted<V>)| (key.clone(), accepted(stored, &mut replace));
             SyncStep::Copy(rows.iter().map(row).collect())
         }
-        SyncStep::Ask(key, ask) => {
-            let ask = RoundRequest {
-                round: ask.round,
-                audience: ask.audience,
-                request: request(&ask.request, &mut replace),
+        SyncStep::Ask(key, round_request) => {
+            let round_request = RoundRequest {
+                round: round_request.round,
+                audience: round_request.audience,
+                request: request(&round_request.request, &mut replace),
             };
-            SyncStep::Ask(key.clone(), ask)
+            SyncStep::Ask(key.clone(), round_request)
         }
         SyncStep::Again { above } => SyncStep::Again { above: *above },
         SyncStep::Gated(key) => SyncStep::Gated(key.clone()),
@@ -270,10 +270,10 @@ pub fn sync_step<V: Value>(
     }
 }
 
-fn row<V: Shape>((key, held): &(RowKey, Accepted<V>)) -> (RowKey, Accepted<Omitted>) {
-    (key.clone(), omitted(held))
+fn omit_row_value<V: Shape>((key, stored): &(RowKey, Accepted<V>)) -> (RowKey, Accepted<Omitted>) {
+    (key.clone(), omit_value(stored))
 }
 
-fn omitted<V: Shape>(held: &Accepted<V>) -> Accepted<Omitted> {
-    accepted(held, &mut V::shape)
+fn omit_value<V: Shape>(stored: &Accepted<V>) -> Accepted<Omitted> {
+    accepted(stored, &mut V::shape)
 }

@@ -1,4 +1,5 @@
-//! Records of tombstone purging: the reports, the decisions, the purged rows and the watermarks.
+//! [Trace](super) records of [tombstone purging](crate::tombstone): the reports, the decisions, the purged rows and the
+//! watermarks.
 
 use alloc::vec::Vec;
 
@@ -64,12 +65,14 @@ pub struct PurgeDecision {
 impl PurgeDecision {
     /// Decides from the replicas' reports whether the tombstone of a row may be purged.
     pub fn decide<R: Rules>(sets: &ReplicaSets, key: RowKey, tombstone: Stamp, reports: Vec<(NodeId, Stamp)>) -> Self {
-        let mut all = Reports::new(sets.clone());
-        reports.iter().for_each(|(from, held)| all.insert(*from, *held));
+        let mut collected = Reports::new(sets.clone());
+        reports
+            .iter()
+            .for_each(|(from, ballot)| collected.insert(*from, *ballot));
         PurgeDecision {
             key,
             tombstone,
-            goes: all.allow::<R>(tombstone),
+            goes: collected.allow::<R>(tombstone),
             reports,
         }
     }

@@ -1,4 +1,4 @@
-//! The recorder, which traces machines while they run.
+//! The recorder, which [traces](super) [state machines](Machine) while they run.
 
 use alloc::boxed::Box;
 use core::ops::Deref;
@@ -67,7 +67,7 @@ impl<'a, M, R: Run<M>, S: Sink> Recorded<'a, M, R, S> {
         M: Machine<I>,
         R: RecordsInput<M, I>,
     {
-        let recorded = self.run(|| R::rows(&input)).map(|run| run.hear(&input));
+        let recorded = self.current_record(|| R::rows(&input)).map(|run| run.hear(&input));
         let output = self.machine.on(input);
         if let Some((recorded, log)) = recorded.zip(self.log.as_mut()) {
             log.run.note(recorded, &output);
@@ -76,12 +76,17 @@ impl<'a, M, R: Run<M>, S: Sink> Recorded<'a, M, R, S> {
     }
 
     /// Records an event that is not an input, such as a request that the driver sends.
-    pub fn also(&mut self, note: impl FnOnce(&mut R)) {
-        self.run(|| 0).map(note);
+    pub fn record_event(&mut self, append: impl FnOnce(&mut R)) {
+        self.current_record(|| 0).map(append);
+    }
+
+    #[doc(hidden)]
+    pub fn also(&mut self, append: impl FnOnce(&mut R)) {
+        self.record_event(append);
     }
 
     /// The record in progress, if it can hold `rows` more rows. Otherwise, truncates and finishes the record.
-    fn run(&mut self, rows: impl FnOnce() -> usize) -> Option<&mut R> {
+    fn current_record(&mut self, rows: impl FnOnce() -> usize) -> Option<&mut R> {
         let log = self.log.as_mut()?;
         log.rows += rows();
         if log.rows > ROWS_MAX {

@@ -1,4 +1,4 @@
-//! Records of the pages of rows that a replica returns to a listing or a sync.
+//! [Trace](super) records of the pages of rows that a replica returns to a listing or a sync.
 //!
 //! They contain keys, ballots, promises and operation IDs, but no values.
 
@@ -48,7 +48,7 @@ pub enum PageOf {
     Scan {
         /// The end, exclusive.
         to: RowKey,
-        /// The gate that the request named.
+        /// The [gate](crate::gate) that the request named.
         gate_key: Option<RowKey>,
         /// The gate as it was stored.
         gate: GateState,
@@ -59,7 +59,7 @@ pub enum PageOf {
     Pull {
         /// The requested part of the partition.
         extent: Extent,
-        /// The partition's purge watermark.
+        /// The partition's [purge watermark](crate::tombstone).
         floor: Stamp,
     },
 }
@@ -77,26 +77,38 @@ pub struct Reading {
 
 impl PageStep {
     /// Records a page that the replica has just read.
-    pub fn read<'a, V: Shape + 'a>(
-        at: Reading,
+    pub fn from_cells<'a, V: Shape + 'a>(
+        context: Reading,
         from: RowKey,
         limit: usize,
         cells: impl IntoIterator<Item = &'a (RowKey, Cell<V>)>,
         bound: Option<RowKey>,
-        of: PageOf,
+        kind: PageOf,
     ) -> Self {
-        let row = |(key, held): &'a (RowKey, Cell<V>)| (key.clone(), cell(held, &mut V::shape));
+        let row = |(key, stored): &'a (RowKey, Cell<V>)| (key.clone(), cell(stored, &mut V::shape));
         PageStep {
-            partition: at.admitted.partition(),
-            entered: at.admitted.entered(),
-            view: at.admitted.view(),
-            shown: at.shown,
-            durable: at.durable,
+            partition: context.admitted.partition(),
+            entered: context.admitted.entered(),
+            view: context.admitted.view(),
+            shown: context.shown,
+            durable: context.durable,
             from,
             limit: u32::try_from(limit).unwrap_or(u32::MAX),
-            of,
+            of: kind,
             cells: cells.into_iter().map(row).collect(),
             bound,
         }
+    }
+
+    #[doc(hidden)]
+    pub fn read<'a, V: Shape + 'a>(
+        context: Reading,
+        from: RowKey,
+        limit: usize,
+        cells: impl IntoIterator<Item = &'a (RowKey, Cell<V>)>,
+        bound: Option<RowKey>,
+        kind: PageOf,
+    ) -> Self {
+        Self::from_cells::<V>(context, from, limit, cells, bound, kind)
     }
 }

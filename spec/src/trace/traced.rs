@@ -1,4 +1,7 @@
-//! How each kind of attempt is recorded.
+//! How each kind of [attempt](crate::register::Attempt) is recorded in a [trace](super).
+//!
+//! `made` returns the arguments from which a replay recreates the attempt. `intern` replaces a row with a reference
+//! into the record's [`Values`].
 
 use super::{AttemptKind, Guarded, Outcome, Traced, ValueRef, Values, values};
 use crate::block::{Finding, Inquiry, InquirySubject};
@@ -13,10 +16,10 @@ impl<R: Rules> Traced for Read<Row, R> {
         AttemptKind::Read { fetch: self.fetch }
     }
 
-    fn outcome<F: FnMut(&Row) -> ValueRef>(outcome: &ReadOutcome<Row>, mention: &mut F) -> Outcome {
+    fn outcome<F: FnMut(&Row) -> ValueRef>(outcome: &ReadOutcome<Row>, intern: &mut F) -> Outcome {
         Outcome::Read(match outcome {
             ReadOutcome::Found(found) => {
-                ReadOutcome::Found(found.as_ref().map(|found| values::accepted(found, mention)))
+                ReadOutcome::Found(found.as_ref().map(|found| values::accepted(found, intern)))
             }
             ReadOutcome::Gated => ReadOutcome::Gated,
             ReadOutcome::Unreached => ReadOutcome::Unreached,
@@ -29,7 +32,7 @@ impl<R: Rules> Traced for Write<Row, R> {
         AttemptKind::Write {
             mode: self.mode,
             op: self.op,
-            content: values::content(&self.content, &mut |row| values.mention(row)),
+            content: values::content(&self.content, &mut |row| values.intern(row)),
             until: self.until,
         }
     }
@@ -45,9 +48,9 @@ impl<R: Rules> Traced for Settle<Row, R> {
         AttemptKind::Settle
     }
 
-    fn outcome<F: FnMut(&Row) -> ValueRef>(outcome: &SettleOutcome<Row>, mention: &mut F) -> Outcome {
+    fn outcome<F: FnMut(&Row) -> ValueRef>(outcome: &SettleOutcome<Row>, intern: &mut F) -> Outcome {
         Outcome::Settle(match outcome {
-            SettleOutcome::Settled(value) => SettleOutcome::Settled(values::accepted(value, mention)),
+            SettleOutcome::Settled(value) => SettleOutcome::Settled(values::accepted(value, intern)),
             SettleOutcome::Gated => SettleOutcome::Gated,
             SettleOutcome::Unreached => SettleOutcome::Unreached,
         })
@@ -56,17 +59,17 @@ impl<R: Rules> Traced for Settle<Row, R> {
 
 impl<C: Change<Row> + Guarded, R: Rules> Traced for Conditional<Row, C, R> {
     fn made(&self, values: &mut Values) -> AttemptKind {
-        let mut mention = |row: &Row| values.mention(row);
+        let mut intern = |row: &Row| values.intern(row);
         let swap = self.change.swap();
         AttemptKind::Conditional {
             op: self.op,
-            swap: swap.map(|swap| (swap.guard.clone(), values::content(&swap.content, &mut mention))),
+            swap: swap.map(|swap| (swap.guard.clone(), values::content(&swap.content, &mut intern))),
             until: self.until,
         }
     }
 
-    fn outcome<F: FnMut(&Row) -> ValueRef>(outcome: &ConditionalOutcome<Row>, mention: &mut F) -> Outcome {
-        Outcome::Conditional(values::conditional(outcome, mention))
+    fn outcome<F: FnMut(&Row) -> ValueRef>(outcome: &ConditionalOutcome<Row>, intern: &mut F) -> Outcome {
+        Outcome::Conditional(values::conditional(outcome, intern))
     }
 }
 
@@ -76,10 +79,10 @@ impl<R: Rules> Traced for Inquiry<Row, R> {
         AttemptKind::Inquiry { owner, version, until }
     }
 
-    fn outcome<F: FnMut(&Row) -> ValueRef>(outcome: &Finding<Row>, mention: &mut F) -> Outcome {
+    fn outcome<F: FnMut(&Row) -> ValueRef>(outcome: &Finding<Row>, intern: &mut F) -> Outcome {
         match outcome {
             Finding::Dead(_) => Outcome::Dead,
-            Finding::Alive(value) => Outcome::Alive(values::accepted(value, mention)),
+            Finding::Alive(value) => Outcome::Alive(values::accepted(value, intern)),
             Finding::Unreached => Outcome::Untold,
         }
     }

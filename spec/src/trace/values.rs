@@ -1,4 +1,4 @@
-//! The values in a record, and the protocol's types with references in place of values.
+//! The values in a [trace](super) record, and the protocol's types with references in place of values.
 //!
 //! A value occurs many times in one step or attempt: it is stored, reported by each replica and returned. A record
 //! holds it only once. Messages are recorded in the protocol's own types, which is possible because those types do not
@@ -26,20 +26,25 @@ pub struct Values(Vec<Row>);
 
 impl Values {
     /// Returns a reference to `row`, and adds its head if it is new.
-    pub fn mention(&mut self, row: &Row) -> ValueRef {
-        let known = self.0.iter().position(|known| known.has_same_head(row));
-        let value = known.unwrap_or_else(|| {
+    pub fn intern(&mut self, row: &Row) -> ValueRef {
+        let existing = self.0.iter().position(|recorded| recorded.has_same_head(row));
+        let value = existing.unwrap_or_else(|| {
             self.0.push(row.head());
             self.0.len() - 1
         });
         value_ref(value, row)
     }
 
+    #[doc(hidden)]
+    pub fn mention(&mut self, row: &Row) -> ValueRef {
+        self.intern(row)
+    }
+
     /// Resolves a reference; `None` if it is out of range. If the inline body was present, an empty one stands in for
     /// it.
-    pub fn get(&self, mention: ValueRef) -> Option<Row> {
-        let mut row = self.0.get(usize::try_from(mention.value).ok()?)?.clone();
-        if mention.whole && !row.is_whole() {
+    pub fn get(&self, reference: ValueRef) -> Option<Row> {
+        let mut row = self.0.get(usize::try_from(reference.value).ok()?)?.clone();
+        if reference.whole && !row.is_whole() {
             row.attach(Blob::from(&[][..]));
         }
         Some(row)
@@ -52,13 +57,18 @@ pub struct Borrowed<'a>(Vec<&'a Row>);
 
 impl<'a> Borrowed<'a> {
     /// Returns a reference to `row`, and adds the row if it is new.
-    pub fn mention(&mut self, row: &'a Row) -> ValueRef {
-        let known = self.0.iter().position(|known| known.has_same_head(row));
-        let value = known.unwrap_or_else(|| {
+    pub fn intern(&mut self, row: &'a Row) -> ValueRef {
+        let existing = self.0.iter().position(|recorded| recorded.has_same_head(row));
+        let value = existing.unwrap_or_else(|| {
             self.0.push(row);
             self.0.len() - 1
         });
         value_ref(value, row)
+    }
+
+    #[doc(hidden)]
+    pub fn mention(&mut self, row: &'a Row) -> ValueRef {
+        self.intern(row)
     }
 }
 
@@ -89,34 +99,34 @@ fn value_ref(value: usize, row: &Row) -> ValueRef {
 }
 
 /// Maps the value in a [`Content`] with `replace`.
-pub fn content<'a, V, W>(of: &'a Content<V>, replace: &mut impl FnMut(&'a V) -> W) -> Content<W> {
-    match of {
+pub fn content<'a, V, W>(original: &'a Content<V>, replace: &mut impl FnMut(&'a V) -> W) -> Content<W> {
+    match original {
         Content::Value(value) => Content::Value(replace(value)),
         Content::Tombstone => Content::Tombstone,
     }
 }
 
 /// Maps the value in an [`Accepted`] with `replace`.
-pub fn accepted<'a, V, W>(of: &'a Accepted<V>, replace: &mut impl FnMut(&'a V) -> W) -> Accepted<W> {
+pub fn accepted<'a, V, W>(original: &'a Accepted<V>, replace: &mut impl FnMut(&'a V) -> W) -> Accepted<W> {
     Accepted {
-        ballot: of.ballot,
-        op: of.op,
-        base: of.base,
-        content: content(&of.content, replace),
+        ballot: original.ballot,
+        op: original.op,
+        base: original.base,
+        content: content(&original.content, replace),
     }
 }
 
 /// Maps the value in a [`Cell`] with `replace`.
-pub fn cell<'a, V, W>(of: &'a Cell<V>, replace: &mut impl FnMut(&'a V) -> W) -> Cell<W> {
+pub fn cell<'a, V, W>(original: &'a Cell<V>, replace: &mut impl FnMut(&'a V) -> W) -> Cell<W> {
     Cell {
-        promised: of.promised,
-        accepted: of.accepted.as_ref().map(|held| accepted(held, replace)),
+        promised: original.promised,
+        accepted: original.accepted.as_ref().map(|stored| accepted(stored, replace)),
     }
 }
 
 /// Maps the value in a [`Request`] with `replace`.
-pub fn request<'a, V, W>(of: &'a Request<V>, replace: &mut impl FnMut(&'a V) -> W) -> Request<W> {
-    match of {
+pub fn request<'a, V, W>(original: &'a Request<V>, replace: &mut impl FnMut(&'a V) -> W) -> Request<W> {
+    match original {
         Request::Read(fetch) => Request::Read(*fetch),
         Request::Write(new) => Request::Write(accepted(new, replace)),
         Request::WriteBack(new) => Request::WriteBack(accepted(new, replace)),
@@ -129,14 +139,17 @@ pub fn request<'a, V, W>(of: &'a Request<V>, replace: &mut impl FnMut(&'a V) -> 
 }
 
 /// Maps the value in a [`Reply`] with `replace`.
-pub fn reply<'a, V, W>(of: &'a Reply<V>, replace: &mut impl FnMut(&'a V) -> W) -> Reply<W> {
-    match of {
-        Reply::Row { accepted: held } => Reply::Row {
-            accepted: held.as_ref().map(|held| accepted(held, replace)),
+pub fn reply<'a, V, W>(original: &'a Reply<V>, replace: &mut impl FnMut(&'a V) -> W) -> Reply<W> {
+    match original {
+        Reply::Row { accepted: stored } => Reply::Row {
+            accepted: stored.as_ref().map(|stored| accepted(stored, replace)),
         },
         Reply::Accept => Reply::Accept,
-        Reply::Promise { accepted: held, floor } => Reply::Promise {
-            accepted: held.as_ref().map(|held| accepted(held, replace)),
+        Reply::Promise {
+            accepted: stored,
+            floor,
+        } => Reply::Promise {
+            accepted: stored.as_ref().map(|stored| accepted(stored, replace)),
             floor: *floor,
         },
         Reply::Nack { seen } => Reply::Nack { seen: *seen },
@@ -146,8 +159,8 @@ pub fn reply<'a, V, W>(of: &'a Reply<V>, replace: &mut impl FnMut(&'a V) -> W) -
 }
 
 /// Maps the value in an [`Input`] with `replace`.
-pub fn input<'a, V, W>(of: &'a Input<V>, replace: &mut impl FnMut(&'a V) -> W) -> Input<W> {
-    match of {
+pub fn input<'a, V, W>(original: &'a Input<V>, replace: &mut impl FnMut(&'a V) -> W) -> Input<W> {
+    match original {
         Input::Start(stamp) => Input::Start(*stamp),
         Input::Again(stamp) => Input::Again(*stamp),
         Input::Reply(round, from, response) => Input::Reply(*round, *from, reply(response, replace)),
@@ -159,10 +172,10 @@ pub fn input<'a, V, W>(of: &'a Input<V>, replace: &mut impl FnMut(&'a V) -> W) -
 
 /// Maps the value in a [`ConditionalOutcome`] with `replace`.
 pub fn conditional<'a, V, W>(
-    of: &'a ConditionalOutcome<V>,
+    original: &'a ConditionalOutcome<V>,
     replace: &mut impl FnMut(&'a V) -> W,
 ) -> ConditionalOutcome<W> {
-    match of {
+    match original {
         ConditionalOutcome::Written(value) => ConditionalOutcome::Written(accepted(value, replace)),
         ConditionalOutcome::Refused(value) => {
             ConditionalOutcome::Refused(value.as_ref().map(|value| accepted(value, replace)))
@@ -173,20 +186,20 @@ pub fn conditional<'a, V, W>(
     }
 }
 
-/// Maps the value in a [`Step`] with `replace`, and its outcome with `end`.
+/// Maps the value in a [`Step`] with `replace`, and its outcome with `map_outcome`.
 pub fn step<'a, V, W, O, P, F: FnMut(&'a V) -> W>(
-    of: &'a Step<V, O>,
+    original: &'a Step<V, O>,
     replace: &mut F,
-    end: impl FnOnce(&'a O, &mut F) -> P,
+    map_outcome: impl FnOnce(&'a O, &mut F) -> P,
 ) -> Step<W, P> {
-    match of {
+    match original {
         Step::Wait => Step::Wait,
-        Step::Ask(ask) => Step::Ask(RoundRequest {
-            round: ask.round,
-            audience: ask.audience,
-            request: request(&ask.request, replace),
+        Step::Ask(round_request) => Step::Ask(RoundRequest {
+            round: round_request.round,
+            audience: round_request.audience,
+            request: request(&round_request.request, replace),
         }),
         Step::Again { above } => Step::Again { above: *above },
-        Step::Done(outcome) => Step::Done(end(outcome, replace)),
+        Step::Done(outcome) => Step::Done(map_outcome(outcome, replace)),
     }
 }

@@ -1,15 +1,18 @@
-//! The annotations of a locked version can be added, but not replaced or deleted (claim `annotation-locks`).
+//! The annotations of a locked version can be added, but not replaced or deleted (model-checked as claim
+//! `annotation-locks`).
 //!
-//! An annotation and the lock are in different rows, so no single compare-and-swap covers both. Two rules order them, as in
-//! multiversion timestamp ordering (Reed 1978):
+//! An annotation and the lock are in different rows, so no single compare-and-swap covers both. Two rules order them,
+//! as in multiversion timestamp ordering (Reed 1978):
 //!
 //! - A writer reads the annotation, *then* the lock, and replaces only the value that it read.
-//! - A writer that has passed this check can still be in flight when a lock is placed. It is ordered before the lock, unless
-//!   another request has observed the old value under the lock. Such a request therefore *seals* the value before it responds: it
-//!   stores the same value under a new operation ID, which makes the writer's compare-and-swap fail.
+//! - A writer that has passed this check can still be in flight when a lock is placed. It is ordered before the lock,
+//!   unless another request has observed the old value under the lock. Such a request therefore *seals* the value
+//!   before it responds: it stores the same value under a new operation ID, which makes the writer's compare-and-swap
+//!   fail.
 //!
-//! The operation ID of an annotation is labelled with the [revision](super::Version::revision) of the version that its writer
-//! had read. Whoever replaces that value reads the same revision or a later one, so each revision needs at most one seal.
+//! The operation ID of an annotation is labelled with the [revision](super::Version::revision) of the version that its
+//! writer had read. Whoever replaces that value reads the same revision or a later one, so each revision needs at most
+//! one seal.
 
 use super::lock::{Bypass, Lock};
 use crate::flaw::{Flaw, Rules};
@@ -55,9 +58,9 @@ impl Protection {
         self.postdates(op) && !R::lacks(Flaw::AnnotationReadUnsealed)
     }
 
-    /// Decides whether the value that `op` wrote can be replaced or deleted. The time is that of the coordinator, whose clock can
-    /// be ahead by `skew_ms` before the replicas reject its writes.
-    pub fn check_loss<R: Rules>(self, op: OpId, now_ms: u64, skew_ms: u64, bypass: Bypass) -> Verdict {
+    /// Decides whether the value that `op` wrote can be replaced or deleted. The time is that of the coordinator, whose
+    /// clock can be ahead by `skew_ms` before the replicas reject its writes.
+    pub fn check_replacement<R: Rules>(self, op: OpId, now_ms: u64, skew_ms: u64, bypass: Bypass) -> Verdict {
         let earliest_ms = match R::lacks(Flaw::AnnotationLockTrustsClock) {
             true => now_ms,
             false => now_ms.saturating_sub(skew_ms),
@@ -70,6 +73,11 @@ impl Protection {
         } else {
             Verdict::Deny
         }
+    }
+
+    #[doc(hidden)]
+    pub fn check_loss<R: Rules>(self, op: OpId, now_ms: u64, skew_ms: u64, bypass: Bypass) -> Verdict {
+        self.check_replacement::<R>(op, now_ms, skew_ms, bypass)
     }
 
     /// Whether a writer can have read the value of `op` and then missed this lock.
@@ -88,9 +96,10 @@ pub fn rereads_lock<R: Rules>() -> bool {
     !R::lacks(Flaw::LockReadBeforeAnnotation)
 }
 
-/// The guard of a write to an annotation. `found` wrote the live value that the writer read, if there was one.
-pub fn guard<R: Rules>(found: Option<OpId>) -> Guard {
-    match found {
+/// The guard of a write to an annotation. `read_op` is the operation ID of the live value that the writer read, if
+/// there was one.
+pub fn guard<R: Rules>(read_op: Option<OpId>) -> Guard {
+    match read_op {
         _ if R::lacks(Flaw::AnnotationWriteUnguarded) => Guard::Object(Condition::default()),
         Some(op) => Guard::MadeBy(op),
         None => Guard::Absent,

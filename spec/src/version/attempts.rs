@@ -1,22 +1,24 @@
-//! The attempt log, which owns the blocks of a versioned write (claim V6).
+//! The attempt log, which owns the blocks of a versioned write (model-checked as claim V6).
 //!
-//! A block reference names one row as its owner before the block is stored. A version's row cannot be that owner: its address
-//! depends on the creation stamp, which is drawn after the upload and changes with every retry, and any rejected attempt can
-//! still become a version. The owner is therefore a separate register, the *attempt log*, which lists every attempt that may
-//! store the object. The block collector treats it like any other owner ([`Inquiry`](crate::block::Inquiry)): the object is
-//! alive while the log is live, and dead once the log is absent under a ballot later than the references' deadline.
+//! A block reference names one row as its owner before the block is stored. A version's row cannot be that owner: its
+//! address depends on the creation stamp, which is drawn after the upload and changes with every retry, and any
+//! rejected attempt can still become a version. The owner is therefore a separate register, the *attempt log*, which
+//! lists every attempt that may store the object. The block collector treats it like any other owner
+//! ([`Inquiry`](crate::block::Inquiry)): the object is alive while the log is live, and dead once the log is absent
+//! under a ballot later than the references' deadline.
 //!
-//! - **Recording.** An attempt is sent only after it is in the log ([`Recording`]). The first attempt of a new object creates
-//!   the log with an unconditional write, and every other attempt is appended by compare-and-swap. Both use stamps no later
-//!   than the deadline.
-//! - **Collection.** The collector runs an inquiry on the row of every attempt, with the attempt's stamp as the deadline. If
-//!   all are dead, it replaces the log with a tombstone, provided that the log has not changed ([`AttemptLog::removal`]).
-//! - **Sharing.** A restored version reuses the blocks of its source by appending to the source's log. The deadline of those
-//!   references has passed, so the append could recreate a log that was already collected. The writer therefore verifies, after
-//!   each append, that the source version is still live.
-//! - **Legacy objects.** The blocks of an object from before versioning are owned by the null version's row, and its log is
-//!   created when it is first shared. After an inquiry has found such an object dead in that row, it reads the log
-//!   ([`must_read_log`]), and the object is alive if the log is.
+//! - **Recording.** An attempt is sent only after it is in the log ([`Recording`]). The first attempt of a new object
+//!   creates the log with an unconditional write, and every other attempt is appended by compare-and-swap. Both use
+//!   stamps no later than the deadline.
+//! - **Collection.** The collector runs an inquiry on the row of every attempt, with the attempt's stamp as the
+//!   deadline. If all are dead, it replaces the log with a tombstone, provided that the log has not changed
+//!   ([`AttemptLog::removal`]).
+//! - **Sharing.** A restored version reuses the blocks of its source by appending to the source's log. The deadline of
+//!   those references has passed, so the append could recreate a log that was already collected. The writer therefore
+//!   verifies, after each append, that the source version is still live.
+//! - **Legacy objects.** The blocks of an object from before versioning are owned by the null version's row, and its
+//!   log is created when it is first shared. After an inquiry has found such an object dead in that row, it reads the
+//!   log ([`must_read_log`]), and the object is alive if the log is.
 
 use alloc::vec::Vec;
 
@@ -99,16 +101,16 @@ impl AttemptLog {
     }
 }
 
-/// Whether an object that is dead in the null version's row must also be looked up in its log. `gate` combines the gates that
-/// the replicas reported during the inquiry.
+/// Whether an object that is dead in the null version's row must also be looked up in its log. `gate` combines the
+/// gates that the replicas reported during the inquiry.
 ///
-/// A writer that shares the object has verified its source on a quorum with versioned gates. Any later proof of the source's
-/// death includes a reply from one of those replicas, so buckets without versioning never need the extra read.
+/// A writer that shares the object has verified its source on a quorum with versioned gates. Any later proof of the
+/// source's death includes a reply from one of those replicas, so buckets without versioning never need the extra read.
 pub fn must_read_log<R: Rules>(gate: Gate) -> bool {
     gate.is_versioned() && !R::lacks(Flaw::SharedLegacyObjectCollected)
 }
 
-/// Whose blocks a version stores.
+/// The origin of the blocks that a version stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Ownership {
     /// The writer stored them, and their deadline limits its stamps for the log.

@@ -1,4 +1,4 @@
-//! The compare-and-swap functions that operations run on the rows of a key.
+//! The compare-and-swap functions that operations run on the rows of a [versioned key](super).
 
 use super::command::Condition;
 use super::lock::{Bypass, LockChange};
@@ -16,7 +16,7 @@ pub(super) struct Proposal<P, C> {
     pub(super) stamp: Stamp,
     /// The state in which replicas create the version's row.
     pub(super) state: State,
-    /// The replies do not establish the current version, so nothing may be proposed.
+    /// Whether the replies fail to establish the current version, in which case nothing may be proposed.
     pub(super) is_blocked: bool,
 }
 
@@ -70,7 +70,7 @@ impl<P: Value, C: Condition<P>> Change<Version<P>> for Proposal<P, C> {
             true => VersionId::Null,
             false => VersionId::Stamped(self.stamp),
         };
-        let version = self.new.at(id, self.stamp, self.state);
+        let version = self.new.to_version(id, self.stamp, self.state);
         Decision::Write(Content::Value(version))
     }
 }
@@ -83,7 +83,9 @@ impl<P: Value, C: Condition<P>> Change<Version<P>> for Update<P, C> {
             UpdateKind::Delete(bypass, condition) => {
                 let is_deleted = row.is_some_and(|row| row.content == Content::Tombstone);
                 let is_permitted = live.is_none_or(|version| {
-                    let holds = condition.as_ref().is_none_or(|of| of.holds(version.body.object()));
+                    let holds = condition
+                        .as_ref()
+                        .is_none_or(|condition| condition.holds(version.body.object()));
                     holds && version.lock.permits_deletion(self.now_ms, *bypass)
                 });
                 (!is_deleted && is_permitted).then_some(Content::Tombstone)

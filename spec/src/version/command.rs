@@ -1,4 +1,5 @@
-//! The interface between an [`Operation`](super::Operation) and its driver.
+//! The interface between an [`Operation`](super::Operation) and its driver. The [parent module](super) defines the
+//! *current row*, the *creation stamp* and *reconciliation*.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +13,8 @@ use crate::stamp::Stamp;
 
 /// The precondition of a conditional write. It must give the same result with and without the inline body.
 pub trait Condition<P>: Clone {
-    /// Evaluates the condition. `current` is `None` if the key has no version or its current version is a delete marker.
+    /// Evaluates the condition. `current` is `None` if the key has no version or its current version is a delete
+    /// marker.
     fn holds(&self, current: Option<&P>) -> bool;
 
     /// Returns the payload with which [`Command::Amend`] replaces `payload`, or `None` to reject the change. The result
@@ -41,8 +43,8 @@ pub enum Command<P, C> {
     GetVersion(VersionId, Fetch),
     /// Deletes one version permanently: [`Outcome::Deleted`] or [`Outcome::Denied`].
     DeleteVersion(VersionId, Bypass),
-    /// As `DeleteVersion`, but finishes with [`Outcome::PreconditionFailed`] if the version exists and the condition does
-    /// not hold for it. The condition is evaluated before the lock.
+    /// As `DeleteVersion`, but finishes with [`Outcome::PreconditionFailed`] if the version exists and the condition
+    /// does not hold for it. The condition is evaluated before the lock.
     DeleteVersionIf(VersionId, Bypass, C),
     /// Changes the lock of one version: [`Outcome::Completed`], [`Outcome::Denied`] or [`Outcome::NoSuchVersion`].
     ChangeLock(VersionId, LockChange),
@@ -80,7 +82,7 @@ pub enum Outcome<P> {
     Denied(Version<P>),
     /// The version does not exist. Nothing changed.
     NoSuchVersion,
-    /// The bucket's gate is closed on too many replicas. A minority may have accepted a write.
+    /// The bucket's [gate](crate::gate) is closed on too many replicas. A minority may have accepted a write.
     Gated,
     /// The operation may have taken effect, may do so later, or never will.
     Unknown,

@@ -1,4 +1,4 @@
-//! Object Lock: retention periods and legal holds (claim V5).
+//! Object Lock: retention periods and legal holds (model-checked as claim V5).
 //!
 //! A lock is part of its version's row. Changing the lock and deleting the version are therefore two compare-and-swap
 //! operations on one register, and whichever is chosen second observes the first.
@@ -7,9 +7,11 @@
 //! missed the lock would accept a tombstone that the others reject, and the row could then be neither read nor settled
 //! until the lock expired.
 //!
-//! The time is the *earliest* clock among those promises, and the coordinator's own clock is not used. A retention period
-//! can thus end early only if every clock of a quorum is ahead. A clock that is behind only delays a deletion. Each replica
-//! reports its [due date](crate::date) as its clock.
+//! The time is the *earliest* clock among those promises, and the coordinator's own clock is not used. A retention
+//! period can thus end early only if every clock of a quorum is ahead. A clock that is behind only delays a deletion.
+//! Each replica reports its [due date](crate::date) as its clock.
+//!
+//! A version's *creation stamp* is the [stamp](Stamp) under which it was written.
 
 use serde::{Deserialize, Serialize};
 
@@ -86,8 +88,8 @@ impl Lock {
         !self.legal_hold && self.binding_retention(now_ms, bypass).is_none()
     }
 
-    /// Returns the lock after `change`, or `None` if the change is forbidden at `now_ms`. A retention period that has not
-    /// expired and is not bypassed must keep its mode, and cannot be shortened.
+    /// Returns the lock after `change`, or `None` if the change is forbidden at `now_ms`. A retention period that has
+    /// not expired and is not bypassed must keep its mode, and cannot be shortened.
     pub fn changed(self, change: LockChange, now_ms: u64) -> Option<Lock> {
         match change {
             LockChange::LegalHold(legal_hold) => Some(Lock { legal_hold, ..self }),

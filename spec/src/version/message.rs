@@ -1,4 +1,7 @@
-//! The requests that a coordinator sends about one key, and the replicas' responses.
+//! The requests that a coordinator sends about one [versioned key](super), and the replicas' responses.
+//!
+//! The key's *current row* holds a copy of its current version. A *stamped row* holds a version other than the null
+//! version.
 
 use alloc::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Object versioning and Object Lock on the [register](crate::register) protocol (claims V1 to V7).
+//! Object versioning and Object Lock on the [register](crate::register) protocol (model-checked as claims V1 to V7).
 //!
 //! Nodes run this protocol for every key of a bucket that has ever had versioning. [`attempts`] keeps the blocks of
 //! versions (V6), [`page`] lists across keys, and the [gate](crate::gate) orders changes of the versioning state (V7).
@@ -8,12 +8,13 @@
 //! All rows of a key are stored on the same replicas, and each is an ordinary register.
 //!
 //! - Each version has a *version row*. After its creation, the row changes only by consensus: activation, deletion, and
-//!   changes of the lock or the payload. The null version has one row, which a PUT replaces while versioning is suspended.
+//!   changes of the lock or the payload. The null version has one row, which a PUT replaces while versioning is
+//!   suspended.
 //! - The *current row* holds a copy of the current version. It orders PUTs, and conditions are evaluated on it.
 //!
-//! A version's *creation stamp* is the stamp of the attempt that wrote it. It determines the version's position and, except
-//! for the null version, its ID. A *legacy* version is a null version from before versioning was enabled. It is the oldest
-//! version, and is current as long as the key has no current row, so enabling versioning rewrites nothing.
+//! A version's *creation stamp* is the stamp of the attempt that wrote it. It determines the version's position and,
+//! except for the null version, its ID. A *legacy* version is a null version from before versioning was enabled. It is
+//! the oldest version, and is current as long as the key has no current row, so enabling versioning rewrites nothing.
 //!
 //! Version rows alone would not be enough, because reading the newest of several registers is not linearizable, and a
 //! condition needs one register on which to hold a ballot.
@@ -30,29 +31,30 @@
 //! | V4 | A listing of a [`Window`] of a key's versions is linearizable together with the operations of V1. |
 //! | V5 | A version whose lock was acknowledged is not deleted while the lock applies, even if one replica's clock is ahead. |
 //!
-//! **An unacknowledged attempt of an unconditional PUT can add a version**, at any later time and in the position of its
-//! stamp, even if another attempt of the same PUT was acknowledged. V3 does not cover such a version, but V2 does once it
-//! has been returned. A PUT of one round trip cannot avoid this. Suppose that replica A holds version X, B holds a newer
-//! version Y, and C is unreachable. Either A and C acknowledged X before Y was written, or X came later from a slow clock
-//! and was rejected by B and C. A reader cannot distinguish these cases, and must keep X.
+//! **An unacknowledged attempt of an unconditional PUT can add a version**, at any later time and in the position of
+//! its stamp, even if another attempt of the same PUT was acknowledged. V3 does not cover such a version, but V2 does
+//! once it has been returned. A PUT of one round trip cannot avoid this. Suppose that replica A holds version X, B
+//! holds a newer version Y, and C is unreachable. Either A and C acknowledged X before Y was written, or X came later
+//! from a slow clock and was rejected by B and C. A reader cannot distinguish these cases, and must keep X.
 //!
-//! A conditional PUT of the null version can take effect late in the same way, but only if its outcome is unknown and a PUT
-//! with versioning enabled has overtaken it.
+//! A conditional PUT of the null version can take effect late in the same way, but only if its outcome is unknown and a
+//! PUT with versioning enabled has overtaken it.
 //!
 //! # Replicas
 //!
 //! [`KeyRows::serve`] adds three rules to [`Cell::serve`](crate::register::Cell::serve).
 //!
-//! 1. **Both rows or neither.** When the current row accepts a version, the replica creates the version's row in the same
-//!    transaction, unless that row already holds something newer. If either register rejects a new version, nothing changes.
-//!    The row is created under the creation stamp, not under the current row's ballot, so it can never supersede a deletion
-//!    or a lock. Under a later ballot, the current row can accept the value alone, so it can always be settled. A pending
-//!    null version leaves its row unchanged until a `Write` of the same value activates it.
+//! 1. **Both rows or neither.** When the current row accepts a version, the replica creates the version's row in the
+//!    same transaction, unless that row already holds something newer. If either register rejects a new version,
+//!    nothing changes. The row is created under the creation stamp, not under the current row's ballot, so it can never
+//!    supersede a deletion or a lock. Under a later ballot, the current row can accept the value alone, so it can
+//!    always be settled. A pending null version leaves its row unchanged until a `Write` of the same value activates
+//!    it.
 //! 2. **Agreement.** Every response about the current row states whether that row [agrees](KeyRows::agrees) with the
-//!    replica's version rows. A deletion or a change affects only a version row, but its quorum intersects that of every
-//!    later reader. No other operation therefore needs to be atomic across two registers.
-//! 3. **Promises for a missing row or for the null version exceed the current row's ballot.** Such a promise rejects every
-//!    delayed PUT that is ordered before the current version.
+//!    replica's version rows. A deletion or a change affects only a version row, but its quorum intersects that of
+//!    every later reader. No other operation therefore needs to be atomic across two registers.
+//! 3. **Promises for a missing row or for the null version exceed the current row's ballot.** Such a promise rejects
+//!    every delayed PUT that is ordered before the current version.
 //!
 //! # Operations
 //!
@@ -70,9 +72,9 @@
 //! | [`Reconcile`](Command::Reconcile) | 1 | The same for the rows down to the newest live version. The window starts with 8 rows, and moves down and grows to 1,000 rows while it holds only tombstones. |
 //! | [`Retract`](Command::Retract) | 2 | Write a tombstone to the row of a rejected attempt if a quorum of promises reports that row as missing. |
 //!
-//! The row of a conditional PUT starts as pending because its proposal can lose, and the loser's row must not be mistaken
-//! for a version. Reconciliation activates a pending version if the current row has chosen it, and otherwise aborts it. The
-//! writer of an aborted version reports an unknown outcome.
+//! The row of a conditional PUT starts as pending because its proposal can lose, and the loser's row must not be
+//! mistaken for a version. Reconciliation activates a pending version if the current row has chosen it, and otherwise
+//! aborts it. The writer of an aborted version reports an unknown outcome.
 //!
 //! A retry of a conditional PUT under the same operation ID returns the version of the earlier request, as long as the
 //! current row still holds that request's value. Otherwise, its condition is evaluated again.
@@ -122,8 +124,9 @@
 //!
 //! - Each window is a separate snapshot, so the pages of a listing need not reflect the same instant.
 //! - Progress is not guaranteed. Concurrent writes can make reconciliation repeat until the deadline.
-//! - The caller chooses between `Put` and `PutNull`, and must not issue `PutNull` or `PutNullIf` in a bucket with Object Lock,
-//!   because they replace the null version regardless of its lock. The [gate](crate::gate) rejects stale coordinators.
+//! - The caller chooses between `Put` and `PutNull`, and must not issue `PutNull` or `PutNullIf` in a bucket with
+//!   Object Lock, because they replace the null version regardless of its lock. The [gate](crate::gate) rejects stale
+//!   coordinators.
 
 pub mod annotation;
 pub mod attempts;

@@ -1,7 +1,9 @@
-//! Listings across the keys of a versioned bucket (claims C11 and V4).
+//! Listings across the keys of a versioned bucket (model-checked as claims C11 and V4).
 //!
 //! Both listings take one round trip for keys that are consistent on a quorum. Any other key is read with an
 //! [`Operation`](super::Operation), which reconciles it.
+//!
+//! A key's *current row* holds a copy of its current version; see the [parent module](super).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -57,8 +59,8 @@ pub struct KeyListing<P> {
     pub listed: Option<Listed<P>>,
 }
 
-/// Merges the pages of a quorum up to the smallest bound, which it also returns. `first` is the key at which the scan started,
-/// and only its versions below `below` were requested.
+/// Merges the pages of a quorum up to the smallest bound, which it also returns. `first` is the key at which the scan
+/// started, and only its versions below `below` were requested.
 pub fn merge_versions<P: Value, R: Rules>(
     pages: Vec<VersionsPage<P>>,
     (first, below): (&[u8], Option<Stamp>),

@@ -3,9 +3,10 @@
 //! A window of a key is *consistent* on a quorum if its replicas hold the same rows under the same ballots, no row is
 //! pending, and every replica reports agreement. The current row and the null version's row belong to every window.
 //! Otherwise, the coordinator applies the repairs that [`plan`] returns and scans again. Every repair is an ordinary
-//! register operation, so reconciliation needs no lock, and can be repeated, run concurrently or abandoned at any point.
+//! register operation, so reconciliation needs no lock, and can be repeated, run concurrently or abandoned at any
+//! point.
 //!
-//! Version rows are repaired first, because they are the source of truth.
+//! The [parent module](super) defines the rows. Version rows are repaired first, because they are the source of truth.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
@@ -40,7 +41,7 @@ pub enum Repair<P> {
     Abort {
         /// The pending version.
         id: VersionId,
-        /// The newest ballot that is known to stand in the way.
+        /// The newest ballot that the abort is known to have to exceed.
         above: Stamp,
     },
     /// The current row refers to a proposed null version that has not reached its row. Settling that row above this
@@ -92,7 +93,10 @@ pub(super) fn plan_newest<P: Value, R: Rules>(snapshots: &[Snapshot<P>], window:
 impl<'a, P: Value> Comparison<'a, P> {
     fn new(snapshots: &'a [Snapshot<P>], window: Window) -> Self {
         let bound = snapshots.iter().filter_map(|snapshot| snapshot.bound).max();
-        let ids: BTreeSet<VersionId> = snapshots.iter().flat_map(|of| of.versions.keys().copied()).collect();
+        let ids: BTreeSet<VersionId> = snapshots
+            .iter()
+            .flat_map(|snapshot| snapshot.versions.keys().copied())
+            .collect();
         let examined = (ids.into_iter()).filter(|id| id.stamp().is_none_or(|stamp| window.covers(bound, stamp)));
         let rows = examined.map(|id| (id, merge(snapshots, |snapshot| snapshot.versions.get(&id))));
         Comparison {
@@ -104,7 +108,7 @@ impl<'a, P: Value> Comparison<'a, P> {
         }
     }
 
-    /// `is_top` states that no live version is known above the window.
+    /// Determines the repairs that the window needs. `is_top` is whether no live version is known above the window.
     fn plan<R: Rules>(&self, is_top: bool) -> Plan<P> {
         let repairs = self.row_repairs::<R>();
         if !repairs.is_empty() {
@@ -198,6 +202,8 @@ fn merge<'a, P>(
     row: impl Fn(&'a Snapshot<P>) -> Option<&'a Accepted<Version<P>>>,
 ) -> Merged<'a, P> {
     let newest = snapshots.iter().filter_map(&row).max_by_key(|row| row.ballot);
-    let is_unanimous = snapshots.iter().all(|of| ballot_of(row(of)) == ballot_of(newest));
+    let is_unanimous = snapshots
+        .iter()
+        .all(|snapshot| ballot_of(row(snapshot)) == ballot_of(newest));
     Merged { newest, is_unanimous }
 }

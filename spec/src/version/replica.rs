@@ -1,4 +1,7 @@
-//! The replica's side of the protocol: one pure rule on the rows of a key.
+//! The replica's side of the [versioning protocol](super): one pure rule on the rows of a key.
+//!
+//! The *current row* holds a copy of the current version, and a *legacy* version is one from before versioning was
+//! enabled.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -12,9 +15,10 @@ use crate::stamp::Stamp;
 
 /// The rows of one key on one replica.
 ///
-/// A scan also needs the rows of its window. For every request, it is enough to load the current row, the null version's row, the
-/// row of the version that the request addresses or carries, and the newest stamped row that holds a version. The row
-/// that the current row refers to need not be loaded: if it is not among these, the rows disagree in either case.
+/// A scan also needs the rows of its window. For every request, it is enough to load the current row, the null
+/// version's row, the row of the version that the request addresses or carries, and the newest stamped row that holds a
+/// version. The row that the current row refers to need not be loaded: if it is not among these, the rows disagree in
+/// either case.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyRows<P> {
     /// The current row.
@@ -44,10 +48,11 @@ impl<P> Default for KeyRows<P> {
 }
 
 impl<P: Value> KeyRows<P> {
-    /// Applies a request to the rows. `floor` is the partition's purge watermark, and `clock_ms` the replica's wall clock.
+    /// Applies a request to the rows. `floor` is the partition's purge watermark, and `clock_ms` the replica's wall
+    /// clock.
     ///
-    /// The caller first applies the checks that are common to all rows: epoch fencing, the bucket's gate and the limit on
-    /// clock skew ([`crate::peer::serve_row`]).
+    /// The caller first applies the checks that are common to all rows: epoch fencing, the bucket's [gate](crate::gate)
+    /// and the limit on clock skew ([`crate::peer::serve_row`]).
     pub fn serve<R: Rules>(&mut self, floor: Stamp, clock_ms: u64, request: &Request<P>) -> Served<P> {
         let mut transaction = Vec::new();
         let response = match request {
@@ -66,11 +71,12 @@ impl<P: Value> KeyRows<P> {
     }
 
     /// Whether the current row agrees with the version rows: it is an up-to-date copy of a version that is live on this
-    /// replica, and no row holds a newer version, whether live or pending. A tombstone agrees if no row holds a version.
+    /// replica, and no row holds a newer version, whether live or pending. A tombstone agrees if no row holds a
+    /// version.
     ///
-    /// A missing current row refers to the legacy version, if there is one, but only until the replica promises a ballot
-    /// for the current row. The holder of that promise may be about to write on the basis of what it was sent, and only a
-    /// higher ballot in the current row can stop it.
+    /// A missing current row refers to the legacy version, if there is one, but only until the replica promises a
+    /// ballot for the current row. The holder of that promise may be about to write on the basis of what it was sent,
+    /// and only a higher ballot in the current row can stop it.
     pub fn agrees<R: Rules>(&self) -> bool {
         let current = match &self.current.accepted {
             Some(current) => current.content.live(),
@@ -92,7 +98,7 @@ impl<P: Value> KeyRows<P> {
     }
 
     fn implicit_current<R: Rules>(&self) -> Option<&Version<P>> {
-        let is_unpromised = !self.current.is_outbid() || R::lacks(Flaw::LegacyVersionIgnoresPromise);
+        let is_unpromised = !self.current.has_open_promise() || R::lacks(Flaw::LegacyVersionIgnoresPromise);
         self.version(VersionId::Null)
             .filter(|null| is_unpromised && (null.is_legacy() || R::lacks(Flaw::NullVersionTakenForLegacy)))
     }
@@ -108,7 +114,7 @@ impl<P: Value> KeyRows<P> {
     /// The response to a scan, for a caller that has not loaded the stamped rows at or below `bound`. The rows that
     /// [`agrees`](Self::agrees) needs must be present even if they are outside the window.
     ///
-    /// A caller that cuts the window short must load at least one of its rows, and pass a bound below that row.
+    /// A caller that loads only part of the window must load at least one of its rows, and pass a bound below that row.
     pub fn snapshot<R: Rules>(&self, window: Window, bound: Option<Stamp>) -> Snapshot<P> {
         let is_covered = |id: &VersionId| id.stamp().is_some_and(|stamp| window.covers(bound, stamp));
         let newest_first = self.versions.keys().rev().copied();
@@ -147,8 +153,9 @@ impl<P: Value> KeyRows<P> {
         {
             let is_first_write = matches!(request, register::Request::Write(_));
             let row = self.create_row::<R>(floor, version, new.ballot, is_first_write);
-            // No PUT is acknowledged under a later ballot, so the replica can accept it and report disagreement. Otherwise,
-            // a new owner could not settle a current row before it had copied a version from below its floor.
+            // No PUT is acknowledged under a later ballot, so the replica can accept it and report disagreement.
+            // Otherwise, a new owner could not settle a current row before it had copied a version from below its
+            // floor.
             let is_settled = !is_first_write && new.ballot > version.stamp && !R::lacks(Flaw::SettleNeedsVersionRow);
             if row.reply != Reply::Accept && !is_settled && !R::lacks(Flaw::CurrentRowAcceptedAlone) {
                 return self.response(row.reply, false);
@@ -170,9 +177,9 @@ impl<P: Value> KeyRows<P> {
     /// Writes a proposed null version to its row, provided that the current row still holds the proposal. Otherwise, a
     /// listing may already have shown a newer version together with the previous null version.
     fn activate_null<R: Rules>(&self, floor: Stamp, op: OpId, version: &Version<P>) -> register::Served<Version<P>> {
-        let held = self.current.accepted.as_ref().filter(|held| held.op == op);
-        let is_held = version_in(held).is_some_and(|held| held.is_same(version));
-        if !is_held && !R::lacks(Flaw::NullActivatedAfterCurrentRowMoved) {
+        let proposal = self.current.accepted.as_ref().filter(|accepted| accepted.op == op);
+        let is_still_proposed = version_in(proposal).is_some_and(|proposed| proposed.is_same(version));
+        if !is_still_proposed && !R::lacks(Flaw::NullActivatedAfterCurrentRowMoved) {
             let seen = self.current.promised;
             return unchanged(Reply::Nack { seen });
         }
@@ -237,7 +244,7 @@ impl<P: Value> KeyRows<P> {
             register::Request::Accept(new)
                 if new.content == Content::Tombstone && R::lacks(Flaw::VersionDeletedWithoutConsensus) =>
             {
-                let overwrite = new.clone().under(new.ballot.max(cell.promised));
+                let overwrite = new.clone().with_ballot(new.ballot.max(cell.promised));
                 missing.serve::<R>(floor, &register::Request::Accept(overwrite))
             }
             register::Request::Read(_)
@@ -249,8 +256,8 @@ impl<P: Value> KeyRows<P> {
 
     /// The stamp that a promise for a version row must exceed.
     ///
-    /// A PUT that is ordered before the current version can still be in flight to other replicas, where it would create a
-    /// missing row or replace the null version. A promise above the current row's ballot rejects that PUT.
+    /// A PUT that is ordered before the current version can still be in flight to other replicas, where it would create
+    /// a missing row or replace the null version. A promise above the current row's ballot rejects that PUT.
     fn promise_bound<R: Rules>(&self, id: VersionId) -> Stamp {
         let is_bounded = match self.row(id) {
             None => !R::lacks(Flaw::MissingRowPromisedBelowCurrent),

@@ -1,4 +1,4 @@
-//! The rows of a key and the value that they hold.
+//! The rows of a [versioned key](super), and the value that they hold.
 
 use serde::{Deserialize, Serialize};
 
@@ -106,7 +106,7 @@ impl<P: Value> NewVersion<P> {
     }
 
     /// Builds the version that an attempt writes under `stamp`. Delete markers are never locked.
-    pub(super) fn at(&self, id: VersionId, stamp: Stamp, state: State) -> Version<P> {
+    pub(super) fn to_version(&self, id: VersionId, stamp: Stamp, state: State) -> Version<P> {
         let default = self.default_retention.map(|default| default.starting_at(stamp));
         let lock = match self.body {
             Body::Object(_) => Lock {
@@ -127,9 +127,10 @@ impl<P: Value> NewVersion<P> {
 }
 
 impl<P: Value> Version<P> {
-    /// The null version of an object that was written before versioning was enabled. It is older than all other versions.
+    /// The null version of an object that was written before versioning was enabled. It is older than all other
+    /// versions.
     pub fn legacy(payload: P) -> Self {
-        NewVersion::unlocked(Body::Object(payload)).at(VersionId::Null, Stamp::ZERO, State::Live)
+        NewVersion::unlocked(Body::Object(payload)).to_version(VersionId::Null, Stamp::ZERO, State::Live)
     }
 
     /// Whether the version was written before versioning was enabled.
@@ -142,8 +143,8 @@ impl<P: Value> Version<P> {
         self.state == State::Live
     }
 
-    /// Whether both values describe the same version, regardless of state and revision. Legacy versions share a stamp, so
-    /// their payloads are compared.
+    /// Whether both values describe the same version, regardless of state and revision. Legacy versions share a stamp,
+    /// so their payloads are compared.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         self.stamp == other.stamp && (!self.is_legacy() || self.head().body == other.head().body)
     }
@@ -176,7 +177,8 @@ impl<P: Value> Version<P> {
     }
 
     /// The value with which the version's row is created. Its ballot is the creation stamp if the version is live, and
-    /// the preceding stamp if it is pending, so the live value supersedes the pending one and every update supersedes both.
+    /// the preceding stamp if it is pending, so the live value supersedes the pending one and every update supersedes
+    /// both.
     pub(super) fn initial_row(&self) -> Accepted<Self> {
         Accepted {
             ballot: match self.state {

@@ -1,4 +1,6 @@
-//! Windows: the part of a key's versions that one scan examines.
+//! Windows: the part of a [key's versions](super) that one scan examines.
+//!
+//! A *stamped row* holds a version other than the null version, and is ordered by the stamp under which it was created.
 
 use alloc::vec::Vec;
 

@@ -1,4 +1,4 @@
-//! Feeds the target that the environment variable `TARGET` names.
+//! The libFuzzer entry point. It passes each input to the fuzz target that the environment variable `TARGET` names.
 
 #![no_main]
 
@@ -6,9 +6,9 @@ use std::sync::LazyLock;
 
 use trellis_verification::fuzz::Target;
 
-static CHOSEN: LazyLock<Target> = LazyLock::new(|| {
+static FUZZ_TARGET: LazyLock<Target> = LazyLock::new(|| {
     let name = std::env::var("TARGET").expect("TARGET names one of `trellis-fuzz --list`");
     Target::find(&name).expect("TARGET names one of `trellis-fuzz --list`")
 });
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| (CHOSEN.feed)(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| (FUZZ_TARGET.feed)(data));

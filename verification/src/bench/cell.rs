@@ -7,8 +7,8 @@ use bytes::{Bytes, BytesMut};
 use hyper::{Method, StatusCode};
 use tokio::task::JoinSet;
 
+use super::latencies::Latencies;
 use super::system::{RESPONSE_TIMEOUT, System, SystemError};
-use super::times::Latencies;
 use crate::clock::Clock;
 use crate::s3client::{Connection, Request};
 
@@ -23,11 +23,11 @@ const CHUNK_BYTES: usize = 4096;
 /// The size of a range read.
 const RANGE_BYTES: usize = 4096;
 /// The number of objects that are prepared for listing.
-const LISTED: u64 = 10_000;
+const LISTED_OBJECTS: u64 = 10_000;
 const PAGE_KEYS: &str = "1000";
 const FILLING_CLIENTS: u64 = 32;
-const PUT_TRIES: u32 = 100;
-const PUT_PAUSE: Duration = Duration::from_millis(250);
+const PUT_ATTEMPTS: u32 = 100;
+const PUT_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The number of background clients that read large objects while small reads are measured.
 const BACKGROUND_CLIENTS: u32 = 32;
 const BACKGROUND_BYTES: usize = 8 << 20;
@@ -66,29 +66,29 @@ pub struct Cell {
 #[derive(Clone, Debug)]
 pub struct Measurement {
     size: usize,
-    times: Latencies,
+    latencies: Latencies,
     elapsed: Duration,
     cpu_time_s: f64,
 }
 
 impl Cell {
     /// The objects that must exist beforehand, as prefix, size and count.
-    fn needs(self) -> Vec<(String, usize, u64)> {
-        let objects = |size: usize| (format!("{size}"), size, objects_of(size));
+    fn required_objects(self) -> Vec<(String, usize, u64)> {
+        let objects = |size: usize| (format!("{size}"), size, object_count(size));
         match self.operation {
             Operation::Put => Vec::new(),
             Operation::Get | Operation::GetRange | Operation::Mixed => vec![objects(self.size)],
             Operation::GetUnderLoad => vec![objects(self.size), objects(BACKGROUND_BYTES)],
-            Operation::List => vec![("listed".to_owned(), self.size, LISTED)],
+            Operation::List => vec![("listed".to_owned(), self.size, LISTED_OBJECTS)],
         }
     }
 
     /// Writes the objects that these cells read.
     pub async fn prepare(cells: &[Cell], system: &System) -> Result<(), SystemError> {
-        let mut needs: Vec<_> = cells.iter().flat_map(|cell| cell.needs()).collect();
-        needs.sort();
-        needs.dedup();
-        for (prefix, size, count) in needs {
+        let mut required: Vec<_> = cells.iter().flat_map(|cell| cell.required_objects()).collect();
+        required.sort();
+        required.dedup();
+        for (prefix, size, count) in required {
             fill(system, &prefix, size, count).await?;
         }
         Ok(())
@@ -97,11 +97,11 @@ impl Cell {
     /// Measures one system.
     pub async fn measure(self, system: &System) -> Result<Measurement, SystemError> {
         self.warm_up(system).await;
-        let (clock, used) = (Clock::start(), system.cpu_time_s()?);
-        let times = match self.operation {
+        let (clock, cpu_before_s) = (Clock::start(), system.cpu_time_s()?);
+        let latencies = match self.operation {
             Operation::GetUnderLoad => self.measure_under_load(system).await?,
             Operation::Put | Operation::Get | Operation::GetRange | Operation::Mixed | Operation::List => {
-                Latencies::of_all(self.spawn(system).join_all().await)
+                Latencies::merge(self.spawn(system).join_all().await)
             }
         };
         Ok(Measurement {
@@ -110,16 +110,20 @@ impl Cell {
                 Operation::List => 0,
                 Operation::Put | Operation::Get | Operation::Mixed | Operation::GetUnderLoad => self.size,
             },
-            times,
+            latencies,
             elapsed: clock.elapsed(),
-            cpu_time_s: system.cpu_time_s()? - used,
+            cpu_time_s: system.cpu_time_s()? - cpu_before_s,
         })
     }
 
     /// Flushes the previous store's writes, and loads the objects that will be read into the page cache.
     async fn warm_up(self, system: &System) {
         rustix::fs::sync();
-        for (prefix, _, count) in self.needs().into_iter().filter(|_| self.operation != Operation::List) {
+        for (prefix, _, count) in self
+            .required_objects()
+            .into_iter()
+            .filter(|_| self.operation != Operation::List)
+        {
             for node in 0..system.target.endpoints.len() {
                 let mut client = Client::new(system, node as u32, 0);
                 for number in 0..count {
@@ -132,13 +136,13 @@ impl Cell {
     fn spawn(self, system: &System) -> JoinSet<Latencies> {
         let mut clients = JoinSet::new();
         for client in 0..self.clients {
-            clients.spawn(work(system.clone(), client, self));
+            clients.spawn(run_client(system.clone(), client, self));
         }
         clients
     }
 
-    /// The measured clients run on a dedicated thread, so that they wait for the store and not for the background
-    /// clients.
+    /// Measures reads while background clients read large objects. The measured clients run on a dedicated thread, so
+    /// that they wait for the store and not for the background clients.
     async fn measure_under_load(self, system: &System) -> Result<Latencies, SystemError> {
         let background = Cell {
             operation: Operation::Get,
@@ -156,21 +160,21 @@ impl Cell {
             tokio::runtime::Builder::new_current_thread().enable_all().build()?,
         );
         let foreground = move || runtime.block_on(async { foreground.spawn(&system).join_all().await });
-        let times = tokio::task::spawn_blocking(foreground)
+        let latencies = tokio::task::spawn_blocking(foreground)
             .await
             .map_err(std::io::Error::other)?;
         background.join_all().await;
-        Ok(Latencies::of_all(times))
+        Ok(Latencies::merge(latencies))
     }
 }
 
 /// Stores `count` objects of this size, with numbered keys under `prefix`.
 pub(super) async fn fill(system: &System, prefix: &str, size: usize, count: u64) -> Result<(), SystemError> {
     let clients = FILLING_CLIENTS.min(count);
-    let mut filling = JoinSet::new();
+    let mut writers = JoinSet::new();
     for first in 0..clients {
         let (mut client, prefix) = (Client::new(system, first as u32, size), prefix.to_owned());
-        filling.spawn(async move {
+        writers.spawn(async move {
             let mut failed = 0;
             for number in (first..count).step_by(clients as usize) {
                 failed += u64::from(!client.put_with_retries(&format!("{prefix}/{number}")).await);
@@ -178,7 +182,7 @@ pub(super) async fn fill(system: &System, prefix: &str, size: usize, count: u64)
             failed
         });
     }
-    let failed = filling.join_all().await.into_iter().sum();
+    let failed = writers.join_all().await.into_iter().sum();
     if failed > 0 {
         let name = system.name.clone();
         return Err(SystemError::Unprepared { name, failed });
@@ -191,7 +195,8 @@ pub(super) async fn is_readable(system: &System, key: &str) -> bool {
     Client::new(system, 0, 0).get(key, None).await
 }
 
-fn objects_of(size: usize) -> u64 {
+/// The number of objects of this size that are prepared for reading.
+fn object_count(size: usize) -> u64 {
     (READ_BYTES / size.max(1) as u64).clamp(4, 256)
 }
 
@@ -202,30 +207,31 @@ struct Client {
     body: Bytes,
 }
 
-async fn work(system: System, number: u32, cell: Cell) -> Latencies {
+/// Repeats the cell's operation as the client with this number, until the cell's duration has elapsed.
+async fn run_client(system: System, number: u32, cell: Cell) -> Latencies {
     let writes = matches!(cell.operation, Operation::Put | Operation::Mixed);
     let mut client = Client::new(&system, number, if writes { cell.size } else { 0 });
-    let (mut times, clock, mut done) = (Latencies::default(), Clock::start(), 0);
+    let (mut latencies, clock, mut request_count) = (Latencies::default(), Clock::start(), 0);
     // The key after which the next listing page starts.
     let mut after = None;
     while clock.elapsed() < cell.duration {
-        let object = format!("{}/{}", cell.size, fastrand::u64(..objects_of(cell.size)));
-        let own = format!("{}/written/{number}/{}", cell.size, done % KEYS_PER_CLIENT);
-        let before = clock.elapsed();
-        let is_done = match cell.operation {
-            Operation::Put => client.put(&own).await,
-            Operation::Mixed if done % 10 >= 7 => client.put(&own).await,
-            Operation::Get | Operation::Mixed | Operation::GetUnderLoad => client.get(&object, None).await,
+        let read_key = format!("{}/{}", cell.size, fastrand::u64(..object_count(cell.size)));
+        let write_key = format!("{}/written/{number}/{}", cell.size, request_count % KEYS_PER_CLIENT);
+        let started_at = clock.elapsed();
+        let succeeded = match cell.operation {
+            Operation::Put => client.put(&write_key).await,
+            Operation::Mixed if request_count % 10 >= 7 => client.put(&write_key).await,
+            Operation::Get | Operation::Mixed | Operation::GetUnderLoad => client.get(&read_key, None).await,
             Operation::GetRange => {
-                let from = fastrand::usize(..cell.size.saturating_sub(RANGE_BYTES).max(1));
-                client.get(&object, Some(from)).await
+                let range_start = fastrand::usize(..cell.size.saturating_sub(RANGE_BYTES).max(1));
+                client.get(&read_key, Some(range_start)).await
             }
             Operation::List => client.list(&mut after).await,
         };
-        times.add(is_done.then(|| clock.elapsed() - before));
-        done += 1;
+        latencies.add(succeeded.then(|| clock.elapsed() - started_at));
+        request_count += 1;
     }
-    times
+    latencies
 }
 
 impl Client {
@@ -249,23 +255,24 @@ impl Client {
         self.send(&request, StatusCode::OK).await
     }
 
-    /// Retries, because a store that has just started may reject some requests.
+    /// Writes an object and returns whether that succeeded. It retries, because a store that has just started may
+    /// reject some requests.
     async fn put_with_retries(&mut self, key: &str) -> bool {
-        for _ in 0..PUT_TRIES {
+        for _ in 0..PUT_ATTEMPTS {
             if self.put(key).await {
                 return true;
             }
-            tokio::time::sleep(PUT_PAUSE).await;
+            tokio::time::sleep(PUT_RETRY_DELAY).await;
         }
         false
     }
 
-    async fn get(&mut self, key: &str, from: Option<usize>) -> bool {
+    async fn get(&mut self, key: &str, range_start: Option<usize>) -> bool {
         let request = Request::new(Method::GET, &self.system.target.bucket, key);
-        match from {
+        match range_start {
             None => self.send(&request, StatusCode::OK).await,
-            Some(from) => {
-                let range = format!("bytes={from}-{}", from + RANGE_BYTES - 1);
+            Some(range_start) => {
+                let range = format!("bytes={range_start}-{}", range_start + RANGE_BYTES - 1);
                 let request = request.with_header("range", range);
                 self.send(&request, StatusCode::PARTIAL_CONTENT).await
             }
@@ -294,60 +301,60 @@ impl Client {
         text.contains("<Key>")
     }
 
-    async fn send(&mut self, request: &Request, wanted: StatusCode) -> bool {
+    async fn send(&mut self, request: &Request, expected: StatusCode) -> bool {
         let credentials = self.system.credentials();
         let response = self
             .connection
             .exchange_unread(request, credentials, RESPONSE_TIMEOUT)
             .await;
-        response.is_ok_and(|reply| reply.status == wanted)
+        response.is_ok_and(|reply| reply.status == expected)
     }
 }
 
 /// Makes a body unique by overwriting a few bytes of each chunk.
 fn make_unique(body: &mut [u8]) {
     for chunk in body.chunks_mut(CHUNK_BYTES) {
-        let stamp = fastrand::u128(..).to_le_bytes();
-        let length = chunk.len().min(stamp.len());
-        chunk[..length].copy_from_slice(&stamp[..length]);
+        let nonce = fastrand::u128(..).to_le_bytes();
+        let length = chunk.len().min(nonce.len());
+        chunk[..length].copy_from_slice(&nonce[..length]);
     }
 }
 
 impl Measurement {
     /// The round with the median rate, and the failures of all rounds.
     pub(super) fn median(mut rounds: Vec<Measurement>) -> Measurement {
-        rounds.sort_by(|one, other| one.rate().total_cmp(&other.rate()));
+        rounds.sort_by(|a, b| a.rate().total_cmp(&b.rate()));
         let mut median = rounds.swap_remove(rounds.len() / 2);
-        median.times.failed += rounds.iter().map(Measurement::failed).sum::<u64>();
+        median.latencies.failed += rounds.iter().map(Measurement::failed).sum::<u64>();
         median
     }
 
     /// The throughput in operations per second.
     pub fn rate(&self) -> f64 {
-        self.times.count() as f64 / self.elapsed.as_secs_f64()
+        self.latencies.count() as f64 / self.elapsed.as_secs_f64()
     }
 
     /// The 99th percentile of the latency, in milliseconds.
     pub fn p99_ms(&self) -> f64 {
-        self.times.percentile_ms(99).unwrap_or(f64::NAN)
+        self.latencies.percentile_ms(99).unwrap_or(f64::NAN)
     }
 
     /// The number of failed operations.
     pub fn failed(&self) -> u64 {
-        self.times.failed
+        self.latencies.failed
     }
 
     /// The store's CPU time per operation, in milliseconds.
     pub fn cpu_ms(&self) -> f64 {
-        self.cpu_time_s * 1e3 / self.times.count() as f64
+        self.cpu_time_s * 1e3 / self.latencies.count() as f64
     }
 }
 
 impl fmt::Display for Measurement {
     /// The columns are operations/s, MB/s, median and p99 latency in ms, CPU ms per operation, and failures.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let failed = self.times.failed;
-        let Some(median) = self.times.percentile_ms(50) else {
+        let failed = self.latencies.failed;
+        let Some(median) = self.latencies.percentile_ms(50) else {
             return write!(f, "- | - | - | - | - | {failed}");
         };
         let rate = self.rate();

@@ -61,8 +61,8 @@ pub struct Compare {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
     /// The directory for the stores' data. The default is a temporary directory.
-    #[arg(long)]
-    folder: Option<PathBuf>,
+    #[arg(long = "folder")]
+    directory: Option<PathBuf>,
 }
 
 impl Compare {
@@ -70,7 +70,7 @@ impl Compare {
     #[expect(clippy::print_stdout, reason = "this is the command's output")]
     pub async fn run(&self) -> Result<(), Box<dyn Error>> {
         let temporary = tempfile::tempdir()?;
-        let folder = std::path::absolute(self.folder.as_deref().unwrap_or(temporary.path()))?;
+        let directory = std::path::absolute(self.directory.as_deref().unwrap_or(temporary.path()))?;
         let stores: Vec<(Store, PathBuf)> = Store::ALL
             .into_iter()
             .filter_map(|store| Some((store, self.binary(store)?)))
@@ -83,10 +83,10 @@ impl Compare {
         println!("| nodes | operation | clients | trellis |{names}");
         println!("|---|---|---|---|{}", "---|---|".repeat(stores.len()));
         for nodes in &self.nodes {
-            self.rows(&stores, &folder.join(format!("nodes-{nodes}")), *nodes)
+            self.print_rows(&stores, &directory.join(format!("nodes-{nodes}")), *nodes)
                 .await?;
         }
-        let disk = |file_mib| durable_mib_per_s(&folder, file_mib, Duration::from_secs(self.seconds));
+        let disk = |file_mib| durable_mib_per_s(&directory, file_mib, Duration::from_secs(self.seconds));
         let (small, large) = (disk(1)?, disk(64)?);
         println!(
             "\nThe raw disk sustains {small:.0} MiB/s of synced writes in 1 MiB files, and {large:.0} in 64 MiB files."
@@ -95,7 +95,12 @@ impl Compare {
     }
 
     #[expect(clippy::print_stdout, reason = "this is the command's output")]
-    async fn rows(&self, stores: &[(Store, PathBuf)], folder: &Path, nodes: u16) -> Result<(), Box<dyn Error>> {
+    async fn print_rows(
+        &self,
+        stores: &[(Store, PathBuf)],
+        directory: &Path,
+        nodes: u16,
+    ) -> Result<(), Box<dyn Error>> {
         let cells: Vec<(&str, Cell)> = ROWS
             .into_iter()
             .filter(|(name, ..)| name.contains(&self.only))
@@ -112,31 +117,39 @@ impl Compare {
                 )
             })
             .collect();
-        let cluster = Cluster::start(&self.launch(folder.join("trellis"), nodes)?).await?;
+        let cluster = Cluster::start(&self.launch(directory.join("trellis"), nodes)?).await?;
         let trellis = System::started("trellis", &cluster);
         trellis.create_bucket().await?;
         // In column order. `None` for a store that is not measured with this number of nodes.
         let mut peers: Vec<Option<Peer>> = Vec::new();
         for (store, binary) in stores {
             peers.push(match store.runs_with(nodes) {
-                true => Some(store.start(binary, &folder.join(store.name()), nodes).await?),
+                true => Some(store.start(binary, &directory.join(store.name()), nodes).await?),
                 false => None,
             });
         }
-        let only_cells: Vec<Cell> = cells.iter().map(|(_, cell)| *cell).collect();
+        let unnamed_cells: Vec<Cell> = cells.iter().map(|(_, cell)| *cell).collect();
         let others = peers.iter().flatten().map(|peer| &peer.system);
         let systems: Vec<&System> = std::iter::once(&trellis).chain(others).collect();
         for system in &systems {
-            Cell::prepare(&only_cells, system).await?;
+            Cell::prepare(&unnamed_cells, system).await?;
         }
         for (name, cell) in cells {
             let medians = self.medians(cell, &systems).await?;
-            let (own, mut others) = (&medians[0], medians[1..].iter());
-            let mut row = format!("| {nodes} | {name} | {} | {} |", cell.clients, shown(own));
+            let (trellis_median, mut others) = (&medians[0], medians[1..].iter());
+            let mut row = format!(
+                "| {nodes} | {name} | {} | {} |",
+                cell.clients,
+                format_cell(trellis_median)
+            );
             for peer in &peers {
                 row += &match peer.as_ref().and_then(|_| others.next()) {
                     None => " | |".to_owned(),
-                    Some(other) => format!(" {} | {:.2} |", shown(other), own.rate() / other.rate()),
+                    Some(other) => format!(
+                        " {} | {:.2} |",
+                        format_cell(other),
+                        trellis_median.rate() / other.rate()
+                    ),
                 };
             }
             println!("{row}");
@@ -147,29 +160,29 @@ impl Compare {
     /// The median round of each system. The systems take turns, so that a slow period of the machine affects all of
     /// them.
     async fn medians(&self, cell: Cell, systems: &[&System]) -> Result<Vec<Measurement>, SystemError> {
-        let mut all = vec![Vec::new(); systems.len()];
+        let mut rounds_by_system = vec![Vec::new(); systems.len()];
         for _ in 0..self.rounds {
-            for (system, rounds) in systems.iter().zip(&mut all) {
+            for (system, rounds) in systems.iter().zip(&mut rounds_by_system) {
                 rounds.push(cell.measure(system).await?);
             }
         }
-        Ok(all.into_iter().map(Measurement::median).collect())
+        Ok(rounds_by_system.into_iter().map(Measurement::median).collect())
     }
 
     fn binary(&self, store: Store) -> Option<PathBuf> {
-        let named = match store {
+        let explicit = match store {
             Store::Garage => &self.garage,
             Store::Minio => &self.minio,
             Store::SeaweedFs => &self.seaweedfs,
         };
-        named.clone().or_else(|| store.binary())
+        explicit.clone().or_else(|| store.binary())
     }
 
-    fn launch(&self, folder: PathBuf, nodes: u16) -> std::io::Result<Launch> {
-        std::fs::create_dir_all(&folder)?;
+    fn launch(&self, directory: PathBuf, nodes: u16) -> std::io::Result<Launch> {
+        std::fs::create_dir_all(&directory)?;
         Ok(Launch {
             binary: self.binary.clone(),
-            folder,
+            directory,
             nodes,
             shape: if nodes == 1 { Shape::Dev } else { Shape::Servers },
             trace: None,
@@ -178,13 +191,13 @@ impl Compare {
     }
 }
 
-fn shown(measured: &Measurement) -> String {
-    let rate = measured.rate();
+fn format_cell(measurement: &Measurement) -> String {
+    let rate = measurement.rate();
     let digits = if rate < 100.0 { 1 } else { 0 };
-    let failed = match measured.failed() {
+    let failed = match measurement.failed() {
         0 => String::new(),
         failed => format!(", {failed} failed"),
     };
-    let (p99, cpu) = (measured.p99_ms(), measured.cpu_ms());
+    let (p99, cpu) = (measurement.p99_ms(), measurement.cpu_ms());
     format!("{rate:.digits$} ({p99:.1}, {cpu:.2}{failed})")
 }

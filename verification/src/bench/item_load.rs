@@ -1,4 +1,6 @@
 //! The K2V clients of the benchmark. Any failed request ends the measurement.
+//!
+//! K2V is the key-value API (docs/use/k2v.md). An *item* is addressed by a partition key and a sort key.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -8,8 +10,8 @@ use futures_util::future::try_join_all;
 use hyper::StatusCode;
 use trellis_s3api::store::items::{ItemKey, ItemWrite, KeyRange};
 
+use super::latencies::Latencies;
 use super::system::{BUCKET, RESPONSE_TIMEOUT, System, cpu_time_s};
-use super::times::Latencies;
 use crate::clock::Clock;
 use crate::k2v::http;
 use crate::s3client::{Connection, Reply, Request};
@@ -26,14 +28,14 @@ const POLL_HEAD_START: Duration = Duration::from_millis(200);
 /// What each client does repeatedly.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Operation {
-    /// Inserts a new item without a token.
+    /// Inserts a new item without a causality token.
     Insert,
     /// Reads a random item.
     Read,
     /// Reads a page from a random position.
     Range,
-    /// Polls an item on one node and replaces its value through the next. The time runs from sending the write until the
-    /// poll returns.
+    /// Polls an item on one node and replaces its value through the next. The time runs from sending the write until
+    /// the poll returns.
     Poll,
 }
 
@@ -41,7 +43,7 @@ pub(super) enum Operation {
 pub(super) struct Measurement {
     operation: Operation,
     pub(super) rate: f64,
-    times: Latencies,
+    latencies: Latencies,
     /// CPU seconds of all nodes and of this process.
     cpu_seconds: [f64; 2],
 }
@@ -76,25 +78,25 @@ pub(super) async fn measure(
     duration: Duration,
 ) -> Result<Measurement, String> {
     let cpu_seconds = || {
-        let both = system
+        let seconds = system
             .cpu_time_s()
             .and_then(|nodes| Ok([nodes, cpu_time_s(&[std::process::id()])?]));
-        both.map_err(|error| format!("cannot read the CPU time of a process: {error}"))
+        seconds.map_err(|error| format!("cannot read the CPU time of a process: {error}"))
     };
     let (before, clock) = (cpu_seconds()?, Clock::start());
     let run = async |number| {
-        let (mut client, mut times) = (Client::new(system, number), Latencies::default());
+        let (mut client, mut latencies) = (Client::new(system, number), Latencies::default());
         while clock.elapsed() < duration {
-            times.add(Some(client.run(operation).await?));
+            latencies.add(Some(client.run(operation).await?));
         }
-        Ok::<_, String>(times)
+        Ok::<_, String>(latencies)
     };
-    let times = Latencies::of_all(try_join_all((0..clients).map(run)).await?);
+    let latencies = Latencies::merge(try_join_all((0..clients).map(run)).await?);
     let (elapsed, after) = (clock.elapsed(), cpu_seconds()?);
     Ok(Measurement {
         operation,
-        rate: times.count() as f64 / elapsed.as_secs_f64(),
-        times,
+        rate: latencies.count() as f64 / elapsed.as_secs_f64(),
+        latencies,
         cpu_seconds: [0, 1].map(|index| after[index] - before[index]),
     })
 }
@@ -114,7 +116,7 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Returns the latency.
+    /// Performs one operation, and returns its latency.
     async fn run(&mut self, operation: Operation) -> Result<Duration, String> {
         let clock = Clock::start();
         match operation {
@@ -143,12 +145,12 @@ impl<'a> Client<'a> {
         let write = async {
             // The random part keeps the clients from writing in lockstep.
             tokio::time::sleep(POLL_HEAD_START.mul_f64(1.0 + fastrand::f64())).await;
-            let sent = clock.elapsed();
-            writer.write(&[insert(key, Some(token))]).await.map(|()| sent)
+            let sent_at = clock.elapsed();
+            writer.write(&[insert(key, Some(token))]).await.map(|()| sent_at)
         };
-        let (returned, sent) = tokio::try_join!(poll, write)?;
-        let early = || format!("{}: a poll returned before its item changed", self.system.name);
-        returned.checked_sub(sent).ok_or_else(early)
+        let (returned_at, sent_at) = tokio::try_join!(poll, write)?;
+        let returned_early = || format!("{}: a poll returned before its item changed", self.system.name);
+        returned_at.checked_sub(sent_at).ok_or_else(returned_early)
     }
 
     fn new_key(&self, prefix: &str) -> ItemKey {
@@ -217,10 +219,10 @@ impl Display for Operation {
 /// The cells for the rate, the latencies and the CPU times. Polls mostly wait, so they have only latencies.
 impl Display for Measurement {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let [median, p99] = [50, 99].map(|percent| self.times.percentile_ms(percent).unwrap_or(f64::NAN));
+        let [median, p99] = [50, 99].map(|percent| self.latencies.percentile_ms(percent).unwrap_or(f64::NAN));
         let [server, client] = self
             .cpu_seconds
-            .map(|seconds| 1e3 * seconds / self.times.count() as f64);
+            .map(|seconds| 1e3 * seconds / self.latencies.count() as f64);
         match self.operation {
             Operation::Poll => write!(f, "| {median:.2} | {p99:.2} | |"),
             Operation::Insert | Operation::Read | Operation::Range => {

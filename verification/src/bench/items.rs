@@ -1,4 +1,4 @@
-//! The K2V API of `trellis` compared with that of Garage.
+//! Compares the K2V key-value API of `trellis` (docs/use/k2v.md) with that of Garage.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -37,8 +37,8 @@ pub struct CompareItems {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
     /// The directory for the stores' data. The default is a temporary directory.
-    #[arg(long)]
-    folder: Option<PathBuf>,
+    #[arg(long = "folder")]
+    directory: Option<PathBuf>,
 }
 
 /// Both stores. Dropping them kills their processes.
@@ -53,7 +53,7 @@ impl CompareItems {
     /// Measures both stores, and prints each row as soon as it is complete.
     #[expect(clippy::print_stdout, reason = "the table is the command's output")]
     pub async fn run(&self) -> Result<(), Box<dyn Error>> {
-        let parent = std::path::absolute(self.folder.clone().unwrap_or_else(std::env::temp_dir))?;
+        let parent = std::path::absolute(self.directory.clone().unwrap_or_else(std::env::temp_dir))?;
         std::fs::create_dir_all(&parent)?;
         let directory = tempfile::tempdir_in(parent)?;
         println!(
@@ -85,7 +85,7 @@ impl CompareItems {
     async fn start(&self, directory: &Path, nodes: u16, links: Wiring) -> Result<Stores, Box<dyn Error>> {
         let launch = Launch {
             binary: self.binary.clone(),
-            folder: directory.join("trellis"),
+            directory: directory.join("trellis"),
             nodes,
             shape: if nodes == 1 { Shape::Dev } else { Shape::Servers },
             trace: None,
@@ -94,14 +94,14 @@ impl CompareItems {
                 ..Harness::default()
             },
         };
-        std::fs::create_dir_all(&launch.folder)?;
+        std::fs::create_dir_all(&launch.directory)?;
         let cluster = Cluster::start_with_k2v(&launch).await?;
         let trellis = System::started("trellis", &cluster);
         trellis.create_bucket().await?;
         let (garage, endpoints) = start_garage_for_k2v(&self.garage, &directory.join("garage"), nodes, links).await?;
         let systems = [
-            trellis.at(cluster.k2v_endpoints().to_vec()),
-            garage.system.clone().at(endpoints),
+            trellis.with_endpoints(cluster.k2v_endpoints().to_vec()),
+            garage.system.clone().with_endpoints(endpoints),
         ];
         for system in &systems {
             item_load::prepare(system).await?;
@@ -113,7 +113,8 @@ impl CompareItems {
         })
     }
 
-    /// The stores take turns, so that a slow period of the machine affects both.
+    /// Measures one operation on both stores, and prints a row for each. The stores alternate, so that a slow period of
+    /// the machine affects both.
     #[expect(clippy::print_stdout, reason = "the table is the command's output")]
     async fn compare(
         &self,
@@ -142,8 +143,8 @@ impl Stores {
         let nodes = 0..self.cluster.len();
         for from in nodes.clone() {
             for to in nodes.clone().filter(|to| *to != from) {
-                self.cluster.set_flow(from, to, Flow::Late(delay));
-                self.garage.set_flow(from, to, Flow::Late(delay));
+                self.cluster.set_flow(from, to, Flow::Delayed(delay));
+                self.garage.set_flow(from, to, Flow::Delayed(delay));
             }
         }
     }

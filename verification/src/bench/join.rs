@@ -3,6 +3,9 @@
 //!
 //! The files that the second node copied are then rewritten on the same disk, one by one with fdatasync, which gives an
 //! upper bound for the speed of a migration.
+//!
+//! A node joins by receiving a *role* (a zone and a capacity) in the *layout*, the table that assigns data to nodes
+//! (docs/design/layouts.md).
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -15,11 +18,11 @@ use crate::cluster::{Cluster, ClusterError, Harness, Launch, Shape};
 use crate::workload::operator::Operator;
 
 /// The number of nodes that initially hold all data, which is also the replication factor.
-const FIRST_NODES: u16 = 3;
-const UNDER_LOAD: u16 = 4;
-const IDLE: u16 = 5;
+const INITIAL_NODES: u16 = 3;
+const NODE_JOINING_UNDER_LOAD: u16 = 4;
+const NODE_JOINING_IDLE: u16 = 5;
 /// The timeout for each migration.
-const MOVED_WITHIN: Duration = Duration::from_secs(3600);
+const MIGRATION_TIMEOUT: Duration = Duration::from_secs(3600);
 const MIB: f64 = 1_048_576.0;
 
 /// The options of the migration benchmark.
@@ -44,8 +47,8 @@ pub struct Join {
     #[arg(long, default_value_t = 10)]
     seconds: u64,
     /// The directory for the nodes' data. The default is a temporary directory.
-    #[arg(long)]
-    folder: Option<PathBuf>,
+    #[arg(long = "folder")]
+    directory: Option<PathBuf>,
 }
 
 /// Why the benchmark failed.
@@ -62,14 +65,14 @@ pub enum JoinError {
     Layout,
     /// A migration did not finish in time.
     #[error("{0}")]
-    Unsettled(String),
+    MigrationTimeout(String),
     /// Objects could not be stored, or were read back with other content.
-    #[error("{count} objects {what}")]
+    #[error("{count} objects {problem}")]
     Objects {
         /// The number of objects.
         count: u64,
         /// The problem.
-        what: &'static str,
+        problem: &'static str,
     },
     /// The files of a node cannot be read or rewritten.
     #[error("copying the files of a node: {0}")]
@@ -81,52 +84,60 @@ impl Join {
     #[expect(clippy::print_stdout, reason = "this is the command's output")]
     pub async fn run(&self) -> Result<(), JoinError> {
         let temporary = tempfile::tempdir()?;
-        let folder = std::path::absolute(self.folder.as_deref().unwrap_or(temporary.path()))?.join("joined");
-        std::fs::create_dir_all(&folder)?;
-        let cluster = Cluster::start(&self.launch(&folder)).await?;
-        let operator = Operator::of(&self.binary, &folder, IDLE);
-        operator.remove_roles_from(UNDER_LOAD).await.ok_or(JoinError::Layout)?;
+        let directory = std::path::absolute(self.directory.as_deref().unwrap_or(temporary.path()))?.join("joined");
+        std::fs::create_dir_all(&directory)?;
+        let cluster = Cluster::start(&self.launch(&directory)).await?;
+        let operator = Operator::manual(&self.binary, &directory, NODE_JOINING_IDLE);
+        operator
+            .remove_roles_from(NODE_JOINING_UNDER_LOAD)
+            .await
+            .ok_or(JoinError::Layout)?;
         wait_until_settled(&operator).await?;
 
-        let system = System::started("trellis", &cluster).through_first(usize::from(FIRST_NODES));
+        let system = System::started("trellis", &cluster).through_first(usize::from(INITIAL_NODES));
         system.create_bucket().await?;
-        let (load, mut written) = (self.load(), AcknowledgedSeeds::new());
+        let (load, mut acknowledged) = (self.load(), AcknowledgedSeeds::new());
         expect_none(load.prepare(&system).await, "could not be stored")?;
         println!("| operation | per s | median ms | p99 ms | max ms | failed or wrong |");
         println!("|---|---|---|---|---|---|");
         let before = tokio::time::sleep(Duration::from_secs(self.seconds));
-        let (before, ()) = load.until(&system, &mut written, before).await;
+        let (before, ()) = load.run_until(&system, &mut acknowledged, before).await;
         print!("{}", before.rows("before"));
-        let (during, taken) = load.until(&system, &mut written, join(&operator, UNDER_LOAD)).await;
+        let (during, elapsed) = load
+            .run_until(&system, &mut acknowledged, join(&operator, NODE_JOINING_UNDER_LOAD))
+            .await;
         print!("{}", during.rows("during"));
         println!(
             "\nall synced {:.1} s after the layout was applied",
-            taken?.as_secs_f64()
+            elapsed?.as_secs_f64()
         );
-        expect_none(load.verify(&system, &written).await, "differ from the stored data")?;
+        expect_none(load.verify(&system, &acknowledged).await, "differ from the stored data")?;
         println!(
             "all {} objects and all concurrent writes match the acknowledged data",
             self.objects
         );
 
-        let taken = join(&operator, IDLE).await?.as_secs_f64();
-        let blocks = folder.join(format!("node-{IDLE}")).join("blocks");
-        let (bytes, again) = rewrite_files(&blocks, &folder.join("again"))?;
-        let (moved, copied) = (bytes as f64 / MIB / taken, bytes as f64 / MIB / again.as_secs_f64());
+        let migration_s = join(&operator, NODE_JOINING_IDLE).await?.as_secs_f64();
+        let blocks = directory.join(format!("node-{NODE_JOINING_IDLE}")).join("blocks");
+        let (bytes, rewrite_time) = rewrite_files(&blocks, &directory.join("again"))?;
+        let (migration_rate, rewrite_rate) = (
+            bytes as f64 / MIB / migration_s,
+            bytes as f64 / MIB / rewrite_time.as_secs_f64(),
+        );
         println!(
-            "without clients: {:.0} MiB in {taken:.1} s, {moved:.0} MiB/s; rewriting the same files, each with \
-             fdatasync: {copied:.0} MiB/s; the migration reached {:.0} % of that",
+            "without clients: {:.0} MiB in {migration_s:.1} s, {migration_rate:.0} MiB/s; rewriting the same \
+             files, each with fdatasync: {rewrite_rate:.0} MiB/s; the migration reached {:.0} % of that",
             bytes as f64 / MIB,
-            100.0 * moved / copied
+            100.0 * migration_rate / rewrite_rate
         );
         Ok(())
     }
 
-    fn launch(&self, folder: &Path) -> Launch {
+    fn launch(&self, directory: &Path) -> Launch {
         Launch {
             binary: self.binary.clone(),
-            folder: folder.to_owned(),
-            nodes: IDLE,
+            directory: directory.to_owned(),
+            nodes: NODE_JOINING_IDLE,
             shape: Shape::Servers,
             trace: None,
             harness: Harness::default(),
@@ -152,16 +163,16 @@ async fn join(operator: &Operator, node: u16) -> Result<Duration, JoinError> {
 }
 
 async fn wait_until_settled(operator: &Operator) -> Result<(), JoinError> {
-    match operator.wait_until_settled(MOVED_WITHIN).await {
-        Some(moving) => Err(JoinError::Unsettled(moving)),
+    match operator.wait_until_settled(MIGRATION_TIMEOUT).await {
+        Some(state) => Err(JoinError::MigrationTimeout(state)),
         None => Ok(()),
     }
 }
 
-fn expect_none(count: u64, what: &'static str) -> Result<(), JoinError> {
+fn expect_none(count: u64, problem: &'static str) -> Result<(), JoinError> {
     match count {
         0 => Ok(()),
-        count => Err(JoinError::Objects { count, what }),
+        count => Err(JoinError::Objects { count, problem }),
     }
 }
 
@@ -169,19 +180,19 @@ fn expect_none(count: u64, what: &'static str) -> Result<(), JoinError> {
 /// time.
 fn rewrite_files(from: &Path, to: &Path) -> io::Result<(u64, Duration)> {
     std::fs::create_dir(to)?;
-    let (clock, mut bytes, mut folders, mut number) = (Clock::start(), 0, vec![from.to_owned()], 0);
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder)? {
+    let (clock, mut bytes, mut directories, mut number) = (Clock::start(), 0, vec![from.to_owned()], 0);
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(directory)? {
             let path = entry?.path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
                 continue;
             }
-            let read = std::fs::read(path)?;
+            let content = std::fs::read(path)?;
             let mut file = std::fs::File::create(to.join(number.to_string()))?;
-            file.write_all(&read)?;
+            file.write_all(&content)?;
             file.sync_data()?;
-            (bytes, number) = (bytes + read.len() as u64, number + 1);
+            (bytes, number) = (bytes + content.len() as u64, number + 1);
         }
     }
     Ok((bytes, clock.elapsed()))

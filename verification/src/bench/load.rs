@@ -9,8 +9,8 @@ use fastrand::Rng;
 use hyper::{Method, StatusCode};
 use tokio::task::JoinSet;
 
+use super::latencies::Latencies;
 use super::system::{RESPONSE_TIMEOUT, System};
-use super::times::Latencies;
 use crate::clock::Clock;
 use crate::s3client::{Connection, Reply, Request};
 
@@ -48,28 +48,33 @@ struct Client {
 impl Load {
     /// Writes every object that will be read, and returns the number of failed writes.
     pub(super) async fn prepare(self, system: &System) -> u64 {
-        self.each_object(system, async |client, number| client.put(&object(number), number).await)
-            .await
+        self.for_each_object(system, async |client, number| {
+            client.put(&object_key(number), number).await
+        })
+        .await
     }
 
-    /// Reads every object, including those in `written`, and returns how many differ from their last acknowledged body.
-    pub(super) async fn verify(self, system: &System, written: &AcknowledgedSeeds) -> u64 {
-        let wrong = self.each_object(system, async |client, number| client.get(&object(number), number).await);
-        let (mut wrong, mut client) = (wrong.await, self.client(system, 0));
-        for (key, seed) in written {
+    /// Reads every object, including those in `acknowledged`, and returns how many differ from their last acknowledged
+    /// body.
+    pub(super) async fn verify(self, system: &System, acknowledged: &AcknowledgedSeeds) -> u64 {
+        let mismatches = self.for_each_object(system, async |client, number| {
+            client.get(&object_key(number), number).await
+        });
+        let (mut mismatches, mut client) = (mismatches.await, self.client(system, 0));
+        for (key, seed) in acknowledged {
             if let Some(seed) = seed {
-                wrong += u64::from(!client.get(key, *seed).await);
+                mismatches += u64::from(!client.get(key, *seed).await);
             }
         }
-        wrong
+        mismatches
     }
 
-    /// Runs the clients until `done` completes.
-    pub(super) async fn until<T>(
+    /// Runs the clients until `work` completes.
+    pub(super) async fn run_until<T>(
         self,
         system: &System,
-        written: &mut AcknowledgedSeeds,
-        done: impl Future<Output = T>,
+        acknowledged: &mut AcknowledgedSeeds,
+        work: impl Future<Output = T>,
     ) -> (LoadReport, T) {
         let (clock, is_stopped) = (Clock::start(), Arc::new(AtomicBool::new(false)));
         let (mut readers, mut writers) = (JoinSet::new(), JoinSet::new());
@@ -79,27 +84,27 @@ impl Load {
         for number in 0..self.writers {
             writers.spawn(write(self.client(system, number), number, is_stopped.clone()));
         }
-        let done = done.await;
+        let work = work.await;
         is_stopped.store(true, Ordering::Relaxed);
-        let reads = Latencies::of_all(readers.join_all().await);
-        let (writes, wrote): (Vec<Latencies>, Vec<AcknowledgedSeeds>) = writers.join_all().await.into_iter().unzip();
-        written.extend(wrote.into_iter().flatten());
-        let (writes, seconds) = (Latencies::of_all(writes), clock.elapsed().as_secs_f64());
-        (LoadReport { reads, writes, seconds }, done)
+        let reads = Latencies::merge(readers.join_all().await);
+        let (writes, seeds): (Vec<Latencies>, Vec<AcknowledgedSeeds>) = writers.join_all().await.into_iter().unzip();
+        acknowledged.extend(seeds.into_iter().flatten());
+        let (writes, seconds) = (Latencies::merge(writes), clock.elapsed().as_secs_f64());
+        (LoadReport { reads, writes, seconds }, work)
     }
 
     /// Runs `work` once for every object, spread over all clients, and returns the number of failures.
-    async fn each_object(self, system: &System, work: impl AsyncFn(&mut Client, u64) -> bool) -> u64 {
+    async fn for_each_object(self, system: &System, work: impl AsyncFn(&mut Client, u64) -> bool) -> u64 {
         let clients = self.readers + self.writers;
         let work = &work;
-        let shares = (0..clients).map(|first| async move {
+        let workers = (0..clients).map(|first| async move {
             let (mut client, mut failed) = (self.client(system, first), 0);
             for number in (u64::from(first)..self.objects).step_by(clients as usize) {
                 failed += u64::from(!work(&mut client, number).await);
             }
             failed
         });
-        futures_util::future::join_all(shares).await.into_iter().sum()
+        futures_util::future::join_all(workers).await.into_iter().sum()
     }
 
     fn client(self, system: &System, number: u32) -> Client {
@@ -112,25 +117,25 @@ impl Load {
 }
 
 async fn read(mut client: Client, objects: u64, is_stopped: Arc<AtomicBool>) -> Latencies {
-    let (mut times, clock) = (Latencies::default(), Clock::start());
+    let (mut latencies, clock) = (Latencies::default(), Clock::start());
     while !is_stopped.load(Ordering::Relaxed) {
-        let (number, before) = (fastrand::u64(..objects), clock.elapsed());
-        let is_right = client.get(&object(number), number).await;
-        times.add(is_right.then(|| clock.elapsed() - before));
+        let (number, started_at) = (fastrand::u64(..objects), clock.elapsed());
+        let is_correct = client.get(&object_key(number), number).await;
+        latencies.add(is_correct.then(|| clock.elapsed() - started_at));
     }
-    times
+    latencies
 }
 
 async fn write(mut client: Client, writer: u32, is_stopped: Arc<AtomicBool>) -> (Latencies, AcknowledgedSeeds) {
-    let (mut times, mut written, clock) = (Latencies::default(), AcknowledgedSeeds::new(), Clock::start());
+    let (mut latencies, mut acknowledged, clock) = (Latencies::default(), AcknowledgedSeeds::new(), Clock::start());
     while !is_stopped.load(Ordering::Relaxed) {
         let key = format!("written/{writer}/{}", fastrand::u64(..KEYS_PER_WRITER));
-        let (seed, before) = (fastrand::u64(..), clock.elapsed());
+        let (seed, started_at) = (fastrand::u64(..), clock.elapsed());
         let is_stored = client.put(&key, seed).await;
-        times.add(is_stored.then(|| clock.elapsed() - before));
-        written.insert(key, is_stored.then_some(seed));
+        latencies.add(is_stored.then(|| clock.elapsed() - started_at));
+        acknowledged.insert(key, is_stored.then_some(seed));
     }
-    (times, written)
+    (latencies, acknowledged)
 }
 
 impl Client {
@@ -154,7 +159,7 @@ impl Client {
     }
 }
 
-fn object(number: u64) -> String {
+fn object_key(number: u64) -> String {
     format!("objects/{number}")
 }
 
@@ -168,13 +173,13 @@ pub(super) fn body(seed: u64, size: usize) -> Vec<u8> {
 impl LoadReport {
     /// Table rows with operations/s, the median, p99 and maximum latency in ms, and the number of failed or wrong
     /// responses.
-    pub(super) fn rows(&self, when: &str) -> String {
-        let row = |(name, times): (&str, &Latencies)| {
-            let rate = times.count() as f64 / self.seconds;
-            let at = |percent| times.percentile_ms(percent).unwrap_or(f64::NAN);
-            let (median, p99, longest) = (at(50), at(99), at(100));
-            let failed = times.failed;
-            format!("| {name} {when} | {rate:.0} | {median:.1} | {p99:.1} | {longest:.0} | {failed} |\n")
+    pub(super) fn rows(&self, phase: &str) -> String {
+        let row = |(name, latencies): (&str, &Latencies)| {
+            let rate = latencies.count() as f64 / self.seconds;
+            let percentile = |percent| latencies.percentile_ms(percent).unwrap_or(f64::NAN);
+            let (median, p99, longest) = (percentile(50), percentile(99), percentile(100));
+            let failed = latencies.failed;
+            format!("| {name} {phase} | {rate:.0} | {median:.1} | {p99:.1} | {longest:.0} | {failed} |\n")
         };
         [("GET", &self.reads), ("PUT", &self.writes)].map(row).concat()
     }

@@ -10,12 +10,12 @@ mod disk;
 mod item_load;
 mod items;
 mod join;
+mod latencies;
 mod load;
 mod peers;
 mod restart;
 mod spread;
 mod system;
-mod times;
 
 pub use cell::{Cell, Measurement, Operation};
 pub use compare::Compare;

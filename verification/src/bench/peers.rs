@@ -1,4 +1,6 @@
 //! Starts other object stores on this machine, with their default settings, for comparison with `trellis`.
+//!
+//! In this module, a *peer* is such a store, not another Trellis node.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,10 +16,10 @@ use crate::cluster::{ClusterError, Flow, Links, Member, Wiring, free_ports};
 use crate::s3client::{Credentials, Endpoint, Request};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-const READY_POLL: Duration = Duration::from_millis(200);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of ports that are reserved for each node. The first is for S3.
-const PORTS: u16 = 8;
+const PORTS_PER_NODE: u16 = 8;
 const ACCESS_KEY: &str = "benchkey";
 const SECRET_KEY: &str = "benchsecret";
 
@@ -92,7 +94,7 @@ impl Store {
             Store::SeaweedFs => "weed",
         };
         let path = std::env::var_os("PATH")?;
-        let mut files = std::env::split_paths(&path).map(|folder| folder.join(name));
+        let mut files = std::env::split_paths(&path).map(|directory| directory.join(name));
         files.find(|file| file.is_file())
     }
 
@@ -102,17 +104,17 @@ impl Store {
     }
 
     /// Starts the store in a new directory, and waits until it accepts writes.
-    pub async fn start(self, binary: &Path, folder: &Path, nodes: u16) -> Result<Peer, PeerError> {
-        std::fs::create_dir_all(folder)?;
+    pub async fn start(self, binary: &Path, directory: &Path, nodes: u16) -> Result<Peer, PeerError> {
+        std::fs::create_dir_all(directory)?;
         let peer = match self {
-            Store::Garage => Garage::new(binary, folder, nodes)?.start(Wiring::Direct).await?,
-            Store::Minio => minio(binary, folder)?,
-            Store::SeaweedFs => seaweedfs(binary, folder)?,
+            Store::Garage => Garage::new(binary, directory, nodes)?.start(Wiring::Direct).await?,
+            Store::Minio => start_minio(binary, directory)?,
+            Store::SeaweedFs => start_seaweedfs(binary, directory)?,
         };
-        self.until_ready(peer).await
+        self.wait_until_ready(peer).await
     }
 
-    async fn until_ready(self, mut peer: Peer) -> Result<Peer, PeerError> {
+    async fn wait_until_ready(self, mut peer: Peer) -> Result<Peer, PeerError> {
         let clock = Clock::start();
         while !accepts_writes(&peer.system).await {
             peer.members_mut().try_for_each(Member::check_alive)?;
@@ -120,7 +122,7 @@ impl Store {
                 let log = peer.members_mut().map(|member| member.log_tail()).collect();
                 return Err(PeerError::NotReady { name: self.name(), log });
             }
-            tokio::time::sleep(READY_POLL).await;
+            tokio::time::sleep(READY_POLL_INTERVAL).await;
         }
         Ok(peer)
     }
@@ -130,7 +132,7 @@ impl Peer {
     fn new(store: Store, members: Vec<Member>, endpoints: Vec<Endpoint>, credentials: Credentials) -> Self {
         let processes = members.iter().filter_map(Member::process_id).collect();
         Peer {
-            system: System::peer(store.name(), endpoints, credentials, processes),
+            system: System::other_store(store.name(), endpoints, credentials, processes),
             members,
             links: None,
         }
@@ -163,7 +165,7 @@ fn endpoint(port: u16) -> Endpoint {
     Endpoint(format!("127.0.0.1:{port}"))
 }
 
-fn own_credentials() -> Credentials {
+fn fixed_credentials() -> Credentials {
     Credentials {
         access_key_id: ACCESS_KEY.to_owned(),
         secret_access_key: SECRET_KEY.to_owned(),
@@ -171,9 +173,15 @@ fn own_credentials() -> Credentials {
     }
 }
 
-fn start(store: Store, binary: &Path, folder: &Path, arguments: &[String], port: u16) -> Result<Member, PeerError> {
+fn start_process(
+    store: Store,
+    binary: &Path,
+    directory: &Path,
+    arguments: &[String],
+    port: u16,
+) -> Result<Member, PeerError> {
     let arguments = arguments.iter().map(Into::into).collect();
-    let (log, endpoints) = (folder.join("log"), vec![endpoint(port)]);
+    let (log, endpoints) = (directory.join("log"), vec![endpoint(port)]);
     let mut member = Member::new(store.name(), binary.to_owned(), arguments, log, endpoints);
     let variables = [
         ("MINIO_ROOT_USER", ACCESS_KEY),
@@ -191,23 +199,23 @@ fn start(store: Store, binary: &Path, folder: &Path, arguments: &[String], port:
     Ok(member)
 }
 
-fn minio(binary: &Path, folder: &Path) -> Result<Peer, PeerError> {
+fn start_minio(binary: &Path, directory: &Path) -> Result<Peer, PeerError> {
     let port = free_ports(1)?;
-    let data = folder.join("data").display().to_string();
+    let data = directory.join("data").display().to_string();
     let arguments = ["server".to_owned(), data, "--address".to_owned(), endpoint(port).0];
-    let member = start(Store::Minio, binary, folder, &arguments, port)?;
+    let member = start_process(Store::Minio, binary, directory, &arguments, port)?;
     Ok(Peer::new(
         Store::Minio,
         vec![member],
         vec![endpoint(port)],
-        own_credentials(),
+        fixed_credentials(),
     ))
 }
 
-fn seaweedfs(binary: &Path, folder: &Path) -> Result<Peer, PeerError> {
-    let (port, data) = (free_ports(PORTS)?, folder.join("data"));
+fn start_seaweedfs(binary: &Path, directory: &Path) -> Result<Peer, PeerError> {
+    let (port, data) = (free_ports(PORTS_PER_NODE)?, directory.join("data"));
     std::fs::create_dir(&data)?;
-    let config = folder.join("s3.json");
+    let config = directory.join("s3.json");
     let identity = format!(
         r#"{{"identities":[{{"name":"bench","credentials":[{{"accessKey":"{ACCESS_KEY}","secretKey":"{SECRET_KEY}"}}],
             "actions":["Admin","Read","Write","List","Tagging"]}}]}}"#
@@ -232,18 +240,19 @@ fn seaweedfs(binary: &Path, folder: &Path) -> Result<Peer, PeerError> {
         "-volume.max=50".to_owned(),
         "-master.volumeSizeLimitMB=1024".to_owned(),
     ];
-    let member = start(Store::SeaweedFs, binary, folder, &arguments, port)?;
+    let member = start_process(Store::SeaweedFs, binary, directory, &arguments, port)?;
     Ok(Peer::new(
         Store::SeaweedFs,
         vec![member],
         vec![endpoint(port)],
-        own_credentials(),
+        fixed_credentials(),
     ))
 }
 
+/// The settings from which a Garage cluster is started.
 struct Garage<'a> {
     binary: &'a Path,
-    folder: &'a Path,
+    directory: &'a Path,
     /// The S3 port of each node. Its ports for RPC, administration and K2V follow.
     ports: Vec<u16>,
     /// Whether it serves K2V and syncs every write.
@@ -253,24 +262,24 @@ struct Garage<'a> {
 /// Starts Garage with its K2V API, and with every write synced. Returns the K2V endpoints too.
 pub(super) async fn start_garage_for_k2v(
     binary: &Path,
-    folder: &Path,
+    directory: &Path,
     nodes: u16,
     wiring: Wiring,
 ) -> Result<(Peer, Vec<Endpoint>), PeerError> {
-    std::fs::create_dir_all(folder)?;
-    let mut garage = Garage::new(binary, folder, nodes)?;
+    std::fs::create_dir_all(directory)?;
+    let mut garage = Garage::new(binary, directory, nodes)?;
     garage.has_k2v = true;
-    let peer = Store::Garage.until_ready(garage.start(wiring).await?).await?;
+    let peer = Store::Garage.wait_until_ready(garage.start(wiring).await?).await?;
     Ok((peer, garage.ports.iter().map(|port| endpoint(port + 3)).collect()))
 }
 
 impl<'a> Garage<'a> {
-    fn new(binary: &'a Path, folder: &'a Path, nodes: u16) -> Result<Self, PeerError> {
-        let first = free_ports(nodes * PORTS)?;
+    fn new(binary: &'a Path, directory: &'a Path, nodes: u16) -> Result<Self, PeerError> {
+        let first = free_ports(nodes * PORTS_PER_NODE)?;
         Ok(Garage {
             binary,
-            folder,
-            ports: (0..nodes).map(|node| first + node * PORTS).collect(),
+            directory,
+            ports: (0..nodes).map(|node| first + node * PORTS_PER_NODE).collect(),
             has_k2v: false,
         })
     }
@@ -285,13 +294,19 @@ impl<'a> Garage<'a> {
         let advertised = links.as_ref().map_or(&direct[..], Links::addresses);
         let mut members = Vec::new();
         for (node, port) in self.ports.iter().enumerate() {
-            std::fs::create_dir(self.home(node))?;
+            std::fs::create_dir(self.node_directory(node))?;
             // A proxy accepts only connections of nodes, so commands use the direct address.
-            std::fs::write(self.config(node), self.configuration(node, direct[node]))?;
-            let config = self.home(node).join("server.toml");
+            std::fs::write(self.config_path(node), self.configuration(node, direct[node]))?;
+            let config = self.node_directory(node).join("server.toml");
             std::fs::write(&config, self.configuration(node, advertised[node]))?;
             let arguments = ["-c".to_owned(), config.display().to_string(), "server".to_owned()];
-            let member = start(Store::Garage, self.binary, &self.home(node), &arguments, *port)?;
+            let member = start_process(
+                Store::Garage,
+                self.binary,
+                &self.node_directory(node),
+                &arguments,
+                *port,
+            )?;
             links
                 .iter()
                 .for_each(|links| links.set_process(node, member.process_id()));
@@ -327,23 +342,23 @@ impl<'a> Garage<'a> {
         })
     }
 
-    fn home(&self, node: usize) -> PathBuf {
-        self.folder.join(format!("node-{node}"))
+    fn node_directory(&self, node: usize) -> PathBuf {
+        self.directory.join(format!("node-{node}"))
     }
 
-    fn config(&self, node: usize) -> PathBuf {
-        self.home(node).join("garage.toml")
+    fn config_path(&self, node: usize) -> PathBuf {
+        self.node_directory(node).join("garage.toml")
     }
 
     fn configuration(&self, node: usize, advertised: SocketAddr) -> String {
-        let (home, port, secret) = (self.home(node), self.ports[node], "5e".repeat(32));
+        let (node_directory, port, secret) = (self.node_directory(node), self.ports[node], "5e".repeat(32));
         let common = format!(
             "metadata_dir = {:?}\ndata_dir = {:?}\ndb_engine = \"lmdb\"\nreplication_factor = {}\n\
              rpc_bind_addr = \"127.0.0.1:{rpc}\"\nrpc_public_addr = \"{advertised}\"\nrpc_secret = \"{secret}\"\n\
              [s3_api]\ns3_region = \"us-east-1\"\napi_bind_addr = \"127.0.0.1:{port}\"\n\
              [admin]\napi_bind_addr = \"127.0.0.1:{}\"\n",
-            home.join("meta"),
-            home.join("data"),
+            node_directory.join("meta"),
+            node_directory.join("data"),
             self.ports.len(),
             port + 2,
             rpc = port + 1,
@@ -364,7 +379,7 @@ impl<'a> Garage<'a> {
             let mut command = Command::new(self.binary);
             let output = command
                 .arg("-c")
-                .arg(self.config(node))
+                .arg(self.config_path(node))
                 .args(arguments)
                 .output()
                 .await?;
@@ -376,7 +391,7 @@ impl<'a> Garage<'a> {
                 let command = arguments.join(" ");
                 return Err(PeerError::Command { command, stderr });
             }
-            tokio::time::sleep(READY_POLL).await;
+            tokio::time::sleep(READY_POLL_INTERVAL).await;
         }
     }
 }

@@ -33,14 +33,14 @@ pub enum SystemError {
         "{0}: expected NAME=FILE, where FILE sets AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and \
          AWS_ENDPOINT_URL"
     )]
-    Described(String),
+    InvalidArgument(String),
     /// The bucket for the benchmark could not be created.
-    #[error("{name}: no bucket {BUCKET}: {why}")]
+    #[error("{name}: no bucket {BUCKET}: {reason}")]
     Bucket {
         /// The system.
         name: String,
         /// The response or the failure.
-        why: String,
+        reason: String,
     },
     /// The objects to be read could not be stored.
     #[error("{name}: {failed} objects for the read benchmark could not be stored")]
@@ -60,13 +60,18 @@ impl System {
     pub fn started(name: &str, cluster: &Cluster) -> Self {
         System {
             name: name.to_owned(),
-            target: in_bucket(cluster.target().clone()),
+            target: with_bench_bucket(cluster.target().clone()),
             processes: cluster.process_ids(),
         }
     }
 
     /// Another store that the benchmark started.
-    pub(super) fn peer(name: &str, endpoints: Vec<Endpoint>, credentials: Credentials, processes: Vec<u32>) -> Self {
+    pub(super) fn other_store(
+        name: &str,
+        endpoints: Vec<Endpoint>,
+        credentials: Credentials,
+        processes: Vec<u32>,
+    ) -> Self {
         System {
             name: name.to_owned(),
             target: Target {
@@ -86,7 +91,7 @@ impl System {
     }
 
     /// The same store, at the endpoints of another API.
-    pub(super) fn at(mut self, endpoints: Vec<Endpoint>) -> Self {
+    pub(super) fn with_endpoints(mut self, endpoints: Vec<Endpoint>) -> Self {
         self.target.endpoints = endpoints;
         self
     }
@@ -94,9 +99,9 @@ impl System {
     /// A store that is already running, from `NAME=FILE`. The file sets the variables of the AWS SDKs. It may also set
     /// `SERVER_PIDS` to comma-separated process IDs, whose CPU time is then reported.
     pub fn described(text: &str) -> Result<Self, SystemError> {
-        let wrong = || SystemError::Described(text.to_owned());
-        let (name, file) = text.split_once('=').ok_or_else(wrong)?;
-        let target = in_bucket(cluster::attach(Path::new(file))?);
+        let invalid = || SystemError::InvalidArgument(text.to_owned());
+        let (name, file) = text.split_once('=').ok_or_else(invalid)?;
+        let target = with_bench_bucket(cluster::attach(Path::new(file))?);
         let text = std::fs::read_to_string(file)?;
         let ids = text.lines().filter_map(|line| line.split_once("SERVER_PIDS="));
         let processes = ids.flat_map(|(_, ids)| ids.split(',').filter_map(|id| id.parse().ok()));
@@ -114,13 +119,13 @@ impl System {
         let response = connection
             .exchange(&request, self.credentials(), RESPONSE_TIMEOUT)
             .await;
-        let why = match response {
+        let reason = match response {
             Ok(reply) if matches!(reply.status, StatusCode::OK | StatusCode::CONFLICT) => return Ok(()),
             Ok(reply) => reply.describe(),
             Err(failure) => failure.to_string(),
         };
         let name = self.name.clone();
-        Err(SystemError::Bucket { name, why })
+        Err(SystemError::Bucket { name, reason })
     }
 
     /// The CPU time that all threads of its processes have used, in seconds.
@@ -130,12 +135,12 @@ impl System {
 
     /// The number that follows `name` in a file of `/proc/ID`, summed over its processes.
     pub(super) fn proc_counter(&self, file: &str, name: &str) -> io::Result<u64> {
-        let of = |id: &u32| {
+        let read_counter = |id: &u32| {
             let text = std::fs::read_to_string(format!("/proc/{id}/{file}"))?;
             let number = text.split_whitespace().skip_while(|word| *word != name).nth(1);
             number.unwrap_or_default().parse::<u64>().map_err(io::Error::other)
         };
-        self.processes.iter().map(of).sum()
+        self.processes.iter().map(read_counter).sum()
     }
 
     /// A connection for the client with this number. Clients are spread evenly over the nodes.
@@ -149,19 +154,19 @@ impl System {
     }
 }
 
-fn in_bucket(mut target: Target) -> Target {
+fn with_bench_bucket(mut target: Target) -> Target {
     BUCKET.clone_into(&mut target.bucket);
     target
 }
 
 /// The CPU time that these processes have used.
 pub(super) fn cpu_time_s(processes: &[u32]) -> io::Result<f64> {
-    let ticks = processes.iter().map(|id| ticks(*id)).sum::<io::Result<u64>>()?;
-    Ok(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
+    let cpu_ticks = processes.iter().map(|id| cpu_ticks(*id)).sum::<io::Result<u64>>()?;
+    Ok(cpu_ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
 }
 
 /// User and system time of a process, from `/proc/ID/stat` (proc(5), fields 14 and 15).
-fn ticks(id: u32) -> io::Result<u64> {
+fn cpu_ticks(id: u32) -> io::Result<u64> {
     let text = std::fs::read_to_string(format!("/proc/{id}/stat"))?;
     // The second field is the command in parentheses, and may contain any character.
     let fields = text.rsplit(") ").next().unwrap_or_default();

@@ -61,8 +61,8 @@ struct Requests {
     nodes: u16,
     /// Another store that is already running: a name, and a file with the SDK variables (AWS_ACCESS_KEY_ID,
     /// AWS_SECRET_ACCESS_KEY, AWS_REGION, and AWS_ENDPOINT_URL with one or more comma-separated URLs) and SERVER_PIDS.
-    #[arg(long, value_name = "NAME=FILE")]
-    beside: Vec<String>,
+    #[arg(long = "beside", value_name = "NAME=FILE")]
+    other_stores: Vec<String>,
     /// Object sizes in KiB.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 64, 1024, 65536])]
     sizes_kib: Vec<usize>,
@@ -76,8 +76,8 @@ struct Requests {
     #[arg(long, value_name = "PERCENT")]
     traced: Option<u8>,
     /// The directory for the nodes' data. The default is a temporary directory.
-    #[arg(long)]
-    folder: Option<PathBuf>,
+    #[arg(long = "folder")]
+    directory: Option<PathBuf>,
 }
 
 #[expect(clippy::print_stderr, reason = "this is the command's output")]
@@ -90,7 +90,7 @@ fn main() -> ExitCode {
             Builder::new_multi_thread()
         }
     };
-    let measured = async {
+    let result = async {
         match command {
             Command::K2v(compare) => compare.run().await,
             Command::Compare(compare) => compare.run().await,
@@ -101,7 +101,7 @@ fn main() -> ExitCode {
         }
     };
     let runtime = runtime.enable_all().build().map_err(Into::into);
-    match runtime.and_then(|runtime| runtime.block_on(until_interrupted(measured))) {
+    match runtime.and_then(|runtime| runtime.block_on(until_interrupted(result))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("the measurement failed: {error}");
@@ -113,25 +113,25 @@ fn main() -> ExitCode {
 #[expect(clippy::print_stdout, reason = "this is the command's output")]
 async fn measure_requests(options: &Requests) -> Result<(), Box<dyn Error>> {
     let temporary = tempfile::tempdir()?;
-    let home = std::path::absolute(options.folder.as_deref().unwrap_or(temporary.path()))?;
-    std::fs::create_dir_all(&home)?;
+    let directory = std::path::absolute(options.directory.as_deref().unwrap_or(temporary.path()))?;
+    std::fs::create_dir_all(&directory)?;
     println!(
         "append of 1 KiB + fdatasync: {:.2} ms (median of 100)\n",
-        sync_ms(&home)?
+        sync_ms(&directory)?
     );
-    let cluster = start(options, home.join("cluster"), None).await?;
+    let cluster = start(options, directory.join("cluster"), None).await?;
     let mut systems = vec![System::started("trellis", &cluster)];
     let trace = |percent| Traces {
-        folder: home.join("trace"),
+        directory: directory.join("trace"),
         percent,
     };
     let traced = match options.traced {
-        Some(percent) => Some(start(options, home.join("traced"), Some(trace(percent))).await?),
+        Some(percent) => Some(start(options, directory.join("traced"), Some(trace(percent))).await?),
         None => None,
     };
     systems.extend(traced.iter().map(|cluster| System::started("trellis, traced", cluster)));
-    for described in &options.beside {
-        systems.push(System::described(described)?);
+    for argument in &options.other_stores {
+        systems.push(System::described(argument)?);
     }
     let cell = |operation, kib: usize, clients| Cell {
         operation,
@@ -139,14 +139,14 @@ async fn measure_requests(options: &Requests) -> Result<(), Box<dyn Error>> {
         clients,
         duration: Duration::from_secs(options.seconds),
     };
-    let read: Vec<Cell> = options
+    let read_cells: Vec<Cell> = options
         .sizes_kib
         .iter()
         .map(|kib| cell(Operation::Get, *kib, 1))
         .collect();
     for system in &systems {
         system.create_bucket().await?;
-        Cell::prepare(&read, system).await?;
+        Cell::prepare(&read_cells, system).await?;
     }
     println!("| nodes | operation | KiB | clients | store | per s | MB/s | median ms | p99 ms | CPU ms | failed |");
     println!("|---|---|---|---|---|---|---|---|---|---|---|");
@@ -154,9 +154,9 @@ async fn measure_requests(options: &Requests) -> Result<(), Box<dyn Error>> {
         for clients in &options.clients {
             for (name, operation) in [("PUT", Operation::Put), ("GET", Operation::Get)] {
                 for system in &systems {
-                    let measured = cell(operation, *kib, *clients).measure(system).await?;
+                    let measurement = cell(operation, *kib, *clients).measure(system).await?;
                     let (nodes, store) = (options.nodes, &system.name);
-                    println!("| {nodes} | {name} | {kib} | {clients} | {store} | {measured} |");
+                    println!("| {nodes} | {name} | {kib} | {clients} | {store} | {measurement} |");
                 }
             }
         }
@@ -164,11 +164,11 @@ async fn measure_requests(options: &Requests) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn start(options: &Requests, folder: PathBuf, trace: Option<Traces>) -> Result<Cluster, Box<dyn Error>> {
-    std::fs::create_dir_all(&folder)?;
+async fn start(options: &Requests, directory: PathBuf, trace: Option<Traces>) -> Result<Cluster, Box<dyn Error>> {
+    std::fs::create_dir_all(&directory)?;
     let launch = Launch {
         binary: options.binary.clone(),
-        folder,
+        directory,
         nodes: options.nodes,
         shape: if options.nodes == 1 { Shape::Dev } else { Shape::Servers },
         trace,
@@ -178,15 +178,15 @@ async fn start(options: &Requests, folder: PathBuf, trace: Option<Traces>) -> Re
 }
 
 /// The median latency of a 1 KiB append with fdatasync, in milliseconds.
-fn sync_ms(folder: &Path) -> std::io::Result<f64> {
-    let mut file = std::fs::File::create(folder.join("sync"))?;
-    let mut times = Vec::new();
+fn sync_ms(directory: &Path) -> std::io::Result<f64> {
+    let mut file = std::fs::File::create(directory.join("sync"))?;
+    let mut latencies = Vec::new();
     for _ in 0..100 {
         let clock = Clock::start();
         file.write_all(&[7; 1024])?;
         file.sync_data()?;
-        times.push(clock.elapsed());
+        latencies.push(clock.elapsed());
     }
-    times.sort_unstable();
-    Ok(times[50].as_secs_f64() * 1e3)
+    latencies.sort_unstable();
+    Ok(latencies[50].as_secs_f64() * 1e3)
 }

@@ -1,7 +1,7 @@
 //! `trellis-check-history FILE...`: checks recorded histories and reports their violations.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -20,28 +20,29 @@ struct Arguments {
     files: Vec<PathBuf>,
 }
 
-/// Ordered from best to worst, so that a file which could not be checked does not hide a violation.
+/// The result for one file. The variants are ordered from best to worst, so that a file which could not be checked does
+/// not hide a violation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Result {
-    Good,
+enum CheckResult {
+    Valid,
     Undecided,
     Unreadable,
     Violated,
 }
 
-impl Result {
+impl CheckResult {
     fn code(self) -> u8 {
         match self {
-            Result::Good => 0,
-            Result::Violated => 1,
-            Result::Undecided => 2,
-            Result::Unreadable => 3,
+            CheckResult::Valid => 0,
+            CheckResult::Violated => 1,
+            CheckResult::Undecided => 2,
+            CheckResult::Unreadable => 3,
         }
     }
 }
 
 fn main() -> ExitCode {
-    let mut worst = Result::Good;
+    let mut worst = CheckResult::Valid;
     for path in Arguments::parse().files {
         let (result, text) = check_file(&path);
         worst = worst.max(result);
@@ -52,10 +53,10 @@ fn main() -> ExitCode {
     ExitCode::from(worst.code())
 }
 
-fn check_file(path: &std::path::Path) -> (Result, String) {
+fn check_file(path: &Path) -> (CheckResult, String) {
     let history = match file::read(path) {
         Ok(history) => history,
-        Err(error) => return (Result::Unreadable, error.to_string()),
+        Err(error) => return (CheckResult::Unreadable, error.to_string()),
     };
     let verdict = history::check(&history);
     let text = Report {
@@ -64,9 +65,9 @@ fn check_file(path: &std::path::Path) -> (Result, String) {
     }
     .to_string();
     let result = match (verdict.findings.is_empty(), verdict.undecided.is_empty()) {
-        (false, _) => Result::Violated,
-        (true, false) => Result::Undecided,
-        (true, true) => Result::Good,
+        (false, _) => CheckResult::Violated,
+        (true, false) => CheckResult::Undecided,
+        (true, true) => CheckResult::Valid,
     };
     (result, text)
 }

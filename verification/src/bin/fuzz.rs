@@ -64,7 +64,7 @@ fn main() -> io::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     for target in targets {
-        if let Some(input) = failing(target, &arguments)? {
+        if let Some(input) = find_failing_input(target, &arguments)? {
             std::fs::write(&arguments.keep, input)?;
             print_line(&format!("{} fails on {}", target.name, arguments.keep.display()));
             return Ok(ExitCode::FAILURE);
@@ -74,7 +74,7 @@ fn main() -> io::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn failing(target: Target, arguments: &Arguments) -> io::Result<Option<Vec<u8>>> {
+fn find_failing_input(target: Target, arguments: &Arguments) -> io::Result<Option<Vec<u8>>> {
     let (seeds, mut rng) = (target.seeds()?, Rng::with_seed(arguments.seed));
     for _ in 0..arguments.rounds {
         let input = mutated(&seeds, &mut rng);

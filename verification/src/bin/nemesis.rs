@@ -32,7 +32,7 @@ struct Arguments {
     #[command(subcommand)]
     workload: Workload,
     #[command(flatten)]
-    common: Common,
+    common: CommonOptions,
 }
 
 #[derive(Clone, Subcommand)]
@@ -74,7 +74,7 @@ struct Seeded {
 }
 
 #[derive(Args)]
-struct Common {
+struct CommonOptions {
     /// The environment file of a store that is already running (AWS_ENDPOINT_URL may list several comma-separated
     /// URLs).
     #[arg(long, global = true, conflicts_with_all = ["binary", "fault"])]
@@ -92,8 +92,8 @@ struct Common {
     #[arg(long, global = true, default_value_t = 3)]
     nodes: u16,
     /// The cluster's directory (default: a temporary one, removed afterwards).
-    #[arg(long, global = true)]
-    folder: Option<PathBuf>,
+    #[arg(long = "folder", global = true)]
+    directory: Option<PathBuf>,
     /// A fault to inject during the run. Can be repeated.
     #[arg(long, alias = "harm", global = true, value_enum)]
     fault: Vec<Fault>,
@@ -126,9 +126,9 @@ struct Common {
     history: Option<PathBuf>,
 }
 
-impl Common {
+impl CommonOptions {
     /// The `trellis` binary to start.
-    fn program(&self) -> Result<PathBuf, Error> {
+    fn resolve_binary(&self) -> Result<PathBuf, Error> {
         match &self.binary {
             None => seeded_binary(),
             Some(binary) if binary.is_file() => Ok(binary.clone()),
@@ -142,15 +142,17 @@ type Error = Box<dyn std::error::Error>;
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if let Some(error) = enter_namespace(&arguments) {
-        return end(Err(error));
+        return report_outcome(Err(error));
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    end(runtime
-        .map_err(Error::from)
-        .and_then(|runtime| runtime.block_on(until_interrupted(run(&arguments)))))
+    report_outcome(
+        runtime
+            .map_err(Error::from)
+            .and_then(|runtime| runtime.block_on(until_interrupted(run(&arguments)))),
+    )
 }
 
-fn end(outcome: Result<Outcome, Error>) -> ExitCode {
+fn report_outcome(outcome: Result<Outcome, Error>) -> ExitCode {
     let (code, text) = match outcome {
         Ok(outcome) => (if outcome.is_good() { 0 } else { 1 }, outcome.to_string()),
         Err(error) => (2, format!("the run failed: {error}")),
@@ -169,28 +171,28 @@ fn enter_namespace(arguments: &Arguments) -> Option<Error> {
     {
         return None;
     }
-    let (flags, program) = (namespace()?, std::env::current_exe());
-    let inside = program.map(|program| {
-        let mut inside = Command::new("unshare");
-        inside.args(flags).arg(program).args(std::env::args_os().skip(1));
-        inside.env(IN_NAMESPACE, "yes").exec()
+    let (flags, binary) = (namespace()?, std::env::current_exe());
+    let exec_error = binary.map(|binary| {
+        let mut unshare = Command::new("unshare");
+        unshare.args(flags).arg(binary).args(std::env::args_os().skip(1));
+        unshare.env(IN_NAMESPACE, "yes").exec()
     });
-    Some(inside.unwrap_or_else(|error| error).into())
+    Some(exec_error.unwrap_or_else(|error| error).into())
 }
 
 async fn run(arguments: &Arguments) -> Result<Outcome, Error> {
     let common = &arguments.common;
     let seed = common.seed.unwrap_or_else(|| fastrand::u64(0..1_000_000));
     let work = match &arguments.workload {
-        Workload::Seeded(seeded) => return result(seeded, common.program()?, seed).await,
-        Workload::Scenario { file } => return follow(file, common).await,
+        Workload::Seeded(seeded) => return search_for_bugs(seeded, common.resolve_binary()?, seed).await,
+        Workload::Scenario { file } => return replay_scenario(file, common).await,
         Workload::Race | Workload::Chain | Workload::Mixed | Workload::Buckets => {
-            work(&arguments.workload, common, seed)
+            workload_spec(&arguments.workload, common, seed)
         }
     };
     let outcome = match &common.attach {
         Some(environment) => work.run(&cluster::attach(environment)?).await?,
-        None => play(work, common, seed, common.program()?).await?,
+        None => run_with_faults(work, common, seed, common.resolve_binary()?).await?,
     };
     if let Some(path) = &common.history {
         file::write(path, &outcome.history)?;
@@ -198,32 +200,40 @@ async fn run(arguments: &Arguments) -> Result<Outcome, Error> {
     Ok(outcome)
 }
 
-async fn follow(file: &Path, common: &Common) -> Result<Outcome, Error> {
-    let read = std::fs::read(file).and_then(|saved| for_nodes(&saved));
-    let (_, plan) = read.map_err(|error| format!("the scenario {}: {error}", file.display()))?;
-    let fresh = tempfile::tempdir()?;
-    let follow = ScenarioRunner {
-        binary: common.program()?,
-        directory: common.folder.clone().unwrap_or_else(|| fresh.path().to_owned()),
+async fn replay_scenario(file: &Path, common: &CommonOptions) -> Result<Outcome, Error> {
+    let parsed = std::fs::read(file).and_then(|saved| for_nodes(&saved));
+    let (_, plan) = parsed.map_err(|error| format!("the scenario {}: {error}", file.display()))?;
+    let temporary = tempfile::tempdir()?;
+    let runner = ScenarioRunner {
+        binary: common.resolve_binary()?,
+        directory: common.directory.clone().unwrap_or_else(|| temporary.path().to_owned()),
         environment: Vec::new(),
     };
-    Ok(follow.run(&plan).await?)
+    Ok(runner.run(&plan).await?)
 }
 
-async fn play(work: WorkloadSpec, common: &Common, seed: u64, binary: PathBuf) -> Result<Outcome, Error> {
+async fn run_with_faults(
+    work: WorkloadSpec,
+    common: &CommonOptions,
+    seed: u64,
+    binary: PathBuf,
+) -> Result<Outcome, Error> {
     if common.layouts_every_ms.is_some() && common.shape != Shape::Servers {
         return Err("layout changes require separate server processes: add `--shape servers`".into());
     }
-    let fresh = tempfile::tempdir()?;
-    let folder = common.folder.clone().unwrap_or_else(|| fresh.path().to_owned());
+    let temporary = tempfile::tempdir()?;
+    let directory = common.directory.clone().unwrap_or_else(|| temporary.path().to_owned());
     let trace = common.trace.as_deref().map(std::path::absolute).transpose()?;
-    let (faults, left_out) = faults(common, &binary)?;
+    let (faults, omitted) = select_faults(common, &binary)?;
     let launch = Launch {
         binary,
-        folder,
+        directory,
         nodes: common.nodes,
         shape: common.shape,
-        trace: trace.map(|folder| Traces { folder, percent: 100 }),
+        trace: trace.map(|directory| Traces {
+            directory,
+            percent: 100,
+        }),
         harness: Harness {
             other_binary: common.other_binary.clone(),
             ..harness(&faults)
@@ -231,12 +241,12 @@ async fn play(work: WorkloadSpec, common: &Common, seed: u64, binary: PathBuf) -
     };
     let operator = common.layouts_every_ms.map(|every_ms| Operator {
         binary: launch.binary.clone(),
-        directory: launch.folder.clone(),
+        directory: launch.directory.clone(),
         nodes: common.nodes,
         every: Duration::from_millis(every_ms),
-        factors: factors(common.nodes, &faults),
+        factors: replication_factors(common.nodes, &faults),
         seed,
-        count: Arc::default(),
+        applied_count: Arc::default(),
     });
     let schedule = Schedule {
         faults,
@@ -246,17 +256,17 @@ async fn play(work: WorkloadSpec, common: &Common, seed: u64, binary: PathBuf) -
         operator,
     };
     let mut outcome = Experiment { work, launch, schedule }.run_with_k2v().await?;
-    outcome.summary.extend(left_out);
+    outcome.summary.extend(omitted);
     Ok(outcome)
 }
 
 /// The faults to inject, and a message for each that `--fault all` omits because this setup does not support it.
-fn faults(common: &Common, binary: &Path) -> Result<(Vec<Fault>, Vec<String>), Error> {
+fn select_faults(common: &CommonOptions, binary: &Path) -> Result<(Vec<Fault>, Vec<String>), Error> {
     // After an exchange a node runs the other binary, so both must support clock skew.
-    let programs = [Some(binary), common.other_binary.as_deref()].into_iter().flatten();
+    let binaries = [Some(binary), common.other_binary.as_deref()].into_iter().flatten();
     let capabilities = Capabilities {
         shape: common.shape,
-        can_skew: cluster::all_binaries_contain(programs, CLOCK_SKEW_VARIABLE)?,
+        can_skew: cluster::all_binaries_contain(binaries, CLOCK_SKEW_VARIABLE)?,
         can_mount: std::env::var_os(IN_NAMESPACE).is_some(),
         has_operator: common.layouts_every_ms.is_some(),
         has_other_binary: common.other_binary.is_some(),
@@ -267,11 +277,11 @@ fn faults(common: &Common, binary: &Path) -> Result<(Vec<Fault>, Vec<String>), E
             .iter()
             .find_map(|fault| Some((fault, capabilities.unsupported_reason(*fault)?)))
         {
-            Some((fault, why)) => Err(format!("--fault {}: {why}", fault.name()).into()),
+            Some((fault, reason)) => Err(format!("--fault {}: {reason}", fault.name()).into()),
             None => Ok((requested.clone(), Vec::new())),
         };
     }
-    let (possible, left_out): (Vec<Fault>, Vec<Fault>) = Fault::EACH
+    let (supported, omitted): (Vec<Fault>, Vec<Fault>) = Fault::INDIVIDUAL
         .into_iter()
         .partition(|fault| capabilities.unsupported_reason(*fault).is_none());
     let describe = |fault: Fault| {
@@ -281,20 +291,20 @@ fn faults(common: &Common, binary: &Path) -> Result<(Vec<Fault>, Vec<String>), E
             capabilities.unsupported_reason(fault).unwrap_or_default()
         )
     };
-    Ok((possible, left_out.into_iter().map(describe).collect()))
+    Ok((supported, omitted.into_iter().map(describe).collect()))
 }
 
 /// The replication factors from which the operator chooses. If a node can be lost permanently, at least three are
 /// needed.
-fn factors(nodes: u16, faults: &[Fault]) -> Vec<u8> {
-    let least = if faults.contains(&Fault::Replace) { 3 } else { 1 };
+fn replication_factors(nodes: u16, faults: &[Fault]) -> Vec<u8> {
+    let minimum = if faults.contains(&Fault::Replace) { 3 } else { 1 };
     [1, 2, 3, 5]
         .into_iter()
-        .filter(|factor| *factor >= least && u16::from(*factor) <= nodes)
+        .filter(|factor| *factor >= minimum && u16::from(*factor) <= nodes)
         .collect()
 }
 
-fn work(workload: &Workload, common: &Common, seed: u64) -> WorkloadSpec {
+fn workload_spec(workload: &Workload, common: &CommonOptions, seed: u64) -> WorkloadSpec {
     let duration = Duration::from_secs(common.seconds);
     let (clients, keys) = (common.clients, common.keys);
     match workload {
@@ -321,43 +331,43 @@ fn work(workload: &Workload, common: &Common, seed: u64) -> WorkloadSpec {
 }
 
 /// Searches for each seeded bug, and prints its table row as soon as it is complete.
-async fn result(seeded: &Seeded, binary: PathBuf, seed: u64) -> Result<Outcome, Error> {
+async fn search_for_bugs(seeded: &Seeded, binary: PathBuf, seed: u64) -> Result<Outcome, Error> {
     if !cluster::binary_contains(&binary, BUG_VARIABLE)? {
         return Err("this binary has no seeded bugs: omit --binary to use trellis-seeded".into());
     }
-    let bugs = wanted(seeded)?;
+    let bugs = selected_bugs(seeded)?;
     let limit = Duration::from_secs(seeded.minutes_each * 60);
     let search = BugSearch { binary, limit, seed };
     let mut outcome = Outcome::default();
     if seeded.bug.is_empty() {
-        let reported = search.control().await?;
+        let reported = search.run_without_bugs().await?;
         outcome.violations.extend(
             reported
                 .into_iter()
-                .map(|(setting, what)| format!("without a bug, {setting:?}: {what}")),
+                .map(|(setting, violation)| format!("without a bug, {setting:?}: {violation}")),
         );
     }
     writeln!(io::stdout(), "{TABLE_HEADER}")?;
-    let mut caught = 0;
+    let mut detected = 0;
     for bug in &bugs {
         let result = search.run_for(*bug).await?;
         writeln!(io::stdout(), "{result}")?;
-        caught += usize::from(result.is_caught());
+        detected += usize::from(result.is_detected());
         if result.is_missed() {
             outcome.violations.push(format!("{} was not detected", bug.name));
         }
     }
-    outcome.summary = format!("{caught} of {} bugs were reported", bugs.len());
+    outcome.summary = format!("{detected} of {} bugs were reported", bugs.len());
     Ok(outcome)
 }
 
 /// The bugs that the options select.
-fn wanted(seeded: &Seeded) -> Result<Vec<Bug>, Error> {
-    let is_wanted = |bug: &Bug| match seeded.bug.is_empty() {
+fn selected_bugs(seeded: &Seeded) -> Result<Vec<Bug>, Error> {
+    let is_selected = |bug: &Bug| match seeded.bug.is_empty() {
         true => seeded.all || bug.is_expected(),
         false => seeded.bug.iter().any(|name| name == bug.name),
     };
-    let bugs: Vec<Bug> = BUGS.into_iter().filter(is_wanted).collect();
+    let bugs: Vec<Bug> = BUGS.into_iter().filter(is_selected).collect();
     match bugs.len() < seeded.bug.len() {
         true => Err("unknown bug name".into()),
         false => Ok(bugs),

@@ -1,4 +1,6 @@
 //! `simulate --seed S`: runs deterministic simulations of complete nodes, and reports their coverage and failures.
+//!
+//! docs/development/verification/simulation.md describes the phases of a run and the fault profiles, such as `storm`.
 
 use std::fs;
 use std::io::{self, Write};
@@ -38,8 +40,8 @@ struct Arguments {
     /// Run as many seeds as fit into this many minutes.
     #[arg(long)]
     minutes: Option<u64>,
-    /// The fault profile. By default, every third seed uses `storm`, and some others use `plenty`, `decay` or `uplinks`.
-    /// No seed selects `versions`, `k2v`, `shards`, `reads`, `dates` or `snapshots`.
+    /// The fault profile. By default, every third seed uses `storm`, and some others use `plenty`, `decay` or
+    /// `uplinks`. No seed selects `versions`, `k2v`, `shards`, `reads`, `dates` or `snapshots`.
     #[arg(long, alias = "weather", value_enum)]
     profile: Option<FaultProfile>,
     /// The number of nodes. 0 cycles through 3, 1 and 5, in storms through 5, 4 and 3, and with shards through 4 and 5.
@@ -64,11 +66,11 @@ struct Arguments {
     #[arg(long, value_parser = at_least_one)]
     keys_max: Option<usize>,
     /// An upper bound on the duration of fault injection that the seed chooses, in seconds.
-    #[arg(long)]
-    safety_max_s: Option<u64>,
+    #[arg(long = "safety-max-s")]
+    fault_time_max_s: Option<u64>,
     /// A class of faults to disable. Can be repeated.
-    #[arg(long, value_enum)]
-    spare: Vec<FaultClass>,
+    #[arg(long = "spare", value_enum)]
+    disabled_faults: Vec<FaultClass>,
     /// Print the injected faults of every run.
     #[arg(long)]
     verbose: bool,
@@ -80,9 +82,9 @@ struct Arguments {
 
 /// The accumulated results of all runs.
 #[derive(Default)]
-struct Total {
+struct Totals {
     runs: u64,
-    bad: Vec<Setup>,
+    failed: Vec<Setup>,
     operations: u64,
     virtual_time: Duration,
     counters: Counters,
@@ -92,15 +94,15 @@ struct Total {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    if let Some(excess) = excess(&arguments) {
-        Arguments::command().error(ErrorKind::ValueValidation, excess).exit();
+    if let Some(message) = excessive_bound(&arguments) {
+        Arguments::command().error(ErrorKind::ValueValidation, message).exit();
     }
     if let Err(error) = defects::select_from_environment() {
         Arguments::command().error(ErrorKind::InvalidValue, error).exit();
     }
     let is_good = match &arguments.scenario {
-        Some(file) => follow(file, arguments.seed),
-        None => simulate(&arguments).map(|total| total.is_good()),
+        Some(file) => replay_scenario(file, arguments.seed),
+        None => simulate(&arguments).map(|totals| totals.is_good()),
     };
     match is_good {
         Ok(true) => ExitCode::SUCCESS,
@@ -114,18 +116,19 @@ fn main() -> ExitCode {
 }
 
 /// Replays a scenario on simulated nodes, and returns whether all responses to clients were valid.
-fn follow(file: &Path, seed: u64) -> io::Result<bool> {
-    let read = fs::read(file).and_then(|saved| for_nodes(&saved));
-    let (title, plan) = read.map_err(|error| io::Error::other(format!("the scenario {}: {error}", file.display())))?;
+fn replay_scenario(file: &Path, seed: u64) -> io::Result<bool> {
+    let parsed = fs::read(file).and_then(|saved| for_nodes(&saved));
+    let (title, plan) =
+        parsed.map_err(|error| io::Error::other(format!("the scenario {}: {error}", file.display())))?;
     let report = run_scenario(title, plan, seed);
     writeln!(io::stdout(), "{report}")?;
     Ok(report.is_good())
 }
 
-fn simulate(arguments: &Arguments) -> io::Result<Total> {
-    let (clock, mut total, mut out) = (Clock::start(), Total::default(), io::stdout());
-    if let Some(folder) = &arguments.histories {
-        fs::create_dir_all(folder)?;
+fn simulate(arguments: &Arguments) -> io::Result<Totals> {
+    let (clock, mut totals, mut out) = (Clock::start(), Totals::default(), io::stdout());
+    if let Some(directory) = &arguments.histories {
+        fs::create_dir_all(directory)?;
     }
     let limit = arguments.minutes.map(|minutes| Duration::from_secs(60 * minutes));
     let seeds = if limit.is_some() { u64::MAX } else { arguments.seeds };
@@ -133,19 +136,19 @@ fn simulate(arguments: &Arguments) -> io::Result<Total> {
         if limit.is_some_and(|limit| clock.elapsed() > limit) {
             break;
         }
-        total.take(arguments, &run(setup(arguments, number)), &mut out)?;
-        total.runs += 1;
-        if !total.bad.is_empty() && !arguments.keep_going {
+        totals.add_run(arguments, &run(setup(arguments, number)), &mut out)?;
+        totals.runs += 1;
+        if !totals.failed.is_empty() && !arguments.keep_going {
             break;
         }
     }
-    total.report(clock.elapsed(), &mut out)?;
-    Ok(total)
+    totals.report(clock.elapsed(), &mut out)?;
+    Ok(totals)
 }
 
 fn setup(arguments: &Arguments, number: u64) -> Setup {
     let seed = arguments.seed.wrapping_add(number);
-    let drawn = if seed.is_multiple_of(3) {
+    let default_profile = if seed.is_multiple_of(3) {
         FaultProfile::Storm
     } else if seed.is_multiple_of(10) {
         FaultProfile::Plenty
@@ -156,7 +159,7 @@ fn setup(arguments: &Arguments, number: u64) -> Setup {
     } else {
         FaultProfile::Varied
     };
-    let profile = arguments.profile.unwrap_or(drawn);
+    let profile = arguments.profile.unwrap_or(default_profile);
     let node_counts: [usize; 4] = match profile {
         FaultProfile::Varied | FaultProfile::Plenty | FaultProfile::Dates => [3, 1, 3, 5],
         FaultProfile::Decay | FaultProfile::Snapshots => [3, 3, 5, 4],
@@ -171,51 +174,57 @@ fn setup(arguments: &Arguments, number: u64) -> Setup {
     } else {
         usize::from(arguments.nodes)
     };
-    let full = profile.scale();
+    let full_scale = profile.scale();
     Setup {
         seed,
         nodes,
         profile,
         sabotage: arguments.sabotage,
         scale: Scale {
-            clients_max: arguments.clients_max.unwrap_or(full.clients_max).min(full.clients_max),
-            keys_max: arguments.keys_max.unwrap_or(full.keys_max).min(full.keys_max),
-            safety_max_s: arguments
-                .safety_max_s
-                .unwrap_or(full.safety_max_s)
-                .min(full.safety_max_s),
-            spared: arguments.spare.iter().copied().collect(),
+            clients_max: arguments
+                .clients_max
+                .unwrap_or(full_scale.clients_max)
+                .min(full_scale.clients_max),
+            keys_max: arguments
+                .keys_max
+                .unwrap_or(full_scale.keys_max)
+                .min(full_scale.keys_max),
+            fault_time_max_s: arguments
+                .fault_time_max_s
+                .unwrap_or(full_scale.fault_time_max_s)
+                .min(full_scale.fault_time_max_s),
+            disabled_faults: arguments.disabled_faults.iter().copied().collect(),
         },
     }
 }
 
 /// An error message if a requested upper bound exceeds what any seed chooses, and would therefore have no effect.
-fn excess(arguments: &Arguments) -> Option<String> {
+fn excessive_bound(arguments: &Arguments) -> Option<String> {
     let profiles = FaultProfile::value_variants().iter();
     let scales = profiles.filter(|profile| arguments.profile.is_none_or(|requested| requested == **profile));
-    let most = |of: fn(&Scale) -> u64| scales.clone().map(|profile| of(&profile.scale())).max().unwrap_or(0);
+    let maximum = |field: fn(&Scale) -> u64| scales.clone().map(|profile| field(&profile.scale())).max().unwrap_or(0);
     let bounds = [
         (
             "clients",
             arguments.clients_max.map(u64::from),
-            most(|scale| scale.clients_max.into()),
+            maximum(|scale| scale.clients_max.into()),
         ),
         (
             "keys",
             arguments.keys_max.map(|keys| keys as u64),
-            most(|scale| scale.keys_max as u64),
+            maximum(|scale| scale.keys_max as u64),
         ),
         (
             "seconds of faults",
-            arguments.safety_max_s,
-            most(|scale| scale.safety_max_s),
+            arguments.fault_time_max_s,
+            maximum(|scale| scale.fault_time_max_s),
         ),
     ];
-    let (what, _, most) = bounds
+    let (quantity, _, maximum) = bounds
         .into_iter()
-        .find(|(_, requested, most)| requested.is_some_and(|requested| requested > *most))?;
+        .find(|(_, requested, maximum)| requested.is_some_and(|requested| requested > *maximum))?;
     Some(format!(
-        "no seed chooses more than {most} {what} with this fault profile"
+        "no seed chooses more than {maximum} {quantity} with this fault profile"
     ))
 }
 
@@ -228,27 +237,27 @@ fn at_least_one(text: &str) -> Result<usize, String> {
 }
 
 fn operations(run: &Run) -> u64 {
-    run.history.len() as u64 + run.counters.of(VERSIONED_OPERATIONS) + run.counters.of(ITEM_OPERATIONS)
+    run.history.len() as u64 + run.counters.get(VERSIONED_OPERATIONS) + run.counters.get(ITEM_OPERATIONS)
 }
 
-fn replay(setup: &Setup) -> String {
+fn replay_command(setup: &Setup) -> String {
     format!("replay: cargo run --release -p trellis-verification --bin simulate -- {setup} --verbose")
 }
 
 /// Prints the failures of a run and the command that reproduces it.
 fn print_failures(run: &Run, out: &mut impl Write) -> io::Result<()> {
-    const FAULTS_SHOWN_MAX: usize = 10;
-    for violation in run.violations.iter().take(FAULTS_SHOWN_MAX) {
+    const VIOLATIONS_SHOWN_MAX: usize = 10;
+    for violation in run.violations.iter().take(VIOLATIONS_SHOWN_MAX) {
         writeln!(out, "FAULT {violation}")?;
     }
-    if run.violations.len() > FAULTS_SHOWN_MAX {
-        writeln!(out, "... and {} more", run.violations.len() - FAULTS_SHOWN_MAX)?;
+    if run.violations.len() > VIOLATIONS_SHOWN_MAX {
+        writeln!(out, "... and {} more", run.violations.len() - VIOLATIONS_SHOWN_MAX)?;
     }
-    writeln!(out, "{}", replay(&run.setup))
+    writeln!(out, "{}", replay_command(&run.setup))
 }
 
-impl Total {
-    fn take(&mut self, arguments: &Arguments, run: &Run, out: &mut impl Write) -> io::Result<()> {
+impl Totals {
+    fn add_run(&mut self, arguments: &Arguments, run: &Run, out: &mut impl Write) -> io::Result<()> {
         self.operations += operations(run);
         self.virtual_time += run.virtual_time;
         self.counters.add_all(&run.counters);
@@ -267,10 +276,10 @@ impl Total {
         if run.is_good() {
             return Ok(());
         }
-        self.bad.push(run.setup.clone());
+        self.failed.push(run.setup.clone());
         print_failures(run, out)?;
-        if let Some(folder) = arguments.histories.as_ref().filter(|_| !run.history.is_empty()) {
-            let path = folder.join(format!("seed-{}-nodes-{}.jsonl", run.setup.seed, run.setup.nodes));
+        if let Some(directory) = arguments.histories.as_ref().filter(|_| !run.history.is_empty()) {
+            let path = directory.join(format!("seed-{}-nodes-{}.jsonl", run.setup.seed, run.setup.nodes));
             file::write(&path, &run.history)?;
             writeln!(out, "history: {}", path.display())?;
         }
@@ -289,28 +298,29 @@ impl Total {
 
     /// Whether at least one run took place, and all passed.
     fn is_good(&self) -> bool {
-        self.runs > 0 && self.bad.is_empty()
+        self.runs > 0 && self.failed.is_empty()
     }
 
     fn report(&self, elapsed: Duration, out: &mut impl Write) -> io::Result<()> {
-        let (wall, inside) = (elapsed.as_secs_f64(), self.virtual_time.as_secs_f64());
+        let (wall_s, simulated_s) = (elapsed.as_secs_f64(), self.virtual_time.as_secs_f64());
         write!(out, "{}", self.counters)?;
         writeln!(
             out,
-            "{} seeds in {wall:.0} s ({:.1} per minute), {} operations, {:.2} simulated hours ({:.1} per hour), digest {:016x}",
+            "{} seeds in {wall_s:.0} s ({:.1} per minute), {} operations, {:.2} simulated hours ({:.1} per hour), \
+             digest {:016x}",
             self.runs,
-            60.0 * self.runs as f64 / wall,
+            60.0 * self.runs as f64 / wall_s,
             self.operations,
-            inside / 3600.0,
-            inside / wall,
+            simulated_s / 3600.0,
+            simulated_s / wall_s,
             self.digest,
         )?;
-        match self.bad.len() {
+        match self.failed.len() {
             0 if self.runs == 0 => writeln!(out, "NOTHING RAN"),
             0 => writeln!(out, "all good"),
-            bad => {
-                let seeds: Vec<String> = self.bad.iter().map(ToString::to_string).collect();
-                writeln!(out, "{bad} BAD: {}", seeds.join("; "))
+            failed => {
+                let seeds: Vec<String> = self.failed.iter().map(ToString::to_string).collect();
+                writeln!(out, "{failed} BAD: {}", seeds.join("; "))
             }
         }
     }

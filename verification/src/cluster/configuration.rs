@@ -2,10 +2,14 @@
 
 use std::net::SocketAddr;
 
-/// Makes a node advertise its proxy `own` and connect to the proxies `all`. Also returns the node's real listen
-/// address.
-pub(super) fn behind_proxies(text: &str, own: SocketAddr, all: &[SocketAddr]) -> Option<(String, SocketAddr)> {
-    let (mut lines, mut addresses, mut table, mut listens) = (Vec::new(), all.iter(), "", None);
+/// Makes a node advertise its proxy `own_proxy` and connect to the proxies `all_proxies`. Also returns the node's real
+/// listen address.
+pub(super) fn behind_proxies(
+    text: &str,
+    own_proxy: SocketAddr,
+    all_proxies: &[SocketAddr],
+) -> Option<(String, SocketAddr)> {
+    let (mut lines, mut addresses, mut table, mut listen_address) = (Vec::new(), all_proxies.iter(), "", None);
     for line in text.lines() {
         if line.starts_with('[') {
             table = line;
@@ -13,15 +17,15 @@ pub(super) fn behind_proxies(text: &str, own: SocketAddr, all: &[SocketAddr]) ->
         match key(line) {
             Some("advertise") => {}
             Some("listen") if table == "[links]" => {
-                listens = value(line).and_then(|value| value.parse().ok());
+                listen_address = value(line).and_then(|value| value.parse().ok());
                 lines.push(line.to_owned());
-                lines.push(format!("advertise = \"{own}\""));
+                lines.push(format!("advertise = \"{own_proxy}\""));
             }
             Some("address") => lines.push(format!("address = \"{}\"", addresses.next()?)),
             Some(_) | None => lines.push(line.to_owned()),
         }
     }
-    Some((lines.join("\n") + "\n", listens?))
+    Some((lines.join("\n") + "\n", listen_address?))
 }
 
 /// The configuration with the key names that every release accepts, so that any binary can run the node.
@@ -30,9 +34,9 @@ pub(super) fn for_all_releases(text: &str) -> String {
 }
 
 /// The configuration with another data directory.
-pub(super) fn with_data_folder(text: &str, folder: &str) -> String {
+pub(super) fn with_data_directory(text: &str, directory: &str) -> String {
     let line = |line: &str| match key(line) {
-        Some("data_dir" | "data_folder") => format!("data_folder = \"{folder}\"\n"),
+        Some("data_dir" | "data_folder") => format!("data_folder = \"{directory}\"\n"),
         Some(_) | None => format!("{line}\n"),
     };
     text.lines().map(line).collect()
@@ -82,7 +86,7 @@ fn without_k2v(text: &str) -> String {
 }
 
 /// The data directory in a configuration.
-pub(super) fn data_folder(text: &str) -> Option<&str> {
+pub(super) fn data_directory(text: &str) -> Option<&str> {
     text.lines()
         .find(|line| matches!(key(line), Some("data_dir" | "data_folder")))
         .and_then(value)
@@ -92,8 +96,10 @@ pub(super) fn data_folder(text: &str) -> Option<&str> {
 pub(super) fn peer_address(text: &str) -> Option<&str> {
     let links = text.lines().skip_while(|line| *line != "[links]").skip(1);
     let links: Vec<&str> = links.take_while(|line| !line.starts_with('[')).collect();
-    let is = |wanted| links.iter().find(|line| key(line) == Some(wanted));
-    is("advertise").or_else(|| is("listen")).and_then(|line| value(line))
+    let find_line = |name| links.iter().find(|line| key(line) == Some(name));
+    find_line("advertise")
+        .or_else(|| find_line("listen"))
+        .and_then(|line| value(line))
 }
 
 fn key(line: &str) -> Option<&str> {
@@ -114,22 +120,27 @@ mod tests {
 
     #[test]
     fn proxies_replace_node_addresses_idempotently() {
-        let [own, other]: [SocketAddr; 2] = [12, 13].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-        let (once, listens) = behind_proxies(GENERATED, own, &[own, other]).unwrap();
-        assert_eq!(listens.port(), 2);
+        let [own_proxy, other]: [SocketAddr; 2] = [12, 13].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let (proxied, listen_address) = behind_proxies(GENERATED, own_proxy, &[own_proxy, other]).unwrap();
+        assert_eq!(listen_address.port(), 2);
         assert_eq!(peer_address(GENERATED), Some("127.0.0.1:2"));
-        assert_eq!(peer_address(&once), Some("127.0.0.1:12"));
+        assert_eq!(peer_address(&proxied), Some("127.0.0.1:12"));
         let links = "[links]\nlisten = \"127.0.0.1:2\"\nadvertise = \"127.0.0.1:12\"\n";
-        assert!(once.contains(links), "{once}");
-        assert!(once.ends_with("address = \"127.0.0.1:12\"\n[[initial_layout.nodes]]\naddress = \"127.0.0.1:13\"\n"));
-        assert_eq!(behind_proxies(&once, own, &[own, other]), Some((once, listens)));
-        assert_eq!(behind_proxies("", own, &[own]), None);
+        assert!(proxied.contains(links), "{proxied}");
+        assert!(
+            proxied.ends_with("address = \"127.0.0.1:12\"\n[[initial_layout.nodes]]\naddress = \"127.0.0.1:13\"\n")
+        );
+        assert_eq!(
+            behind_proxies(&proxied, own_proxy, &[own_proxy, other]),
+            Some((proxied, listen_address))
+        );
+        assert_eq!(behind_proxies("", own_proxy, &[own_proxy]), None);
     }
 
     #[test]
     fn listening_at_changes_both_ports() {
-        let visitor = listening_at(GENERATED, 7);
-        assert!(visitor.contains("[s3]\nlisten = \"127.0.0.1:7\"\n\n[links]\nlisten = \"127.0.0.1:8\"\n"));
+        let config = listening_at(GENERATED, 7);
+        assert!(config.contains("[s3]\nlisten = \"127.0.0.1:7\"\n\n[links]\nlisten = \"127.0.0.1:8\"\n"));
     }
 
     #[test]
@@ -141,10 +152,10 @@ mod tests {
 
     #[test]
     fn data_directory_is_read_and_changed() {
-        assert_eq!(data_folder(GENERATED), Some("node-1"));
+        assert_eq!(data_directory(GENERATED), Some("node-1"));
         assert_eq!(for_all_releases("#\ndata_dir = \"a\"\n"), "#\ndata_folder = \"a\"\n");
         assert_eq!(
-            data_folder(&with_data_folder(GENERATED, "disk-1/node")),
+            data_directory(&with_data_directory(GENERATED, "disk-1/node")),
             Some("disk-1/node")
         );
     }

@@ -2,6 +2,9 @@
 //!
 //! The directories are copied while every process is paused. They are read with the node's storage code, but with none
 //! of the code that assesses redundancy.
+//!
+//! A *row* is a metadata record, a *block* is a chunk of an object, and the *layout* assigns the *partitions* of both
+//! to nodes (docs/concepts/glossary.md). A [`Cell`] is one replica's Paxos state for one row.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,16 +24,18 @@ use trellis_spec::stamp::Stamp;
 
 use crate::stored::{ItemValue, ROWS, blocks_of, item_values, parse};
 
-/// More rows than any run writes.
+/// The limit for scanning a node's rows. It exceeds the number of rows that any run writes.
 const ROWS_MAX: usize = 10_000_000;
 /// The maximum number of missing items that are reported.
 const REPORTED_MAX: usize = 5;
 
 /// The stored state of one node.
 struct Snapshot {
-    me: NodeId,
+    node: NodeId,
+    /// The layouts that the node knows.
     knowledge: Knowledge,
     rows: BTreeMap<(Partition, Vec<u8>), Cell<Row>>,
+    /// The values of K2V items, which are stored apart from the other rows.
     item_values: BTreeSet<ItemValue>,
     blocks: BlockFiles,
 }
@@ -47,28 +52,30 @@ pub struct ReplicaComparison {
 }
 
 /// Compares the replicas in these data directories, which no process may be using.
-pub(super) async fn compare(folders: &[&Path]) -> io::Result<ReplicaComparison> {
-    let copies: Vec<Snapshot> = folders
+pub(super) async fn compare(directories: &[&Path]) -> io::Result<ReplicaComparison> {
+    let snapshots: Vec<Snapshot> = directories
         .iter()
-        .map(|folder| Snapshot::read(folder))
+        .map(|directory| Snapshot::read(directory))
         .collect::<io::Result<_>>()?;
-    let newest = copies.iter().filter_map(|copy| copy.knowledge.newest());
+    let newest = snapshots.iter().filter_map(|snapshot| snapshot.knowledge.newest());
     let newest = newest
         .max_by_key(|layout| layout.version)
         .ok_or(io::ErrorKind::NotFound)?;
     let mut comparison = ReplicaComparison::default();
-    let keys: BTreeSet<&(Partition, Vec<u8>)> = copies.iter().flat_map(|copy| copy.rows.keys()).collect();
+    let keys: BTreeSet<&(Partition, Vec<u8>)> = snapshots.iter().flat_map(|snapshot| snapshot.rows.keys()).collect();
     let mut blocks = BTreeSet::new();
     for (partition, key) in keys {
-        let replicas: Vec<Option<&Snapshot>> = replicas(newest, *partition, &copies);
+        let replicas: Vec<Option<&Snapshot>> = replicas(newest, *partition, &snapshots);
         let cells: Vec<Option<&Cell<Row>>> = replicas
             .iter()
-            .map(|copy| copy.and_then(|copy| copy.rows.get(&(*partition, key.clone()))))
+            .map(|snapshot| snapshot.and_then(|snapshot| snapshot.rows.get(&(*partition, key.clone()))))
             .collect();
-        let Some(held) = held_by_majority(&cells) else { continue };
+        let Some(required) = majority_value(&cells) else {
+            continue;
+        };
         comparison.rows += 1;
-        blocks.extend(blocks_of(held));
-        if !cells.iter().all(|cell| is_as_new(*cell, held)) {
+        blocks.extend(blocks_of(required));
+        if !cells.iter().all(|cell| is_up_to_date(*cell, required)) {
             comparison.add_missing(format!(
                 "a row of partition {} ({})",
                 partition.0,
@@ -76,13 +83,13 @@ pub(super) async fn compare(folders: &[&Path]) -> io::Result<ReplicaComparison> 
             ));
         }
     }
-    let values: BTreeSet<&ItemValue> = copies.iter().flat_map(|copy| &copy.item_values).collect();
+    let values: BTreeSet<&ItemValue> = snapshots.iter().flat_map(|snapshot| &snapshot.item_values).collect();
     for value in values.into_iter().filter(|value| value.is_live) {
-        let replicas = replicas(newest, value.partition, &copies);
+        let replicas = replicas(newest, value.partition, &snapshots);
         let holders = replicas
             .iter()
             .flatten()
-            .filter(|copy| copy.item_values.contains(value))
+            .filter(|snapshot| snapshot.item_values.contains(value))
             .count();
         if holders >= majority(replicas.len()) {
             comparison.rows += 1;
@@ -93,12 +100,12 @@ pub(super) async fn compare(folders: &[&Path]) -> io::Result<ReplicaComparison> 
     }
     for Block { name, .. } in blocks {
         comparison.blocks += 1;
-        for copy in replicas(newest, newest.block_partition_of(&name.0), &copies) {
-            let has = match copy {
-                Some(copy) => copy.blocks.has(name).await.map_err(io::Error::other)?,
+        for snapshot in replicas(newest, newest.block_partition_of(&name.0), &snapshots) {
+            let has_block = match snapshot {
+                Some(snapshot) => snapshot.blocks.has(name).await.map_err(io::Error::other)?,
                 None => false,
             };
-            if !has {
+            if !has_block {
                 comparison.add_missing(format!("block {name}"));
             }
         }
@@ -107,30 +114,32 @@ pub(super) async fn compare(folders: &[&Path]) -> io::Result<ReplicaComparison> 
 }
 
 impl ReplicaComparison {
-    fn add_missing(&mut self, what: String) {
+    fn add_missing(&mut self, description: String) {
         if self.missing.len() < REPORTED_MAX {
-            self.missing.push(what);
+            self.missing.push(description);
         }
     }
 }
 
 impl Snapshot {
-    fn read(folder: &Path) -> io::Result<Self> {
-        let name = read_name(folder).map_err(io::Error::other)?;
-        let me = name.id();
-        let data = DataFolder::open(folder).map_err(io::Error::other)?;
+    fn read(directory: &Path) -> io::Result<Self> {
+        let name = read_name(directory).map_err(io::Error::other)?;
+        let node = name.id();
+        let data = DataFolder::open(directory).map_err(io::Error::other)?;
         let (config, env) = (RowsConfig::default(), Env::real());
         let (rows, _) = DiskRows::open(&data, config, env.random.clone()).map_err(io::Error::other)?;
         let rows: Arc<dyn Rows> = Arc::new(rows);
         let knowledge = Knowledge::default();
-        let layouts = Layouts::open(env.clone(), rows.clone(), Peer { me, knowledge }).map_err(io::Error::other)?;
+        let layouts =
+            Layouts::open(env.clone(), rows.clone(), Peer { me: node, knowledge }).map_err(io::Error::other)?;
         let knowledge = layouts.knowledge();
-        let found = rows.scan(&[ROWS], &[ROWS + 1], ROWS_MAX).map_err(io::Error::other)?;
-        let mut read = BTreeMap::new();
-        for (physical, value) in found.value {
-            let (partition, entered, key) = parse(&physical).ok_or(io::ErrorKind::InvalidData)?;
-            if knowledge.entered(me, partition) == Some(entered) {
-                read.insert((partition, key), decode(&value).map_err(io::Error::other)?);
+        let scanned = rows.scan(&[ROWS], &[ROWS + 1], ROWS_MAX).map_err(io::Error::other)?;
+        let mut cells = BTreeMap::new();
+        for (storage_key, value) in scanned.value {
+            // Rows from an earlier period in which the node held the partition do not count.
+            let (partition, tenure_start, key) = parse(&storage_key).ok_or(io::ErrorKind::InvalidData)?;
+            if knowledge.entered(node, partition) == Some(tenure_start) {
+                cells.insert((partition, key), decode(&value).map_err(io::Error::other)?);
             }
         }
         let blocks = BlockSetup {
@@ -140,39 +149,42 @@ impl Snapshot {
             config: BlocksConfig::default(),
         };
         Ok(Snapshot {
-            me,
-            item_values: item_values(&*rows, &knowledge, me).map_err(io::Error::other)?,
+            node,
+            item_values: item_values(&*rows, &knowledge, node).map_err(io::Error::other)?,
             knowledge,
-            rows: read,
+            rows: cells,
             blocks: BlockFiles::open(&data, &blocks, &*env.random).map_err(io::Error::other)?,
         })
     }
 }
 
-/// The stored state of each replica of a partition, or `None` for a node whose directory is not among `copies`.
-fn replicas<'a>(layout: &Layout, partition: Partition, copies: &'a [Snapshot]) -> Vec<Option<&'a Snapshot>> {
-    let of = |node: NodeId| copies.iter().find(|copy| copy.me == node);
-    layout.replicas(partition).into_iter().map(of).collect()
+/// The stored state of each replica of a partition, or `None` for a node whose directory is not among `snapshots`.
+fn replicas<'a>(layout: &Layout, partition: Partition, snapshots: &'a [Snapshot]) -> Vec<Option<&'a Snapshot>> {
+    let snapshot_of = |node: NodeId| snapshots.iter().find(|snapshot| snapshot.node == node);
+    layout.replicas(partition).into_iter().map(snapshot_of).collect()
 }
 
-fn stamp(cell: Option<&Cell<Row>>) -> Stamp {
+fn accepted_ballot(cell: Option<&Cell<Row>>) -> Stamp {
     cell.and_then(|cell| cell.accepted.as_ref())
-        .map_or(Stamp::ZERO, |held| held.ballot)
+        .map_or(Stamp::ZERO, |accepted| accepted.ballot)
 }
 
 /// The newest value that a majority has reached or passed. No acknowledged value is newer.
-fn held_by_majority<'a>(cells: &[Option<&'a Cell<Row>>]) -> Option<&'a Cell<Row>> {
+fn majority_value<'a>(cells: &[Option<&'a Cell<Row>>]) -> Option<&'a Cell<Row>> {
     let mut newest_first = cells.to_vec();
-    newest_first.sort_by_key(|cell| std::cmp::Reverse(stamp(*cell)));
-    let held = newest_first.get(majority(cells.len()) - 1).copied().flatten()?;
-    held.accepted.is_some().then_some(held)
+    newest_first.sort_by_key(|cell| std::cmp::Reverse(accepted_ballot(*cell)));
+    let required = newest_first.get(majority(cells.len()) - 1).copied().flatten()?;
+    required.accepted.is_some().then_some(required)
 }
 
 /// Whether a replica holds this value or a newer one. A tombstone may have been purged.
-fn is_as_new(cell: Option<&Cell<Row>>, held: &Cell<Row>) -> bool {
-    let is_deleted = held.accepted.as_ref().is_some_and(|held| held.content.live().is_none());
+fn is_up_to_date(cell: Option<&Cell<Row>>, required: &Cell<Row>) -> bool {
+    let is_deleted = required
+        .accepted
+        .as_ref()
+        .is_some_and(|accepted| accepted.content.live().is_none());
     let holds_nothing = cell.is_none_or(|cell| cell.accepted.is_none());
-    stamp(cell) >= stamp(Some(held)) || is_deleted && holds_nothing
+    accepted_ballot(cell) >= accepted_ballot(Some(required)) || is_deleted && holds_nothing
 }
 
 #[cfg(test)]
@@ -181,10 +193,10 @@ mod tests {
     use trellis_spec::register::{Accepted, Content, OpId};
     use trellis_spec::row::{BucketId, BucketName};
 
-    fn cell(stamp: u64, is_live: bool) -> Cell<Row> {
+    fn cell(time: u64, is_live: bool) -> Cell<Row> {
         let bucket = BucketId([1; 16]);
         let accepted = Accepted {
-            ballot: Stamp::new(stamp, 1),
+            ballot: Stamp::new(time, 1),
             op: OpId([1; 16]),
             base: None,
             content: match is_live {
@@ -200,9 +212,9 @@ mod tests {
 
     #[test]
     fn value_on_a_majority_is_required_on_every_replica() {
-        let (old, new, gone) = (cell(1, true), cell(2, true), cell(3, false));
+        let (old, new, deleted) = (cell(1, true), cell(2, true), cell(3, false));
         let missing = |cells: &[Option<&Cell<Row>>]| {
-            held_by_majority(cells).is_some_and(|held| !cells.iter().all(|cell| is_as_new(*cell, held)))
+            majority_value(cells).is_some_and(|required| !cells.iter().all(|cell| is_up_to_date(*cell, required)))
         };
         assert!(
             !missing(&[Some(&old), Some(&old), Some(&new)]),
@@ -210,9 +222,9 @@ mod tests {
         );
         assert!(missing(&[Some(&new), Some(&old), Some(&new)]));
         assert!(missing(&[Some(&new), None, Some(&new)]));
-        assert!(!missing(&[Some(&gone), None, Some(&gone)]));
+        assert!(!missing(&[Some(&deleted), None, Some(&deleted)]));
         assert!(
-            missing(&[Some(&gone), Some(&new), Some(&gone)]),
+            missing(&[Some(&deleted), Some(&new), Some(&deleted)]),
             "the deleted value could reappear"
         );
         assert!(!missing(&[None, None, Some(&new)]));

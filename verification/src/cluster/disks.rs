@@ -9,7 +9,8 @@ use std::process::{Command, Stdio};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
 
-/// Large enough for a node's default reserve of free space, and for several minutes of small objects.
+/// The mount option for the size of a disk. It is large enough for a node's default reserve of free space, and for
+/// several minutes of small objects.
 const DISK_SIZE: &str = "size=2g";
 /// The file that fills a disk.
 const BALLAST: &str = "ballast";
@@ -19,30 +20,30 @@ const STEP_MIN_BYTES: u64 = 64 << 10;
 
 /// The arguments with which `unshare` can create a mount namespace here, as root or within a user namespace.
 pub fn namespace() -> Option<&'static [&'static str]> {
-    let ways: [&[&str]; 2] = [&["-m"], &["-rm"]];
+    let candidates: [&[&str]; 2] = [&["-m"], &["-rm"]];
     let works = |flags: &&&[&str]| {
         let mounts = ["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", "/mnt"];
         let mut unshare = Command::new("unshare");
-        let tried = unshare.args(**flags).args(mounts).stderr(Stdio::null()).status();
-        tried.is_ok_and(|status| status.success())
+        let status = unshare.args(**flags).args(mounts).stderr(Stdio::null()).status();
+        status.is_ok_and(|status| status.success())
     };
-    ways.iter().find(works).copied()
+    candidates.iter().find(works).copied()
 }
 
 /// A small tmpfs, which is unmounted when this is dropped.
 #[derive(Debug)]
 pub(super) struct SmallDisk {
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl SmallDisk {
-    pub(super) fn mount(folder: &Path) -> io::Result<Self> {
-        std::fs::create_dir_all(folder)?;
+    pub(super) fn mount(directory: &Path) -> io::Result<Self> {
+        std::fs::create_dir_all(directory)?;
         let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", DISK_SIZE, "tmpfs"]).arg(folder);
+        mount.args(["-t", "tmpfs", "-o", DISK_SIZE, "tmpfs"]).arg(directory);
         match mount.status()?.success() {
             true => Ok(SmallDisk {
-                folder: folder.to_owned(),
+                directory: directory.to_owned(),
             }),
             false => Err(io::Error::other("a small disk cannot be mounted")),
         }
@@ -51,17 +52,17 @@ impl SmallDisk {
     /// Fills the disk until about `free_bytes` remain. It allocates in steps, because nodes may write and delete
     /// concurrently.
     pub(super) fn fill(&self, free_bytes: u64) -> io::Result<()> {
-        let ballast = File::create(self.folder.join(BALLAST))?;
-        let (mut taken, mut step) = (0, STEP_MAX_BYTES);
+        let ballast = File::create(self.directory.join(BALLAST))?;
+        let (mut allocated, mut step) = (0, STEP_MAX_BYTES);
         while step >= STEP_MIN_BYTES {
-            let disk = statvfs(&self.folder)?;
-            let left = (disk.f_bavail * disk.f_frsize).saturating_sub(free_bytes);
-            let more = left.min(step);
-            if more == 0 {
+            let disk = statvfs(&self.directory)?;
+            let remaining = (disk.f_bavail * disk.f_frsize).saturating_sub(free_bytes);
+            let length = remaining.min(step);
+            if length == 0 {
                 break;
             }
-            match fallocate(&ballast, FallocateFlags::empty(), taken, more) {
-                Ok(()) => taken += more,
+            match fallocate(&ballast, FallocateFlags::empty(), allocated, length) {
+                Ok(()) => allocated += length,
                 Err(Errno::NOSPC) => step /= 2,
                 Err(error) => return Err(error.into()),
             }
@@ -71,7 +72,7 @@ impl SmallDisk {
 
     /// Releases the space that [`Self::fill`] allocated.
     pub(super) fn empty(&self) -> io::Result<()> {
-        match std::fs::remove_file(self.folder.join(BALLAST)) {
+        match std::fs::remove_file(self.directory.join(BALLAST)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             Ok(()) | Err(_) => Ok(()),
         }
@@ -82,18 +83,18 @@ impl Drop for SmallDisk {
     fn drop(&mut self) {
         // Unmount lazily, because exiting processes may still have open files. The namespace disappears with this
         // process.
-        let _ = Command::new("umount").arg("-l").arg(&self.folder).status();
+        let _ = Command::new("umount").arg("-l").arg(&self.directory).status();
     }
 }
 
 /// Copies a directory recursively, without its sockets.
-pub(super) fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn copy_directory(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
         let (kind, to) = (entry.file_type()?, to.join(entry.file_name()));
         if kind.is_dir() {
-            copy_folder(&entry.path(), &to)?;
+            copy_directory(&entry.path(), &to)?;
         } else if kind.is_file() {
             std::fs::copy(entry.path(), to)?;
         }
@@ -114,14 +115,14 @@ mod tests {
 
     #[test]
     fn copy_includes_nested_files_but_not_sockets() {
-        let home = tempfile::tempdir().unwrap();
-        let (folder, copy) = (home.path().join("a"), home.path().join("b"));
-        std::fs::create_dir_all(folder.join("deep/er")).unwrap();
-        std::fs::write(folder.join("deep/er/file"), "content").unwrap();
-        let _socket = std::os::unix::net::UnixListener::bind(folder.join("socket")).unwrap();
-        copy_folder(&folder, &copy).unwrap();
+        let temporary = tempfile::tempdir().unwrap();
+        let (directory, copy) = (temporary.path().join("a"), temporary.path().join("b"));
+        std::fs::create_dir_all(directory.join("deep/er")).unwrap();
+        std::fs::write(directory.join("deep/er/file"), "content").unwrap();
+        let _socket = std::os::unix::net::UnixListener::bind(directory.join("socket")).unwrap();
+        copy_directory(&directory, &copy).unwrap();
         assert_eq!(std::fs::read(copy.join("deep/er/file")).unwrap(), b"content");
         assert!(!copy.join("socket").exists());
-        assert_eq!(with_suffix(&copy, ".old"), home.path().join("b.old"));
+        assert_eq!(with_suffix(&copy, ".old"), temporary.path().join("b.old"));
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::copies::{ReplicaComparison, compare};
-use super::disks::{copy_folder, with_suffix};
+use super::disks::{copy_directory, with_suffix};
 use super::links::{Flow, ProxyStats};
 use super::member::Member;
 use super::{Cluster, ClusterError, configuration, health_of, io_error};
@@ -14,23 +14,23 @@ use super::{Cluster, ClusterError, configuration, health_of, io_error};
 /// The environment variable that sets the clock skew of a test build.
 pub const CLOCK_SKEW_VARIABLE: &str = "TRELLIS_CLOCK_SKEW_MS";
 /// Suffixes of data directories: an earlier copy, and the current data while that copy is in use.
-const EARLIER: &str = ".earlier";
-const SET_ASIDE: &str = ".set-aside";
+const COPY_SUFFIX: &str = ".earlier";
+const SET_ASIDE_SUFFIX: &str = ".set-aside";
 
 /// Whether a binary contains this string, such as the name of a variable that only test builds support.
 pub fn binary_contains(binary: &Path, variable: &str) -> io::Result<bool> {
-    let program = std::fs::read(binary)?;
-    Ok(program
+    let content = std::fs::read(binary)?;
+    Ok(content
         .windows(variable.len())
         .any(|window| window == variable.as_bytes()))
 }
 
 /// Whether all of these binaries contain the string.
 pub fn all_binaries_contain<'a>(binaries: impl IntoIterator<Item = &'a Path>, variable: &str) -> io::Result<bool> {
-    let known = binaries.into_iter().map(|binary| binary_contains(binary, variable));
-    known
+    let results = binaries.into_iter().map(|binary| binary_contains(binary, variable));
+    results
         .collect::<io::Result<Vec<bool>>>()
-        .map(|known| !known.contains(&false))
+        .map(|results| !results.contains(&false))
 }
 
 impl Cluster {
@@ -83,81 +83,83 @@ impl Cluster {
     }
 
     /// The data directory of a server.
-    pub fn data_folder(&self, member: usize) -> Result<PathBuf, ClusterError> {
-        let io = io_error("reading a configuration");
-        let config = std::fs::read_to_string(self.launch.config(member)).map_err(io)?;
-        let folder = configuration::data_folder(&config).ok_or_else(|| io(io::ErrorKind::NotFound.into()))?;
-        Ok(self.launch.folder.join(folder))
+    pub fn data_directory(&self, member: usize) -> Result<PathBuf, ClusterError> {
+        let to_error = io_error("reading a configuration");
+        let config = std::fs::read_to_string(self.launch.config(member)).map_err(to_error)?;
+        let directory =
+            configuration::data_directory(&config).ok_or_else(|| to_error(io::ErrorKind::NotFound.into()))?;
+        Ok(self.launch.directory.join(directory))
     }
 
     /// Saves a copy of the data directory of a stopped server. Returns whether there was enough space.
     pub fn save_copy(&self, member: usize) -> Result<bool, ClusterError> {
-        let folder = self.data_folder(member)?;
-        let copy = with_suffix(&folder, EARLIER);
-        let copied = remove(&copy).and_then(|()| copy_folder(&folder, &copy));
-        let kept = match copied {
+        let directory = self.data_directory(member)?;
+        let copy = with_suffix(&directory, COPY_SUFFIX);
+        let copied = remove(&copy).and_then(|()| copy_directory(&directory, &copy));
+        let result = match copied {
             Err(error) if error.kind() == io::ErrorKind::StorageFull => remove(&copy).map(|()| false),
             copied => copied.map(|()| true),
         };
-        kept.map_err(io_error("copying a data directory"))
+        result.map_err(io_error("copying a data directory"))
     }
 
     /// Swaps the saved copy in for the data directory of a stopped server.
     pub fn swap_in_copy(&self, member: usize) -> Result<(), ClusterError> {
-        let folder = self.data_folder(member)?;
-        let moved = std::fs::rename(&folder, with_suffix(&folder, SET_ASIDE));
-        moved
-            .and_then(|()| std::fs::rename(with_suffix(&folder, EARLIER), &folder))
+        let directory = self.data_directory(member)?;
+        let renamed = std::fs::rename(&directory, with_suffix(&directory, SET_ASIDE_SUFFIX));
+        renamed
+            .and_then(|()| std::fs::rename(with_suffix(&directory, COPY_SUFFIX), &directory))
             .map_err(io_error("swapping a data directory"))
     }
 
     /// Restores the real data directory of a stopped server, and deletes the copy.
     pub fn restore_data(&self, member: usize) -> Result<(), ClusterError> {
-        let folder = self.data_folder(member)?;
-        let back = remove(&folder).and_then(|()| std::fs::rename(with_suffix(&folder, SET_ASIDE), &folder));
-        back.map_err(io_error("swapping a data directory back"))
+        let directory = self.data_directory(member)?;
+        let restored =
+            remove(&directory).and_then(|()| std::fs::rename(with_suffix(&directory, SET_ASIDE_SUFFIX), &directory));
+        restored.map_err(io_error("swapping a data directory back"))
     }
 
     /// Kills a server permanently, and starts a node with a new identity and an empty directory at its address. The old
     /// data directory is kept.
     pub async fn replace(&mut self, member: usize) -> Result<Replaced, ClusterError> {
         self.kill(member).await?;
-        let (old, config) = (self.data_folder(member)?, self.launch.config(member));
-        self.replaced[member] += 1;
+        let (old, config) = (self.data_directory(member)?, self.launch.config(member));
+        self.replacements[member] += 1;
         let new = with_suffix(
-            &self.launch.folder.join(self.members[member].name()),
-            &format!("-{}", self.replaced[member]),
+            &self.launch.directory.join(self.members[member].name()),
+            &format!("-{}", self.replacements[member]),
         );
-        let io = io_error("changing a configuration");
-        let text = std::fs::read_to_string(&config).map_err(io)?;
-        let address = configuration::peer_address(&text).ok_or_else(|| io(io::ErrorKind::NotFound.into()))?;
+        let to_error = io_error("changing a configuration");
+        let text = std::fs::read_to_string(&config).map_err(to_error)?;
+        let address = configuration::peer_address(&text).ok_or_else(|| to_error(io::ErrorKind::NotFound.into()))?;
         let replaced = Replaced {
             address: address.to_owned(),
-            old_id: self.id(&old)?,
-            new_id: self.trellis(&["node", "init", "--data"], &new)?,
+            old_id: self.node_id(&old)?,
+            new_id: self.run_trellis(&["node", "init", "--data"], &new)?,
             old,
         };
-        let text = configuration::with_data_folder(&text, &new.to_string_lossy());
-        std::fs::write(&config, text).map_err(io)?;
-        self.start_again(member)?;
+        let text = configuration::with_data_directory(&text, &new.to_string_lossy());
+        std::fs::write(&config, text).map_err(to_error)?;
+        self.restart_process(member)?;
         Ok(replaced)
     }
 
-    fn id(&self, folder: &Path) -> Result<String, ClusterError> {
-        self.trellis(&["node", "id", "--data"], folder)
+    fn node_id(&self, directory: &Path) -> Result<String, ClusterError> {
+        self.run_trellis(&["node", "id", "--data"], directory)
     }
 
     /// Runs `trellis` with a data directory as its last argument, and returns its output.
-    fn trellis(&self, arguments: &[&str], folder: &Path) -> Result<String, ClusterError> {
-        let io = io_error("running trellis on a data directory");
+    fn run_trellis(&self, arguments: &[&str], directory: &Path) -> Result<String, ClusterError> {
+        let to_error = io_error("running trellis on a data directory");
         let output = Command::new(&self.launch.binary)
             .args(arguments)
-            .arg(folder)
+            .arg(directory)
             .output()
-            .map_err(io)?;
+            .map_err(to_error)?;
         match output.status.success() {
             true => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
-            false => Err(io(io::Error::other(
+            false => Err(to_error(io::Error::other(
                 String::from_utf8_lossy(&output.stderr).into_owned(),
             ))),
         }
@@ -177,8 +179,8 @@ pub struct Replaced {
     pub address: String,
 }
 
-fn remove(folder: &Path) -> io::Result<()> {
-    match std::fs::remove_dir_all(folder) {
+fn remove(directory: &Path) -> io::Result<()> {
+    match std::fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         Ok(()) | Err(_) => Ok(()),
     }
@@ -216,45 +218,45 @@ impl DepartedNode {
 impl Cluster {
     /// Starts a replaced node with its last data directory, or with an older copy of it.
     pub fn start_departed(&self, departed: &Replaced, with_older_copy: bool) -> Result<DepartedNode, ClusterError> {
-        let io = io_error("starting a departed node");
-        let folder = match with_older_copy {
-            true => with_suffix(&departed.old, EARLIER),
+        let to_error = io_error("starting a departed node");
+        let directory = match with_older_copy {
+            true => with_suffix(&departed.old, COPY_SUFFIX),
             false => departed.old.clone(),
         };
-        let text = std::fs::read_to_string(self.launch.config(0)).map_err(io)?;
+        let text = std::fs::read_to_string(self.launch.config(0)).map_err(to_error)?;
         let port = super::launch::free_ports(2)?;
-        let text = configuration::with_data_folder(&text, &folder.to_string_lossy());
+        let text = configuration::with_data_directory(&text, &directory.to_string_lossy());
         let text = configuration::listening_at(&text, port);
-        let config = self.launch.folder.join("visitor.toml");
-        std::fs::write(&config, text).map_err(io)?;
+        let config = self.launch.directory.join("departed.toml");
+        std::fs::write(&config, text).map_err(to_error)?;
         let mut member = self.launch.departed_node(&config, port);
         member.start()?;
         if let Some(links) = &self.links {
-            links.set_guest(member.process_id());
+            links.set_departed_process(member.process_id());
         }
         Ok(DepartedNode { member, config })
     }
 
     /// Compares the stored data of all nodes, from a snapshot taken while all are paused.
     pub async fn compare_copies(&self) -> Result<ReplicaComparison, ClusterError> {
-        let io = io_error("comparing data directories");
-        let home = tempfile::tempdir_in(&self.launch.folder).map_err(io)?;
+        let to_error = io_error("comparing data directories");
+        let temporary = tempfile::tempdir_in(&self.launch.directory).map_err(to_error)?;
         for member in 0..self.len() {
             self.pause(member)?;
         }
-        let copies = self.copy_all(home.path());
+        let copies = self.copy_data_directories(temporary.path());
         for member in 0..self.len() {
             self.resume(member)?;
         }
         let copies = copies?;
         let copies: Vec<&Path> = copies.iter().map(PathBuf::as_path).collect();
-        compare(&copies).await.map_err(io)
+        compare(&copies).await.map_err(to_error)
     }
 
-    fn copy_all(&self, home: &Path) -> Result<Vec<PathBuf>, ClusterError> {
+    fn copy_data_directories(&self, temporary: &Path) -> Result<Vec<PathBuf>, ClusterError> {
         let copy = |member| {
-            let to = home.join(format!("copy-{member}"));
-            copy_folder(&self.data_folder(member)?, &to).map_err(io_error("copying a data directory"))?;
+            let to = temporary.join(format!("copy-{member}"));
+            copy_directory(&self.data_directory(member)?, &to).map_err(io_error("copying a data directory"))?;
             Ok(to)
         };
         (0..self.len()).map(copy).collect()
@@ -267,14 +269,15 @@ mod tests {
 
     #[test]
     fn feature_is_usable_only_if_every_binary_has_it() {
-        let home = tempfile::tempdir().unwrap();
+        let temporary = tempfile::tempdir().unwrap();
         let [skewed, plain] = [("skewed", CLOCK_SKEW_VARIABLE), ("plain", "")].map(|(name, content)| {
-            let path = home.path().join(name);
-            std::fs::write(&path, format!("a program {content} and more")).unwrap();
+            let path = temporary.path().join(name);
+            std::fs::write(&path, format!("a binary {content} and more")).unwrap();
             path
         });
-        let know = |programs: &[&Path]| all_binaries_contain(programs.iter().copied(), CLOCK_SKEW_VARIABLE).unwrap();
-        assert!(know(&[&skewed]) && know(&[&skewed, &skewed]));
-        assert!(!know(&[&skewed, &plain]) && !know(&[&plain, &skewed]));
+        let all_support_skew =
+            |binaries: &[&Path]| all_binaries_contain(binaries.iter().copied(), CLOCK_SKEW_VARIABLE).unwrap();
+        assert!(all_support_skew(&[&skewed]) && all_support_skew(&[&skewed, &skewed]));
+        assert!(!all_support_skew(&[&skewed, &plain]) && !all_support_skew(&[&plain, &skewed]));
     }
 }

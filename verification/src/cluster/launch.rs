@@ -1,16 +1,18 @@
 //! Builds the configuration files and command lines with which the nodes of a cluster are started.
+//!
+//! A [`Member`] is one process of the cluster, and [`Links`] are the proxies through which network faults are injected.
 
 use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::disks::{SmallDisk, copy_folder};
+use super::disks::{SmallDisk, copy_directory};
 use super::links::Links;
 use super::member::Member;
 use super::{ClusterError, all_binaries_contain, configuration, io_error};
 use crate::s3client::Endpoint;
 
-/// Only binaries with the K2V API contain this name.
+/// The name of a file that `trellis` writes. Only binaries with the K2V key-value API contain this string.
 const K2V_ENDPOINTS_FILE: &str = "k2v-endpoints.txt";
 
 /// How the nodes are distributed over processes.
@@ -28,7 +30,7 @@ pub struct Launch {
     /// The `trellis` binary.
     pub binary: PathBuf,
     /// The directory for all files. A cluster that is started again in the same directory keeps its data.
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     /// The number of nodes.
     pub nodes: u16,
     /// How the nodes are distributed over processes.
@@ -78,7 +80,7 @@ pub enum Disks {
 #[derive(Clone, Debug)]
 pub struct Traces {
     /// The output directory.
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     /// The percentage of rows to trace.
     pub percent: u8,
 }
@@ -86,10 +88,10 @@ pub struct Traces {
 impl Launch {
     pub(super) fn members(&self) -> Result<Vec<Member>, ClusterError> {
         let mut members: Vec<Member> = match self.shape {
-            Shape::Dev => vec![self.dev(free_ports(self.nodes)?)],
+            Shape::Dev => vec![self.dev_process(free_ports(self.nodes)?)],
             Shape::Servers => (1..=self.nodes)
                 .zip(self.server_endpoints()?)
-                .map(|(n, e)| self.server(n, e))
+                .map(|(node, endpoint)| self.server_process(node, endpoint))
                 .collect(),
         };
         let environment = &self.harness.environment;
@@ -108,8 +110,8 @@ impl Launch {
     /// The processes, configured to serve K2V, and the K2V endpoint of each node.
     pub(super) fn members_with_k2v(&self) -> Result<(Vec<Member>, Vec<Endpoint>), ClusterError> {
         let mut members = self.members()?;
-        let first = free_ports(self.nodes)?;
-        let endpoint = |node| Endpoint(format!("127.0.0.1:{}", first + node));
+        let first_port = free_ports(self.nodes)?;
+        let endpoint = |node| Endpoint(format!("127.0.0.1:{}", first_port + node));
         let endpoints: Vec<Endpoint> = (0..self.nodes).map(endpoint).collect();
         match self.shape {
             Shape::Dev => members[0].add_arguments(&["--k2v", &endpoint(0).0]),
@@ -120,49 +122,53 @@ impl Launch {
         Ok((members, endpoints))
     }
 
-    fn dev(&self, port: u16) -> Member {
+    fn dev_process(&self, port: u16) -> Member {
         let endpoints = (0..self.nodes)
             .map(|node| Endpoint(format!("127.0.0.1:{}", port + node)))
             .collect();
         let mut arguments: Vec<OsString> = vec!["dev".into()];
         arguments.extend(["--nodes".into(), self.nodes.to_string().into()]);
-        arguments.extend(["--data".into(), self.folder.clone().into()]);
+        arguments.extend(["--data".into(), self.directory.clone().into()]);
         arguments.extend(["--s3".into(), format!("127.0.0.1:{port}").into()]);
         if let Some(trace) = &self.trace {
-            arguments.extend(["--trace".into(), trace.folder.clone().into()]);
+            arguments.extend(["--trace".into(), trace.directory.clone().into()]);
             arguments.extend(["--trace-percent".into(), trace.percent.to_string().into()]);
         }
         Member::new(
             "dev",
             self.binary.clone(),
             arguments,
-            self.folder.join("dev.log"),
+            self.directory.join("dev.log"),
             endpoints,
         )
     }
 
     /// The configuration file of a server.
     pub(super) fn config(&self, node: usize) -> PathBuf {
-        self.folder.join(format!("node-{}.toml", node + 1))
+        self.directory.join(format!("node-{}.toml", node + 1))
     }
 
-    /// A server outside the cluster, which serves clients on this loopback port.
+    /// The process of a node that has been replaced, and is thus outside the cluster. It serves clients on this
+    /// loopback port.
     pub(super) fn departed_node(&self, config: &Path, port: u16) -> Member {
         let arguments: Vec<OsString> = vec!["server".into(), "--config".into(), config.into()];
-        let (log, endpoint) = (self.folder.join("visitor.log"), Endpoint(format!("127.0.0.1:{port}")));
-        Member::new("visitor", self.binary.clone(), arguments, log, vec![endpoint])
+        let (log, endpoint) = (
+            self.directory.join("departed.log"),
+            Endpoint(format!("127.0.0.1:{port}")),
+        );
+        Member::new("departed", self.binary.clone(), arguments, log, vec![endpoint])
     }
 
-    fn server(&self, node: u16, endpoint: Endpoint) -> Member {
+    fn server_process(&self, node: u16, endpoint: Endpoint) -> Member {
         let (name, config) = (format!("node-{node}"), self.config(usize::from(node) - 1));
         let arguments: Vec<OsString> = vec!["server".into(), "--config".into(), config.into()];
-        let log = self.folder.join(format!("{name}.log"));
+        let log = self.directory.join(format!("{name}.log"));
         Member::new(&name, self.binary.clone(), arguments, log, vec![endpoint])
     }
 
     /// The endpoints in `endpoints.txt`. In a new directory, that file and the configurations are generated first.
     fn server_endpoints(&self) -> Result<Vec<Endpoint>, ClusterError> {
-        let file = self.folder.join("endpoints.txt");
+        let file = self.directory.join("endpoints.txt");
         if !file.exists() {
             self.generate()?;
         }
@@ -187,13 +193,16 @@ impl Launch {
         let port = free_ports(self.nodes.saturating_mul(2))?;
         let mut generate = std::process::Command::new(&self.binary);
         generate.args(["config", "generate", "--nodes", &self.nodes.to_string()]);
-        generate.arg("--folder").arg(&self.folder);
+        generate.arg("--folder").arg(&self.directory);
         generate.args(["--s3", &format!("127.0.0.1:{port}")]);
-        let io = io_error("generating configurations");
-        let output = generate.output().map_err(io)?;
+        let to_error = io_error("generating configurations");
+        let output = generate.output().map_err(to_error)?;
         match output.status.success() {
-            true => self.write_traces().and_then(|()| self.write_settings()).map_err(io),
-            false => Err(io(io::Error::other(
+            true => self
+                .enable_tracing()
+                .and_then(|()| self.append_settings())
+                .map_err(to_error),
+            false => Err(to_error(io::Error::other(
                 String::from_utf8_lossy(&output.stderr).into_owned(),
             ))),
         }
@@ -202,15 +211,15 @@ impl Launch {
 
 impl Launch {
     /// Enables tracing in every configuration. The keys are prepended, because top-level keys must precede all tables.
-    fn write_traces(&self) -> io::Result<()> {
-        let Some(Traces { folder, percent }) = &self.trace else {
+    fn enable_tracing(&self) -> io::Result<()> {
+        let Some(Traces { directory, percent }) = &self.trace else {
             return Ok(());
         };
-        let settings = format!("trace = {folder:?}\ntrace_percent = {percent}\n");
+        let settings = format!("trace = {directory:?}\ntrace_percent = {percent}\n");
         self.configure(|_, config| Ok(format!("{settings}{config}")))
     }
 
-    fn write_settings(&self) -> io::Result<()> {
+    fn append_settings(&self) -> io::Result<()> {
         let settings = &self.harness.settings;
         self.configure(|_, config| Ok(configuration::for_all_releases(config) + settings))
     }
@@ -226,45 +235,48 @@ impl Launch {
     }
 
     /// Sets up the proxies in front of the nodes, if requested. The nodes must not be running yet.
-    pub(super) fn wire(&self) -> Result<Option<Links>, ClusterError> {
+    pub(super) fn start_proxies(&self) -> Result<Option<Links>, ClusterError> {
         match self.harness.links {
             Wiring::Direct => Ok(None),
-            Wiring::Proxied => self.proxies().map(Some).map_err(io_error("setting up the proxies")),
+            Wiring::Proxied => self
+                .bind_proxies()
+                .map(Some)
+                .map_err(io_error("setting up the proxies")),
         }
     }
 
-    fn proxies(&self) -> io::Result<Links> {
-        let (mut links, mut nodes) = (Links::bind(self.nodes.into())?, Vec::new());
+    fn bind_proxies(&self) -> io::Result<Links> {
+        let (mut links, mut listen_addresses) = (Links::bind(self.nodes.into())?, Vec::new());
         let addresses = links.addresses().to_vec();
         self.configure(|node, config| {
-            let behind = configuration::behind_proxies(config, addresses[node], &addresses);
-            let (config, listens) =
-                behind.ok_or_else(|| io::Error::other("a configuration has no peer listen address"))?;
-            nodes.push(listens);
+            let proxied = configuration::behind_proxies(config, addresses[node], &addresses);
+            let (config, listen_address) =
+                proxied.ok_or_else(|| io::Error::other("a configuration has no peer listen address"))?;
+            listen_addresses.push(listen_address);
             Ok(config)
         })?;
-        links.forward_to(&nodes);
+        links.forward_to(&listen_addresses);
         Ok(links)
     }
 
     /// Mounts the small disks, if requested, and moves the data directories onto them.
-    pub(super) fn disks(&self) -> Result<Vec<SmallDisk>, ClusterError> {
+    pub(super) fn mount_disks(&self) -> Result<Vec<SmallDisk>, ClusterError> {
         match self.harness.disks {
             Disks::Shared => Ok(Vec::new()),
-            Disks::Small => self.small_disks().map_err(io_error("creating small disks")),
+            Disks::Small => self.mount_small_disks().map_err(io_error("creating small disks")),
         }
     }
 
-    fn small_disks(&self) -> io::Result<Vec<SmallDisk>> {
+    fn mount_small_disks(&self) -> io::Result<Vec<SmallDisk>> {
         let mut disks = Vec::new();
         self.configure(|node, config| {
-            let data = configuration::data_folder(config).ok_or(io::ErrorKind::NotFound)?;
-            let (from, disk) = (self.folder.join(data), format!("disk-{}", node + 1));
-            disks.push(SmallDisk::mount(&self.folder.join(&disk))?);
+            let data = configuration::data_directory(config).ok_or(io::ErrorKind::NotFound)?;
+            let (from, disk) = (self.directory.join(data), format!("disk-{}", node + 1));
+            disks.push(SmallDisk::mount(&self.directory.join(&disk))?);
             let name = from.file_name().map(Path::new).ok_or(io::ErrorKind::NotFound)?;
             let to = Path::new(&disk).join(name);
-            copy_folder(&from, &self.folder.join(&to))?;
-            Ok(configuration::with_data_folder(config, &to.to_string_lossy()))
+            copy_directory(&from, &self.directory.join(&to))?;
+            Ok(configuration::with_data_directory(config, &to.to_string_lossy()))
         })?;
         Ok(disks)
     }
@@ -273,7 +285,7 @@ impl Launch {
 /// Reserves consecutive free ports, and returns the first.
 pub(crate) fn free_ports(count: u16) -> Result<u16, ClusterError> {
     trellis_node::testing::ports::reserve(count).map_err(|source| ClusterError::Io {
-        what: "reserving ports",
+        operation: "reserving ports",
         source,
     })
 }

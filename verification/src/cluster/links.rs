@@ -32,7 +32,7 @@ pub enum Flow {
     /// Not at all. The bytes are buffered, and neither end gets an error.
     Stalled,
     /// After this delay.
-    Late(Duration),
+    Delayed(Duration),
 }
 
 /// The counters of the proxies.
@@ -41,7 +41,7 @@ pub struct ProxyStats {
     /// The number of chunks that were forwarded.
     pub chunks: u64,
     /// The number of those chunks that were stalled or delayed.
-    pub held: u64,
+    pub delayed: u64,
     /// The number of connections that were reset.
     pub reset: u64,
 }
@@ -57,14 +57,14 @@ pub(crate) struct Links {
 
 #[derive(Debug)]
 struct Shared {
-    /// The process ID of each node, followed by that of a guest, which has no proxy.
+    /// The process ID of each node, followed by that of a replaced node that was started again, which has no proxy.
     processes: Mutex<Vec<Option<u32>>>,
     /// Indexed by source, then by destination.
     flows: Vec<Vec<watch::Sender<Flow>>>,
     /// Counts the resets of each node's connections.
     resets: Vec<watch::Sender<u64>>,
     chunks: AtomicU64,
-    held: AtomicU64,
+    delayed: AtomicU64,
     reset: AtomicU64,
 }
 
@@ -81,14 +81,14 @@ impl Links {
             .iter()
             .map(TcpListener::local_addr)
             .collect::<io::Result<_>>()?;
-        let parties = nodes + 1;
-        let row = || (0..parties).map(|_| watch::Sender::default()).collect();
+        let process_count = nodes + 1;
+        let row = || (0..process_count).map(|_| watch::Sender::default()).collect();
         let shared = Shared {
-            processes: Mutex::new(vec![None; parties]),
-            flows: (0..parties).map(|_| row()).collect(),
-            resets: (0..parties).map(|_| watch::Sender::default()).collect(),
+            processes: Mutex::new(vec![None; process_count]),
+            flows: (0..process_count).map(|_| row()).collect(),
+            resets: (0..process_count).map(|_| watch::Sender::default()).collect(),
             chunks: AtomicU64::default(),
-            held: AtomicU64::default(),
+            delayed: AtomicU64::default(),
             reset: AtomicU64::default(),
         };
         Ok(Links {
@@ -117,7 +117,7 @@ impl Links {
     }
 
     /// Records the process ID of a replaced node. No faults are injected into its connections.
-    pub(super) fn set_guest(&self, process: Option<u32>) {
+    pub(super) fn set_departed_process(&self, process: Option<u32>) {
         self.set_process(self.addresses.len(), process);
     }
 
@@ -134,10 +134,10 @@ impl Links {
     /// The current counters.
     pub(super) fn proxy_stats(&self) -> ProxyStats {
         let Shared {
-            chunks, held, reset, ..
+            chunks, delayed, reset, ..
         } = &*self.shared;
-        let [chunks, held, reset] = [chunks, held, reset].map(|counter| counter.load(Ordering::Relaxed));
-        ProxyStats { chunks, held, reset }
+        let [chunks, delayed, reset] = [chunks, delayed, reset].map(|counter| counter.load(Ordering::Relaxed));
+        ProxyStats { chunks, delayed, reset }
     }
 }
 
@@ -149,41 +149,45 @@ impl Shared {
 
 async fn accept(shared: Arc<Shared>, listener: TcpListener, to: usize, target: SocketAddr) {
     let mut connections = JoinSet::new();
-    while let Ok((near, dialer)) = listener.accept().await {
+    while let Ok((incoming, source_address)) = listener.accept().await {
         let processes = shared.processes().clone();
-        let at = near.local_addr();
-        let Some(from) = at.ok().and_then(|at| owner(dialer.port(), at.port(), &processes)) else {
-            continue; // That process has ended.
+        let proxy_address = incoming.local_addr();
+        let Some(from) = proxy_address
+            .ok()
+            .and_then(|proxy_address| connecting_process(source_address.port(), proxy_address.port(), &processes))
+        else {
+            continue; // That process has exited.
         };
-        connections.spawn(connect(shared.clone(), near, (from, to), target));
+        connections.spawn(connect(shared.clone(), incoming, (from, to), target));
         while connections.try_join_next().is_some() {}
     }
 }
 
-async fn connect(shared: Arc<Shared>, near: TcpStream, (from, to): (usize, usize), target: SocketAddr) {
-    let Ok(far) = TcpStream::connect(target).await else {
+async fn connect(shared: Arc<Shared>, incoming: TcpStream, (from, to): (usize, usize), target: SocketAddr) {
+    let Ok(outgoing) = TcpStream::connect(target).await else {
         return;
     };
-    for stream in [&near, &far] {
+    for stream in [&incoming, &outgoing] {
         // Forward without delay, and close with a reset.
         let _ = stream.set_nodelay(true);
         let _ = stream.set_zero_linger();
     }
-    let mut resets_seen = [from, to].map(|node| shared.resets[node].subscribe());
-    resets_seen.iter_mut().for_each(watch::Receiver::mark_unchanged);
-    let [from_reset, to_reset] = &mut resets_seen;
-    let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
+    let mut reset_receivers = [from, to].map(|node| shared.resets[node].subscribe());
+    reset_receivers.iter_mut().for_each(watch::Receiver::mark_unchanged);
+    let [from_reset, to_reset] = &mut reset_receivers;
+    let ((incoming_read, incoming_write), (outgoing_read, outgoing_write)) =
+        (incoming.into_split(), outgoing.into_split());
     let mut directions = JoinSet::new();
-    directions.spawn(pass(
+    directions.spawn(forward(
         shared.clone(),
-        near_in,
-        far_out,
+        incoming_read,
+        outgoing_write,
         shared.flows[from][to].subscribe(),
     ));
-    directions.spawn(pass(
+    directions.spawn(forward(
         shared.clone(),
-        far_in,
-        near_out,
+        outgoing_read,
+        incoming_write,
         shared.flows[to][from].subscribe(),
     ));
     let is_reset = tokio::select! {
@@ -195,7 +199,7 @@ async fn connect(shared: Arc<Shared>, near: TcpStream, (from, to): (usize, usize
 }
 
 /// Forwards one direction of a connection. Reading continues while earlier chunks are delayed.
-async fn pass(shared: Arc<Shared>, from: OwnedReadHalf, to: OwnedWriteHalf, flow: watch::Receiver<Flow>) {
+async fn forward(shared: Arc<Shared>, from: OwnedReadHalf, to: OwnedWriteHalf, flow: watch::Receiver<Flow>) {
     let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
     tokio::join!(read(from, sender), write(&shared, to, receiver, flow));
 }
@@ -219,8 +223,8 @@ async fn write(
     while let Some((read_at, chunk)) = receiver.recv().await {
         shared.chunks.fetch_add(1, Ordering::Relaxed);
         if *flow.borrow_and_update() != Flow::Open {
-            shared.held.fetch_add(1, Ordering::Relaxed);
-            hold(read_at, &mut flow).await;
+            shared.delayed.fetch_add(1, Ordering::Relaxed);
+            wait_until_due(read_at, &mut flow).await;
         }
         if to.write_all(&chunk).await.is_err() {
             return;
@@ -229,14 +233,14 @@ async fn write(
 }
 
 /// Waits until bytes that arrived at `read_at` may be forwarded, taking changes of the flow into account.
-async fn hold(read_at: Instant, flow: &mut watch::Receiver<Flow>) {
+async fn wait_until_due(read_at: Instant, flow: &mut watch::Receiver<Flow>) {
     loop {
-        let now = *flow.borrow_and_update();
+        let current_flow = *flow.borrow_and_update();
         let changed = flow.changed();
-        match now {
+        match current_flow {
             Flow::Open => return,
-            Flow::Late(late) => {
-                if tokio::time::timeout_at(read_at + late, changed).await.is_err() {
+            Flow::Delayed(delay) => {
+                if tokio::time::timeout_at(read_at + delay, changed).await.is_err() {
                     return;
                 }
             }
@@ -246,31 +250,31 @@ async fn hold(read_at: Instant, flow: &mut watch::Receiver<Flow>) {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "real connections are held in real time")]
+#[expect(clippy::disallowed_methods, reason = "real connections are delayed in real time")]
 fn now() -> Instant {
     Instant::now()
 }
 
 /// The index of the process that connected from the local port `from` to the local port `to`.
-fn owner(from: u16, to: u16, processes: &[Option<u32>]) -> Option<usize> {
+fn connecting_process(from: u16, to: u16, processes: &[Option<u32>]) -> Option<usize> {
     let sockets = std::fs::read_to_string("/proc/net/tcp").ok()?;
     let inode = sockets.lines().find_map(|line| inode_of(line, from, to))?;
     let socket = format!("socket:[{inode}]");
-    let holds = |process: u32| {
+    let has_socket = |process: u32| {
         let files = std::fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten();
         files
             .flatten()
             .any(|file| std::fs::read_link(file.path()).is_ok_and(|target| target.to_str() == Some(&*socket)))
     };
-    processes.iter().position(|process| process.is_some_and(holds))
+    processes.iter().position(|process| process.is_some_and(has_socket))
 }
 
 /// The inode in a line of `/proc/net/tcp`, if the line describes this connection.
 fn inode_of(line: &str, from: u16, to: u16) -> Option<&str> {
     let mut fields = line.split_ascii_whitespace().skip(1);
     let port = |address: &str| u16::from_str_radix(address.split_once(':')?.1, 16).ok();
-    let is_it = port(fields.next()?)? == from && port(fields.next()?)? == to;
-    fields.nth(6).filter(|_| is_it)
+    let is_match = port(fields.next()?)? == from && port(fields.next()?)? == to;
+    fields.nth(6).filter(|_| is_match)
 }
 
 #[cfg(test)]
@@ -278,15 +282,15 @@ mod tests {
     use super::*;
 
     /// Both ends of a proxied connection from node 0, which is this process, to node 1.
-    async fn pair() -> (Links, TcpStream, TcpStream) {
+    async fn connected_pair() -> (Links, TcpStream, TcpStream) {
         let node = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let mut links = Links::bind(2).unwrap();
         links.set_process(0, Some(std::process::id()));
-        let at = links.addresses()[1];
+        let proxy_address = links.addresses()[1];
         links.forward_to(&[node.local_addr().unwrap(); 2]);
-        let near = TcpStream::connect(at).await.unwrap();
-        let (far, _) = node.accept().await.unwrap();
-        (links, near, far)
+        let incoming = TcpStream::connect(proxy_address).await.unwrap();
+        let (outgoing, _) = node.accept().await.unwrap();
+        (links, incoming, outgoing)
     }
 
     async fn send_byte(from: &mut TcpStream, to: &mut TcpStream) {
@@ -296,40 +300,40 @@ mod tests {
 
     #[tokio::test]
     async fn one_direction_stalls_and_nothing_is_lost() {
-        let (links, mut near, mut far) = pair().await;
-        send_byte(&mut near, &mut far).await;
-        send_byte(&mut far, &mut near).await;
+        let (links, mut incoming, mut outgoing) = connected_pair().await;
+        send_byte(&mut incoming, &mut outgoing).await;
+        send_byte(&mut outgoing, &mut incoming).await;
         links.set(0, 1, Flow::Stalled);
-        near.write_all(b"x").await.unwrap();
-        send_byte(&mut far, &mut near).await;
+        incoming.write_all(b"x").await.unwrap();
+        send_byte(&mut outgoing, &mut incoming).await;
         let mut buffer = [0; 1];
-        let cut = tokio::time::timeout(Duration::from_millis(100), far.read_exact(&mut buffer));
-        assert!(cut.await.is_err(), "only the other direction is open");
+        let stalled_read = tokio::time::timeout(Duration::from_millis(100), outgoing.read_exact(&mut buffer));
+        assert!(stalled_read.await.is_err(), "only the other direction is open");
         links.set(0, 1, Flow::Open);
-        far.read_exact(&mut buffer).await.unwrap();
-        assert_eq!(links.proxy_stats().held, 1);
+        outgoing.read_exact(&mut buffer).await.unwrap();
+        assert_eq!(links.proxy_stats().delayed, 1);
     }
 
     #[tokio::test]
     async fn delay_is_applied_and_reset_closes_the_connection() {
-        let (links, mut near, mut far) = pair().await;
-        links.set(1, 0, Flow::Late(Duration::from_millis(200)));
-        let begun = now();
-        far.write_all(b"x").await.unwrap();
+        let (links, mut incoming, mut outgoing) = connected_pair().await;
+        links.set(1, 0, Flow::Delayed(Duration::from_millis(200)));
+        let started_at = now();
+        outgoing.write_all(b"x").await.unwrap();
         let mut buffer = [0; 1];
-        near.read_exact(&mut buffer).await.unwrap();
-        assert!(begun.elapsed() >= Duration::from_millis(200));
+        incoming.read_exact(&mut buffer).await.unwrap();
+        assert!(started_at.elapsed() >= Duration::from_millis(200));
         links.reset(1);
-        let ended = near.read(&mut buffer).await;
-        assert!(ended.is_err() || ended.is_ok_and(|read| read == 0));
+        let result = incoming.read(&mut buffer).await;
+        assert!(result.is_err() || result.is_ok_and(|read| read == 0));
         assert_eq!(links.proxy_stats().reset, 1);
     }
 
     #[test]
-    fn unknown_connection_has_no_owner() {
+    fn unknown_connection_has_no_process() {
         let line = "   3: 0100007F:9C40 0100007F:1F90 01 00000000:00000000 00:00000000 00000000  1000        0 4711 1";
         assert_eq!(inode_of(line, 0x9c40, 0x1f90), Some("4711"));
         assert_eq!(inode_of(line, 0x1f90, 0x9c40), None);
-        assert_eq!(owner(1, 2, &[Some(std::process::id())]), None);
+        assert_eq!(connecting_process(1, 2, &[Some(std::process::id())]), None);
     }
 }

@@ -71,29 +71,29 @@ impl Member {
         self.stop_within(STOP_TIMEOUT).await
     }
 
-    async fn stop_within(&mut self, limit: Duration) -> Result<(), ClusterError> {
+    async fn stop_within(&mut self, timeout: Duration) -> Result<(), ClusterError> {
         self.signal(Signal::TERM)?;
         let Some(child) = &mut self.child else {
             return Ok(());
         };
-        let Ok(ended) = tokio::time::timeout(limit, child.wait()).await else {
+        let Ok(exit_status) = tokio::time::timeout(timeout, child.wait()).await else {
             self.kill().await?;
             return Err(ClusterError::Stuck {
                 name: self.name.clone(),
-                limit,
+                timeout,
                 log: self.log_tail(),
             });
         };
         self.child = None;
-        let ended = ended.map_err(|source| ClusterError::Io {
-            what: "waiting for a process to exit",
+        let exit_status = exit_status.map_err(|source| ClusterError::Io {
+            operation: "waiting for a process to exit",
             source,
         })?;
-        match ended.success() {
+        match exit_status.success() {
             true => Ok(()),
-            false => Err(ClusterError::Ended {
+            false => Err(ClusterError::Exited {
                 name: self.name.clone(),
-                status: ended.to_string(),
+                status: exit_status.to_string(),
                 log: self.log_tail(),
             }),
         }
@@ -114,11 +114,11 @@ impl Member {
     /// Starts the process, and appends its output to its log.
     pub(crate) fn start(&mut self) -> Result<(), ClusterError> {
         let log = self.open_log().map_err(|source| ClusterError::Io {
-            what: "opening a log",
+            operation: "opening a log",
             source,
         })?;
-        let copy = log.try_clone().map_err(|source| ClusterError::Io {
-            what: "opening a log",
+        let log_for_stderr = log.try_clone().map_err(|source| ClusterError::Io {
+            operation: "opening a log",
             source,
         })?;
         let mut command = Command::new(&self.binary);
@@ -127,10 +127,10 @@ impl Member {
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .stdout(log)
-            .stderr(copy)
+            .stderr(log_for_stderr)
             .kill_on_drop(true);
         let child = command.spawn().map_err(|source| ClusterError::Io {
-            what: "starting a process",
+            operation: "starting a process",
             source,
         })?;
         self.child = Some(child);
@@ -155,7 +155,7 @@ impl Member {
     pub(super) async fn kill(&mut self) -> Result<(), ClusterError> {
         match self.child.take() {
             Some(mut child) => child.kill().await.map_err(|source| ClusterError::Io {
-                what: "killing a process",
+                operation: "killing a process",
                 source,
             }),
             None => Ok(()),
@@ -170,7 +170,7 @@ impl Member {
             .and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         let Some(id) = id else { return Ok(()) };
         kill_process(id, signal).map_err(|error| ClusterError::Io {
-            what: "signalling a process",
+            operation: "signalling a process",
             source: error.into(),
         })
     }
@@ -179,11 +179,11 @@ impl Member {
     pub(crate) fn check_alive(&mut self) -> Result<(), ClusterError> {
         let Some(child) = &mut self.child else { return Ok(()) };
         match child.try_wait().map_err(|source| ClusterError::Io {
-            what: "checking a process",
+            operation: "checking a process",
             source,
         })? {
             None => Ok(()),
-            Some(status) => Err(ClusterError::Ended {
+            Some(status) => Err(ClusterError::Exited {
                 name: self.name.clone(),
                 status: status.to_string(),
                 log: self.log_tail(),
@@ -209,18 +209,18 @@ mod tests {
 
     #[tokio::test]
     async fn process_that_ignores_sigterm_is_killed_and_its_log_reported() {
-        let home = tempfile::tempdir().unwrap();
-        let script = "trap '' TERM; echo deaf; exec tail -f /dev/null";
+        let temporary = tempfile::tempdir().unwrap();
+        let script = "trap '' TERM; echo ignoring; exec tail -f /dev/null";
         let arguments = vec!["-c".into(), script.into()];
         let mut member = Member::new(
             "node-1",
             "/bin/sh".into(),
             arguments,
-            home.path().join("log"),
+            temporary.path().join("log"),
             Vec::new(),
         );
         member.start().unwrap();
-        while !member.read_log().contains("deaf") {
+        while !member.read_log().contains("ignoring") {
             tokio::task::yield_now().await;
         }
         let error = member
@@ -228,7 +228,7 @@ mod tests {
             .await
             .unwrap_err()
             .to_string();
-        assert!(error.contains("node-1") && error.contains("deaf"), "{error}");
+        assert!(error.contains("node-1") && error.contains("ignoring"), "{error}");
         assert_eq!(member.process_id(), None);
     }
 }

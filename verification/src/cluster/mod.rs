@@ -1,5 +1,8 @@
 //! A cluster of real `trellis` processes in a dedicated directory, which can be killed, paused, partitioned and
 //! restarted.
+//!
+//! A *member* is one process, and methods identify it by its index. A member runs either one node, and is then called a
+//! *server*, or all nodes ([`Shape`]).
 
 mod configuration;
 mod copies;
@@ -16,8 +19,9 @@ use std::time::Duration;
 
 use crate::clock::Clock;
 use crate::s3client::{Credentials, CredentialsError, Endpoint, Target, health};
-pub use copies::ReplicaComparison;
 use disks::SmallDisk;
+
+pub use copies::ReplicaComparison;
 pub use disks::namespace;
 pub use faults::{CLOCK_SKEW_VARIABLE, DepartedNode, Replaced, all_binaries_contain, binary_contains};
 pub(crate) use launch::free_ports;
@@ -37,16 +41,16 @@ const HEALTH_TIMEOUT_MS: u64 = 1_000;
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     /// An operation on a file or a process failed. The state of the cluster is unknown.
-    #[error("{what}: {source}")]
+    #[error("{operation}: {source}")]
     Io {
         /// The operation.
-        what: &'static str,
+        operation: &'static str,
         /// The cause.
         source: io::Error,
     },
     /// A process exited unexpectedly or with an error.
     #[error("{name} exited ({status}); the end of its log:\n{log}")]
-    Ended {
+    Exited {
         /// The name of the process.
         name: String,
         /// Its exit status.
@@ -55,24 +59,24 @@ pub enum ClusterError {
         log: String,
     },
     /// A process did not exit after SIGTERM, and was killed.
-    #[error("{name} did not exit within {limit:?} after SIGTERM, and was killed; the end of its log:\n{log}")]
+    #[error("{name} did not exit within {timeout:?} after SIGTERM, and was killed; the end of its log:\n{log}")]
     Stuck {
         /// The name of the process.
         name: String,
         /// The timeout.
-        limit: Duration,
+        timeout: Duration,
         /// The end of its log.
         log: String,
     },
     /// Another error occurred during fault injection. The remaining processes keep running.
-    #[error("after {done}; the last fault ({harm}) affected node {node}: {source}")]
-    Harmed {
+    #[error("after {all_faults}; the last fault ({last_fault}) affected node {node}: {source}")]
+    DuringFaults {
         /// The last fault.
-        harm: String,
+        last_fault: String,
         /// The node that it affected.
         node: usize,
         /// All faults so far.
-        done: String,
+        all_faults: String,
         /// The error.
         source: Box<ClusterError>,
     },
@@ -106,7 +110,7 @@ pub struct Cluster {
     /// killed.
     disks: Vec<SmallDisk>,
     /// How often each server has been replaced.
-    replaced: Vec<usize>,
+    replacements: Vec<usize>,
     /// The binary that each process is currently not running, if there are two versions.
     other_binaries: Vec<Option<PathBuf>>,
 }
@@ -128,7 +132,7 @@ impl Cluster {
         mut members: Vec<Member>,
         k2v_endpoints: Vec<Endpoint>,
     ) -> Result<Self, ClusterError> {
-        let (links, disks) = (launch.wire()?, launch.disks()?);
+        let (links, disks) = (launch.start_proxies()?, launch.mount_disks()?);
         for (number, member) in members.iter_mut().enumerate() {
             member.start()?;
             if let Some(links) = &links {
@@ -141,7 +145,7 @@ impl Cluster {
         Ok(Cluster {
             launch: launch.clone(),
             target: target(launch, &members)?,
-            replaced: vec![0; members.len()],
+            replacements: vec![0; members.len()],
             other_binaries: vec![launch.harness.other_binary.clone(); members.len()],
             k2v_endpoints,
             members,
@@ -187,27 +191,27 @@ impl Cluster {
     }
 
     /// Starts a killed process again.
-    pub fn start_again(&mut self, member: usize) -> Result<(), ClusterError> {
+    pub fn restart_process(&mut self, member: usize) -> Result<(), ClusterError> {
         self.members[member].start()?;
         self.record_process(member, self.members[member].process_id());
         Ok(())
     }
 
     /// Stops a process gracefully, and restarts it on the same data with the other version of the binary.
-    pub async fn exchange(&mut self, member: usize) -> Result<(), ClusterError> {
+    pub async fn switch_binary(&mut self, member: usize) -> Result<(), ClusterError> {
         self.record_process(member, None);
         self.members[member].stop().await?;
         if let Some(other) = self.other_binaries[member].take() {
             self.other_binaries[member] = Some(self.members[member].set_binary(other));
         }
-        self.start_again(member)
+        self.restart_process(member)
     }
 
     /// Appends tables to the configuration of a server, for its next start.
     pub(crate) fn add_settings(&self, member: usize, settings: &str) -> Result<(), ClusterError> {
-        let (path, io) = (self.launch.config(member), io_error("changing a configuration"));
-        let config = std::fs::read_to_string(&path).map_err(io)?;
-        std::fs::write(&path, config + settings).map_err(io)
+        let (path, to_error) = (self.launch.config(member), io_error("changing a configuration"));
+        let config = std::fs::read_to_string(&path).map_err(to_error)?;
+        std::fs::write(&path, config + settings).map_err(to_error)
     }
 
     /// Runs a command of a server's current binary against that server, and returns its JSON output.
@@ -250,11 +254,11 @@ impl Cluster {
 
 /// Polls `/health` on every endpoint of a process, until it succeeds or the timeout expires.
 async fn wait_until_ready(member: &mut Member) -> Result<(), ClusterError> {
-    let (clock, limit) = (Clock::start(), Duration::from_millis(READY_TIMEOUT_MS));
+    let (clock, timeout) = (Clock::start(), Duration::from_millis(READY_TIMEOUT_MS));
     for endpoint in member.endpoints().to_vec() {
         while !is_healthy(&endpoint).await {
             member.check_alive()?;
-            if clock.elapsed() > limit {
+            if clock.elapsed() > timeout {
                 return Err(ClusterError::NotReady {
                     name: member.name().to_owned(),
                     log: member.log_tail(),
@@ -267,34 +271,34 @@ async fn wait_until_ready(member: &mut Member) -> Result<(), ClusterError> {
 }
 
 async fn is_healthy(endpoint: &Endpoint) -> bool {
-    let limit = Duration::from_millis(HEALTH_TIMEOUT_MS);
-    health(endpoint, limit)
+    let timeout = Duration::from_millis(HEALTH_TIMEOUT_MS);
+    health(endpoint, timeout)
         .await
         .is_ok_and(|(status, _)| status.is_success())
 }
 
 async fn health_of(member: &Member) -> Option<(bool, String)> {
-    let limit = Duration::from_millis(HEALTH_TIMEOUT_MS);
-    let (status, text) = health(member.endpoints().first()?, limit).await.ok()?;
+    let timeout = Duration::from_millis(HEALTH_TIMEOUT_MS);
+    let (status, text) = health(member.endpoints().first()?, timeout).await.ok()?;
     Some((status.is_success(), text))
 }
 
 /// Wraps an I/O error with the operation that failed.
-fn io_error(what: &'static str) -> impl Fn(io::Error) -> ClusterError + Copy {
-    move |source| ClusterError::Io { what, source }
+fn io_error(operation: &'static str) -> impl Fn(io::Error) -> ClusterError + Copy {
+    move |source| ClusterError::Io { operation, source }
 }
 
 fn target(launch: &Launch, members: &[Member]) -> Result<Target, ClusterError> {
-    let file = launch.folder.join("endpoints.txt");
+    let file = launch.directory.join("endpoints.txt");
     let text = std::fs::read_to_string(&file).map_err(|source| ClusterError::Io {
-        what: "reading endpoints",
+        operation: "reading endpoints",
         source,
     })?;
     let endpoints: Vec<Endpoint> = text.lines().filter_map(Endpoint::from_url).collect();
     if endpoints.len() != members.iter().map(|member| member.endpoints().len()).sum::<usize>() {
         return Err(ClusterError::Endpoints(file));
     }
-    let credentials = Credentials::read(&launch.folder.join("credentials.env"))?;
+    let credentials = Credentials::read(&launch.directory.join("credentials.env"))?;
     Ok(Target {
         endpoints,
         credentials,

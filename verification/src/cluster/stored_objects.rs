@@ -1,4 +1,6 @@
 //! Counts the objects in a data directory, without the node's own counters.
+//!
+//! Each object has one *row*, a metadata record, which a replica stores in a [`Cell`] together with its Paxos state.
 
 use std::io;
 use std::path::Path;
@@ -17,12 +19,12 @@ const PAGE_ROWS: usize = 10_000;
 impl Cluster {
     /// The number of object rows that a stopped server stores, including those that it no longer serves.
     pub(crate) fn stored_objects(&self, member: usize) -> Result<u64, ClusterError> {
-        count_objects(&self.data_folder(member)?).map_err(io_error("reading the rows of a stopped node"))
+        count_objects(&self.data_directory(member)?).map_err(io_error("reading the rows of a stopped node"))
     }
 
     /// The size in bytes of a server's commit log, including garbage.
     pub(crate) fn log_bytes(&self, member: usize) -> Result<u64, ClusterError> {
-        let segments = std::fs::read_dir(self.data_folder(member)?.join("rows/log"));
+        let segments = std::fs::read_dir(self.data_directory(member)?.join("rows/log"));
         let segments = segments.map_err(io_error("listing a commit log"))?.flatten();
         Ok(segments.flat_map(|file| file.metadata()).map(|file| file.len()).sum())
     }

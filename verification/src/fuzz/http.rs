@@ -40,19 +40,19 @@ enum AfterSending {
 
 /// Sends bytes on one connection, and returns the bytes that were received.
 fn exchange(runtime: &Runtime, server: &S3Server<MemoryStore>, sent: &[u8], after_sending: AfterSending) -> Vec<u8> {
-    let (mut here, there) = duplex(1 << 20);
-    let talk = async move {
+    let (mut client_end, server_end) = duplex(1 << 20);
+    let client = async move {
         let mut received = Vec::new();
         // The server may close the connection before it has read everything.
-        let _ = here.write_all(sent).await;
+        let _ = client_end.write_all(sent).await;
         if after_sending == AfterSending::Disconnect {
-            let _ = here.shutdown().await;
+            let _ = client_end.shutdown().await;
         }
-        let _ = here.read_to_end(&mut received).await;
+        let _ = client_end.read_to_end(&mut received).await;
         received
     };
-    let serve = server.serve_connection(there, std::future::pending());
-    runtime.block_on(join(talk, serve)).0
+    let serve = server.serve_connection(server_end, std::future::pending());
+    runtime.block_on(join(client, serve)).0
 }
 
 fn runtime() -> Runtime {
@@ -78,10 +78,12 @@ pub(super) fn connections(data: &[u8]) {
 /// if a header announces a trailer.
 pub(super) fn requests(data: &[u8]) {
     let (runtime, server) = (runtime(), server());
-    let mut upload = String::new();
+    let mut upload_id = String::new();
     let setup: [&[u8]; 3] = [b"PUT /bkt", b"PUT /bkt/k\n\nhello", b"POST /bkt/k?uploads"];
-    for request in setup.into_iter().chain(split(data)) {
-        let Some(signed) = signed(request, &upload) else { return };
+    for request in setup.into_iter().chain(split_requests(data)) {
+        let Some(signed) = signed_request(request, &upload_id) else {
+            return;
+        };
         let response = exchange(&runtime, &server, &signed, AfterSending::Wait);
         let response = String::from_utf8_lossy(&response);
         assert!(
@@ -93,28 +95,28 @@ pub(super) fn requests(data: &[u8]) {
             .nth(1)
             .and_then(|rest| rest.split('<').next())
         {
-            id.clone_into(&mut upload);
+            id.clone_into(&mut upload_id);
         }
     }
 }
 
-fn split(data: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn split_requests(data: &[u8]) -> impl Iterator<Item = &[u8]> {
     const REQUESTS_MAX: usize = 8;
     let mut rest = Some(data);
     let requests = std::iter::from_fn(move || {
-        let all = rest?;
-        let end = all.windows(3).position(|window| window == b"\n-\n");
-        rest = end.map(|end| &all[end + 3..]);
-        Some(&all[..end.unwrap_or(all.len())])
+        let remaining = rest?;
+        let end = remaining.windows(3).position(|window| window == b"\n-\n");
+        rest = end.map(|end| &remaining[end + 3..]);
+        Some(&remaining[..end.unwrap_or(remaining.len())])
     });
     requests.take(REQUESTS_MAX)
 }
 
 /// The bytes of a correctly signed request, or `None` if the input cannot be signed.
-fn signed(request: &[u8], upload: &str) -> Option<Vec<u8>> {
+fn signed_request(request: &[u8], upload_id: &str) -> Option<Vec<u8>> {
     let end = request.windows(2).position(|window| window == b"\n\n");
     let (head, body) = end.map_or((request, &b""[..]), |end| (&request[..end], &request[end + 2..]));
-    let head = std::str::from_utf8(head).ok()?.replace("ID", upload);
+    let head = std::str::from_utf8(head).ok()?.replace("ID", upload_id);
     let mut lines = head.lines();
     let (method, target) = lines.next()?.split_once(' ')?;
     let mut headers: Vec<(String, String)> = lines
@@ -124,15 +126,19 @@ fn signed(request: &[u8], upload: &str) -> Option<Vec<u8>> {
         .collect();
     headers.push(("host".to_owned(), "localhost".to_owned()));
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let plain = |text: &str| Some(percent_decode_str(text).decode_utf8().ok()?.into_owned());
-    let pair = |pair: &str| {
+    let decode = |text: &str| Some(percent_decode_str(text).decode_utf8().ok()?.into_owned());
+    let decode_pair = |pair: &str| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        Some((plain(&name.replace('+', " "))?, plain(&value.replace('+', " "))?))
+        Some((decode(&name.replace('+', " "))?, decode(&value.replace('+', " "))?))
     };
-    let pairs: Option<Vec<(String, String)>> = query.split('&').filter(|pair| !pair.is_empty()).map(pair).collect();
+    let pairs: Option<Vec<(String, String)>> = query
+        .split('&')
+        .filter(|pair| !pair.is_empty())
+        .map(decode_pair)
+        .collect();
     let unsigned = Unsigned {
         method,
-        path: &plain(path)?,
+        path: &decode(path)?,
         query: &pairs?,
         headers: &headers,
         body,
@@ -146,13 +152,13 @@ fn signed(request: &[u8], upload: &str) -> Option<Vec<u8>> {
         secret_access_key: SECRET.to_owned(),
         region: "us-east-1".to_owned(),
     };
-    let at = OffsetDateTime::from_unix_timestamp(NOW_SECONDS).ok()?;
-    let added = sign(&unsigned, &credentials, at);
+    let now = OffsetDateTime::from_unix_timestamp(NOW_SECONDS).ok()?;
+    let signature_headers = sign(&unsigned, &credentials, now);
     let mut text = format!(
         "{method} {target} HTTP/1.1\r\nconnection: close\r\ncontent-length: {}\r\n",
         body.len()
     );
-    for (name, value) in headers.iter().chain(&added) {
+    for (name, value) in headers.iter().chain(&signature_headers) {
         text.push_str(&format!("{name}: {value}\r\n"));
     }
     text.push_str("\r\n");
@@ -183,7 +189,7 @@ mod tests {
             let response = exchange(
                 &runtime,
                 &server,
-                &signed(request.as_bytes(), "").unwrap(),
+                &signed_request(request.as_bytes(), "").unwrap(),
                 AfterSending::Wait,
             );
             let response = String::from_utf8_lossy(&response);

@@ -32,17 +32,26 @@ const fn target(name: &'static str, feed: fn(&[u8]), samples: fn() -> Vec<Vec<u8
 }
 
 /// All fuzz targets.
+///
+/// The names select corpus directories and appear on command lines. `hellos` are peer handshakes, `questions` and
+/// `answers` are requests and replies between nodes, `notes` are the small files of a data directory, `documents` are
+/// XML bodies, `targets` and `heads` are the URIs and headers of HTTP requests, `orders` are requests to the admin API,
+/// and `contacts` are entries of the address book.
 pub const TARGETS: [Target; 21] = [
-    target("hellos", trellis_node::testing::fuzzing::hellos, Vec::new),
+    target("hellos", trellis_node::testing::fuzzing::handshakes, Vec::new),
     target("frames", trellis_node::testing::fuzzing::frames, samples::frames),
     target(
         "questions",
-        trellis_node::testing::fuzzing::questions,
-        samples::questions,
+        trellis_node::testing::fuzzing::peer_requests,
+        samples::peer_requests,
     ),
-    target("answers", trellis_node::testing::fuzzing::answers, samples::answers),
+    target(
+        "answers",
+        trellis_node::testing::fuzzing::peer_replies,
+        samples::peer_replies,
+    ),
     target("log", trellis_node::testing::fuzzing::log, samples::log),
-    target("notes", trellis_node::testing::fuzzing::notes, Vec::new),
+    target("notes", trellis_node::testing::fuzzing::auxiliary_files, Vec::new),
     target("config", trellis_node::testing::fuzzing::config, samples::configs),
     target("arguments", trellis_node::testing::fuzzing::arguments, Vec::new),
     target("chunked", trellis_s3api::front::fuzzing::chunked, Vec::new),
@@ -53,7 +62,7 @@ pub const TARGETS: [Target; 21] = [
     target("connections", http::connections, Vec::new),
     target("rows", readers::rows, samples::rows),
     target("layouts", readers::layouts, samples::layouts),
-    target("orders", readers::orders, samples::orders),
+    target("orders", readers::admin_requests, samples::admin_requests),
     target("contacts", readers::contacts, samples::contacts),
     target("traces", readers::traces, samples::traces),
     target("scenarios", readers::scenarios, samples::scenarios),

@@ -22,45 +22,49 @@ const SPECIAL_LENGTHS: [&[u8]; 6] = [
 pub fn mutated(seeds: &[Vec<u8>], rng: &mut Rng) -> Vec<u8> {
     let mut input = rng.choice(seeds).cloned().unwrap_or_default();
     for _ in 0..rng.usize(1..=4) {
-        change(&mut input, seeds, rng);
+        mutate_once(&mut input, seeds, rng);
     }
     input.truncate(INPUT_MAX_BYTES);
     input
 }
 
-fn change(input: &mut Vec<u8>, seeds: &[Vec<u8>], rng: &mut Rng) {
-    let at = rng.usize(..=input.len());
-    let range = at..rng.usize(at..=input.len().min(at + 32));
+fn mutate_once(input: &mut Vec<u8>, seeds: &[Vec<u8>], rng: &mut Rng) {
+    let offset = rng.usize(..=input.len());
+    let range = offset..rng.usize(offset..=input.len().min(offset + 32));
     match rng.u8(0..8) {
-        0 => flip(input, at, 1 << rng.u8(0..8)),
-        1 => flip(input, at, rng.u8(..)),
-        2 => input.truncate(at),
+        0 => flip_bits(input, offset, 1 << rng.u8(0..8)),
+        1 => flip_bits(input, offset, rng.u8(..)),
+        2 => input.truncate(offset),
         3 => drop(input.drain(range)),
-        4 => put(input, at, rng.choice(&SPECIAL_BYTES).map_or(&[], std::slice::from_ref)),
-        5 => put(input, at, rng.choice(SPECIAL_LENGTHS).unwrap_or_default()),
+        4 => overwrite_or_insert(
+            input,
+            offset,
+            rng.choice(&SPECIAL_BYTES).map_or(&[], std::slice::from_ref),
+        ),
+        5 => overwrite_or_insert(input, offset, rng.choice(SPECIAL_LENGTHS).unwrap_or_default()),
         6 => {
             // Repeat a range up to 64 times.
             let chunk = input[range].repeat(rng.usize(1..=64));
-            put(input, at, &chunk);
+            overwrite_or_insert(input, offset, &chunk);
         }
         _ => {
             let other = rng.choice(seeds).map_or(&[][..], Vec::as_slice);
             let from = rng.usize(..=other.len());
             let until = rng.usize(from..=other.len());
-            put(input, at, &other[from..until]);
+            overwrite_or_insert(input, offset, &other[from..until]);
         }
     }
 }
 
-fn flip(input: &mut [u8], at: usize, bits: u8) {
-    if let Some(byte) = input.get_mut(at) {
+fn flip_bits(input: &mut [u8], offset: usize, bits: u8) {
+    if let Some(byte) = input.get_mut(offset) {
         *byte ^= bits;
     }
 }
 
 /// Overwrites the input with `chunk` if its length is even, and otherwise inserts it.
-fn put(input: &mut Vec<u8>, at: usize, chunk: &[u8]) {
-    let over = if chunk.len().is_multiple_of(2) { chunk.len() } else { 0 };
-    let end = (at + over).min(input.len());
-    input.splice(at..end, chunk.iter().copied());
+fn overwrite_or_insert(input: &mut Vec<u8>, offset: usize, chunk: &[u8]) {
+    let overwritten = if chunk.len().is_multiple_of(2) { chunk.len() } else { 0 };
+    let end = (offset + overwritten).min(input.len());
+    input.splice(offset..end, chunk.iter().copied());
 }

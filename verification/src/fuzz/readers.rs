@@ -1,9 +1,11 @@
 //! Fuzz targets for parsers that are public, and therefore need no special entry point in their crate.
+//!
+//! docs/concepts/glossary.md defines *row*, *block*, *layout*, *partition*, *trace* and *scenario*.
 
 use std::collections::BTreeSet;
 
 use trellis_model::claim::transcript::{Scenario, for_nodes};
-use trellis_model::trace::{Part, replay};
+use trellis_model::trace::{TraceFile, replay};
 use trellis_node::admin::layout::{Apply, Change, Force, Staged, draft};
 use trellis_node::admin::{NewBucket, NewKeyName, NewNode};
 use trellis_node::cluster::decode;
@@ -15,7 +17,7 @@ use trellis_spec::layout::{Knowledge, Layout};
 use trellis_spec::register::Cell;
 use trellis_spec::row::{BlockName, BlockReference, Row};
 
-use super::samples::{all_layouts, names};
+use super::samples::{all_layouts, node_names};
 use crate::history::{check, file};
 
 /// Longer histories are only parsed, because the time to check them can grow quickly with their length.
@@ -32,22 +34,22 @@ pub(super) fn layouts(data: &[u8]) {
     check_round_trip::<Layout>(data);
     let Ok(layout) = decode::<Layout>(data) else { return };
     let _ = layout.check(None);
-    let again = layout.clone();
-    assert_eq!(again.hash(), layout.hash());
-    let me = layout.members.first().map(|member| member.id).unwrap_or_default();
+    let copy = layout.clone();
+    assert_eq!(copy.hash(), layout.hash());
+    let first_node = layout.members.first().map(|member| member.id).unwrap_or_default();
     let mut knowledge = Knowledge::of(layout.clone());
     for partition in layout.partitions().take(64).chain([layout.partition_of(data)]) {
         let view = knowledge.view(partition);
         for node in layout.replicas(partition) {
             assert!(layout.holds(node, partition), "a replica holds its partition");
         }
-        let _ = knowledge.admit::<trellis_spec::flaw::Sound>(me, partition, view);
+        let _ = knowledge.admit::<trellis_spec::flaw::Sound>(first_node, partition, view);
     }
-    let _ = knowledge.learn(again);
+    let _ = knowledge.learn(copy);
 }
 
 /// Requests to the admin API, and the file of staged changes. A layout is computed from any changes that can be staged.
-pub(super) fn orders(data: &[u8]) {
+pub(super) fn admin_requests(data: &[u8]) {
     let _ = check_json_round_trip::<Apply>(data);
     let _ = check_json_round_trip::<Force>(data);
     let _ = check_json_round_trip::<NewNode>(data);
@@ -56,13 +58,13 @@ pub(super) fn orders(data: &[u8]) {
     let [newest, ..] = all_layouts();
     let mut staged = check_json_round_trip::<Staged>(data).unwrap_or_default();
     if let Some(change) = check_json_round_trip::<Change>(data)
-        && let Err(error) = staged.take(&newest, &names(&newest), &BTreeSet::new(), change)
+        && let Err(error) = staged.take(&newest, &node_names(&newest), &BTreeSet::new(), change)
     {
         assert!(!error.to_string().is_empty());
     }
-    let wanted = staged.wanted(&newest);
-    if let Ok(drafted) = draft(&Knowledge::of(newest), wanted, &BTreeSet::new()) {
-        assert!(drafted.next.check(Some(&drafted.newest)).is_ok());
+    let requirements = staged.wanted(&newest);
+    if let Ok(proposal) = draft(&Knowledge::of(newest), requirements, &BTreeSet::new()) {
+        assert!(proposal.next.check(Some(&proposal.newest)).is_ok());
     }
 }
 
@@ -76,27 +78,30 @@ pub(super) fn contacts(data: &[u8]) {
     if let Some(name) = BlockName::parse(text.trim()) {
         assert_eq!(name.to_string(), text.trim());
     }
-    let Ok(written) = serde_json::from_slice::<StoredContacts>(data) else {
+    let Ok(stored) = serde_json::from_slice::<StoredContacts>(data) else {
         return;
     };
     let name = NodeName {
         key: PeerId([1; 32]),
         disk: [1; 16],
     };
-    let open = |written| AddressBook::open(written, name, Vec::new(), "host".to_owned(), Vec::new());
-    let book = open(written);
-    let again = open(book.written());
-    assert_eq!((again.written(), again.digest()), (book.written(), book.digest()));
-    assert_eq!(again.known(), book.known());
+    let open = |stored| AddressBook::open(stored, name, Vec::new(), "host".to_owned(), Vec::new());
+    let book = open(stored);
+    let reopened = open(book.to_stored());
+    assert_eq!(
+        (reopened.to_stored(), reopened.digest()),
+        (book.to_stored(), book.digest())
+    );
+    assert_eq!(reopened.known_peers(), book.known_peers());
 }
 
 /// A trace file.
 pub(super) fn traces(data: &[u8]) {
-    let part = Part::named("0000000000000001-0000000001.trace".to_owned(), data.to_vec());
+    let part = TraceFile::new("0000000000000001-0000000001.trace".to_owned(), data.to_vec());
     assert!(!replay([part]).to_string().is_empty());
 }
 
-/// A counterexample.
+/// A scenario file, in which the model checker saves a counterexample.
 pub(super) fn scenarios(data: &[u8]) {
     if let Err(error) = for_nodes(data) {
         assert!(!error.to_string().is_empty());

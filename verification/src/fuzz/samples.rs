@@ -1,4 +1,7 @@
 //! Valid inputs for the fuzz targets, generated with the encoders of the current version.
+//!
+//! Each function returns the samples for one target in [`TARGETS`](super::TARGETS). docs/concepts/glossary.md defines
+//! *row*, *layout*, *trace* and *scenario*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -7,7 +10,7 @@ use std::iter::repeat_with;
 use fastrand::Rng;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use trellis_model::trace::Part;
+use trellis_model::trace::TraceFile;
 use trellis_node::admin::layout::{Apply, Change, Force, Role, Staged};
 use trellis_node::cluster::encode;
 use trellis_node::config::Redundancy;
@@ -32,28 +35,32 @@ fn encoded<T: Serialize>(values: impl IntoIterator<Item = T>) -> Vec<Vec<u8>> {
 }
 
 /// Arbitrary encoded values, so that the samples cover every kind of message.
-fn generate(make: impl Fn(&mut Choices) -> Vec<u8>) -> Vec<Vec<u8>> {
+fn generate(encode_value: impl Fn(&mut Choices) -> Vec<u8>) -> Vec<Vec<u8>> {
     const VALUES: usize = 50;
     const CHOICES: usize = 500;
     let mut random = Rng::with_seed(1);
-    let mut choices = || Choices::of(repeat_with(|| random.u8(..)).take(CHOICES).collect());
-    (0..VALUES).map(|_| make(&mut choices())).collect()
+    let mut choices = || Choices::from_bytes(repeat_with(|| random.u8(..)).take(CHOICES).collect());
+    (0..VALUES).map(|_| encode_value(&mut choices())).collect()
 }
 
-fn any<T: Serialize + DeserializeOwned>(choices: &mut Choices) -> Vec<u8> {
+fn encode_arbitrary<T: Serialize + DeserializeOwned>(choices: &mut Choices) -> Vec<u8> {
     encode(&choices.any::<T>()).to_vec()
 }
 
 pub(super) fn rows() -> Vec<Vec<u8>> {
-    [generate(any::<Cell<Row>>), generate(any::<BlockReference>)].concat()
+    [
+        generate(encode_arbitrary::<Cell<Row>>),
+        generate(encode_arbitrary::<BlockReference>),
+    ]
+    .concat()
 }
 
-pub(super) fn questions() -> Vec<Vec<u8>> {
-    [generate(any::<Envelope>), generate(layout_request)].concat()
+pub(super) fn peer_requests() -> Vec<Vec<u8>> {
+    [generate(encode_arbitrary::<Envelope>), generate(layout_request)].concat()
 }
 
-pub(super) fn answers() -> Vec<Vec<u8>> {
-    [generate(any::<CallReply>), generate(layout_reply)].concat()
+pub(super) fn peer_replies() -> Vec<Vec<u8>> {
+    [generate(encode_arbitrary::<CallReply>), generate(layout_reply)].concat()
 }
 
 fn member(node: u8) -> Member {
@@ -63,13 +70,13 @@ fn member(node: u8) -> Member {
 /// A layout and its successor.
 pub(super) fn all_layouts() -> [Layout; 2] {
     let first = initial((1..=4).map(member).collect(), 3, 8).expect("four nodes hold three replicas");
-    let wanted = LayoutRequirements {
+    let requirements = LayoutRequirements {
         members: (2..=6).map(member).collect(),
         replication_factor: 2,
-        ..first.wanted()
+        ..first.requirements()
     };
-    let barred = BTreeMap::from([(Partition(1), BTreeSet::from([member(2).id]))]);
-    let second = successor(&first, wanted, barred).expect("five nodes hold two replicas");
+    let excluded = BTreeMap::from([(Partition(1), BTreeSet::from([member(2).id]))]);
+    let second = successor(&first, requirements, excluded).expect("five nodes hold two replicas");
     [first, second]
 }
 
@@ -78,7 +85,7 @@ pub(super) fn layouts() -> Vec<Vec<u8>> {
 }
 
 /// Layout requests to the admin API, and a file of staged changes.
-pub(super) fn orders() -> Vec<Vec<u8>> {
+pub(super) fn admin_requests() -> Vec<Vec<u8>> {
     let (node, newest) = ("0101".to_owned(), &all_layouts()[0]);
     let assign = Change::Assign {
         node: node.clone(),
@@ -97,7 +104,7 @@ pub(super) fn orders() -> Vec<Vec<u8>> {
     let mut staged = Staged::default();
     for change in changes.clone() {
         staged
-            .take(newest, &names(newest), &BTreeSet::new(), change)
+            .take(newest, &node_names(newest), &BTreeSet::new(), change)
             .expect("its nodes are known");
     }
     let force = Force {
@@ -106,8 +113,8 @@ pub(super) fn orders() -> Vec<Vec<u8>> {
         version: Some(3),
         although_heard: true,
     };
-    let mut orders: Vec<Vec<u8>> = changes.iter().map(json).collect();
-    orders.extend([
+    let mut bodies: Vec<Vec<u8>> = changes.iter().map(json).collect();
+    bodies.extend([
         json(&staged),
         json(&Apply {
             version: Some(3),
@@ -115,7 +122,7 @@ pub(super) fn orders() -> Vec<Vec<u8>> {
         }),
         json(&force),
     ]);
-    orders
+    bodies
 }
 
 fn json(value: &impl Serialize) -> Vec<u8> {
@@ -123,7 +130,7 @@ fn json(value: &impl Serialize) -> Vec<u8> {
 }
 
 /// The names of the nodes in a layout.
-pub(super) fn names(layout: &Layout) -> BTreeSet<NodeName> {
+pub(super) fn node_names(layout: &Layout) -> BTreeSet<NodeName> {
     let name = |member: &Member| NodeName {
         key: PeerId(member.key),
         disk: member.disk,
@@ -131,13 +138,14 @@ pub(super) fn names(layout: &Layout) -> BTreeSet<NodeName> {
     layout.members.iter().map(name).collect()
 }
 
+/// Sequences of the frames that a peer connection carries: requests, replies and control frames.
 pub(super) fn frames() -> Vec<Vec<u8>> {
     let frame = |kind: u8, head: &[u8], body: &[u8]| {
         let lengths = [head, body].map(|part| u32::try_from(part.len()).unwrap_or_default().to_le_bytes());
         [&[kind][..], &7_u64.to_le_bytes(), &lengths[0], &lengths[1], head, body].concat()
     };
-    let one = |frames: &[Vec<u8>]| [&[0][..], &frames.concat()].concat();
-    let request = frame(1, b"question", b"block");
+    let input = |frames: &[Vec<u8>]| [&[0][..], &frames.concat()].concat();
+    let request = frame(1, b"request1", b"block");
     let small = [
         frame(3, &[1; 8], b""),
         frame(4, b"", b""),
@@ -145,16 +153,18 @@ pub(super) fn frames() -> Vec<Vec<u8>> {
         frame(6, b"", b""),
     ];
     vec![
-        one(&[request.clone(), frame(2, b"answer", b"")]),
-        one(&[small.as_slice(), &[request]].concat()),
-        one(&[frame(2, b"", &[8; 5000])]),
+        input(&[request.clone(), frame(2, b"reply1", b"")]),
+        input(&[small.as_slice(), &[request]].concat()),
+        input(&[frame(2, b"", &[8; 5000])]),
     ]
 }
 
+/// Segments of the commit log.
 pub(super) fn log() -> Vec<Vec<u8>> {
-    trellis_node::testing::fuzzing::logs()
+    trellis_node::testing::fuzzing::log_samples()
 }
 
+/// The entries of an address book, its file, and the text forms of a node ID and a block hash.
 pub(super) fn contacts() -> Vec<Vec<u8>> {
     let name = |node: u8| NodeName {
         key: PeerId([node; 32]),
@@ -171,16 +181,16 @@ pub(super) fn contacts() -> Vec<Vec<u8>> {
         )
     };
     let mut book = open(1);
-    book.hear(open(2).mine().clone());
+    book.merge(open(2).own_contact().clone());
     let hint = Hint {
         name: name(3),
         address: "three.example.org:3901".to_owned(),
     };
     book.introduce(hint).expect("the address is valid");
-    let written = json(&book.written());
+    let stored = json(&book.to_stored());
     let mut contacts = encoded(book.contacts());
     contacts.extend([
-        written,
+        stored,
         name(4).to_string().into_bytes(),
         BlockName::of(b"hello").to_string().into_bytes(),
     ]);
@@ -191,30 +201,31 @@ pub(super) fn contacts() -> Vec<Vec<u8>> {
 pub(super) fn traces() -> Vec<Vec<u8>> {
     let mut setup = Setup::new(1, 1);
     setup.scale = Scale {
-        safety_max_s: 2,
+        fault_time_max_s: 2,
         ..Scale::default()
     };
     let (_, parts) = run_recorded(setup);
-    let beginnings = parts.into_iter().take(2).map(|mut part| {
+    let trace_starts = parts.into_iter().take(2).map(|mut part| {
         part.bytes.truncate(TRACE_MAX_BYTES);
         part.bytes
     });
-    let (_, longer) = run_recorded(Setup::new(2, 3));
-    beginnings.chain(one_of_each_kind(&longer)).collect()
+    let (_, longer_trace) = run_recorded(Setup::new(2, 3));
+    trace_starts.chain(one_of_each_kind(&longer_trace)).collect()
 }
 
-fn one_of_each_kind(parts: &[Part]) -> Vec<Vec<u8>> {
+/// For each kind of record in these trace files, a minimal file with the opening record and one record of that kind.
+fn one_of_each_kind(parts: &[TraceFile]) -> Vec<Vec<u8>> {
     let mut kinds = BTreeMap::new();
     for part in parts {
-        let (mut rest, mut opening) = (part.bytes.get(MAGIC.len()..).unwrap_or_default(), None);
-        while let Some((length, behind)) = rest.split_first_chunk() {
+        let (mut rest, mut first_frame) = (part.bytes.get(MAGIC.len()..).unwrap_or_default(), None);
+        while let Some((length, record)) = rest.split_first_chunk() {
             let (frame, next) = rest.split_at((length.len() + u32::from_le_bytes(*length) as usize).min(rest.len()));
-            let opening = *opening.get_or_insert(frame);
+            let first_frame = *first_frame.get_or_insert(frame);
             // The first byte of a record is its kind.
-            if let Some(kind) = behind.first().filter(|_| frame.len() <= TRACE_MAX_BYTES) {
+            if let Some(kind) = record.first().filter(|_| frame.len() <= TRACE_MAX_BYTES) {
                 kinds
                     .entry(*kind)
-                    .or_insert_with(|| [&MAGIC[..], opening, frame].concat());
+                    .or_insert_with(|| [&MAGIC[..], first_frame, frame].concat());
             }
             rest = next;
         }

@@ -3,6 +3,8 @@
 //! Each rule examines two or three operations. The rules are sound, in that every finding contradicts the specification
 //! on its own, but unlike [`crate::history::linear`] they are not complete. They exist so that a report can say "a
 //! deleted object reappeared" instead of "no order of effects exists".
+//!
+//! A [`Step`] is the part of an operation that concerns one key. Its *call* is the time at which the request started.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +57,7 @@ pub enum Kind {
 
 impl Kind {
     /// Describes the violation in one sentence.
-    pub fn sentence(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Kind::UnwrittenValue => "a read returned a value that no client wrote",
             Kind::FailedWriteSeen => "a read returned the value of a write that had definitely failed",
@@ -101,7 +103,7 @@ pub fn pages(history: &[Operation]) -> Vec<Finding> {
         else {
             continue;
         };
-        let mut find = |key: &str, kind| {
+        let mut report = |key: &str, kind| {
             findings.push(Finding {
                 key: key.to_owned(),
                 kind,
@@ -109,13 +111,15 @@ pub fn pages(history: &[Operation]) -> Vec<Finding> {
             })
         };
         if let Some(pair) = entries.windows(2).find(|pair| pair[0].key >= pair[1].key) {
-            find(&pair[1].key, Kind::PageOutOfOrder);
+            report(&pair[1].key, Kind::PageOutOfOrder);
         }
         let is_outside = |key: &str| {
-            !key.starts_with(prefix.as_str()) || key <= after.as_str() || until.as_deref().is_some_and(|u| key > u)
+            !key.starts_with(prefix.as_str())
+                || key <= after.as_str()
+                || until.as_deref().is_some_and(|last| key > last)
         };
         if let Some(entry) = entries.iter().find(|entry| is_outside(&entry.key)) {
-            find(&entry.key, Kind::PageOutsideRange);
+            report(&entry.key, Kind::PageOutsideRange);
         }
     }
     findings
@@ -124,17 +128,17 @@ pub fn pages(history: &[Operation]) -> Vec<Finding> {
 /// Finds the violations on one key that match a rule.
 pub fn of_key(name: &str, key: &KeyHistory, history: &[Operation]) -> Vec<Finding> {
     let rules = Rules::new(key, history);
-    let mut found: Vec<(Kind, Vec<usize>)> = key.steps.iter().filter_map(|step| rules.check_step(step)).collect();
-    found.extend(rules.two_winners());
-    found.sort();
-    found.dedup_by_key(|(kind, _)| *kind);
-    found.truncate(FINDINGS_PER_KEY_MAX);
+    let mut violations: Vec<(Kind, Vec<usize>)> = key.steps.iter().filter_map(|step| rules.check_step(step)).collect();
+    violations.extend(rules.two_winners());
+    violations.sort();
+    violations.dedup_by_key(|(kind, _)| *kind);
+    violations.truncate(FINDINGS_PER_KEY_MAX);
     let finding = |(kind, operations)| Finding {
         key: name.to_owned(),
         kind,
         operations,
     };
-    found.into_iter().map(finding).collect()
+    violations.into_iter().map(finding).collect()
 }
 
 /// Evidence that the key was in a state at some moment of an interval.
@@ -186,23 +190,23 @@ impl<'a> Rules<'a> {
     /// Checks the state that one step observed.
     fn check_step(&self, step: &Step) -> Option<(Kind, Vec<usize>)> {
         let end = step.end?;
-        if let Some(kind) = self.against_condition(step) {
+        if let Some(kind) = self.check_condition(step) {
             return Some((kind, vec![step.operation]));
         }
         let state = observed(step)?;
         let writers = self.writers.get(&state).map_or(&[][..], Vec::as_slice);
         if let State::Value(value) = state
-            && let Some(found) = self.unwritten(step, value, writers, end)
+            && let Some(violation) = self.check_unwritten(step, value, writers, end)
         {
-            return Some(found);
+            return Some(violation);
         }
-        let (witness, is_write) = self.newer(step, state, writers)?;
-        let kind = self.name(step, witness, is_write);
+        let (witness, is_write) = self.newer_witness(step, state, writers)?;
+        let kind = self.classify(step, witness, is_write);
         Some((
             kind,
             writers
                 .last()
-                .map(|w| w.operation)
+                .map(|writer| writer.operation)
                 .into_iter()
                 .chain([witness.operation, step.operation])
                 .collect(),
@@ -210,7 +214,7 @@ impl<'a> Rules<'a> {
     }
 
     /// Reports a value that no write can have stored before `end`.
-    fn unwritten(&self, step: &Step, value: u32, writers: &[Step], end: u64) -> Option<(Kind, Vec<usize>)> {
+    fn check_unwritten(&self, step: &Step, value: u32, writers: &[Step], end: u64) -> Option<(Kind, Vec<usize>)> {
         let first = writers.iter().min_by_key(|writer| writer.call);
         let failed = self.key.failed_writes.get(&value);
         let (kind, write) = match (first, failed) {
@@ -227,8 +231,9 @@ impl<'a> Rules<'a> {
         Some((kind, write.into_iter().chain([step.operation]).collect()))
     }
 
-    /// Evidence of another state after the last write of this one and before the step.
-    fn newer(&self, step: &Step, state: State, writers: &[Step]) -> Option<(Witness, bool)> {
+    /// Finds evidence of another state after the last write of this one and before the step. The flag is true if the
+    /// evidence is a write.
+    fn newer_witness(&self, step: &Step, state: State, writers: &[Step]) -> Option<(Witness, bool)> {
         let last_end = writers.iter().map(|writer| writer.end.unwrap_or(u64::MAX)).max();
         let write = self
             .writes
@@ -241,7 +246,7 @@ impl<'a> Rules<'a> {
         })
     }
 
-    fn name(&self, step: &Step, witness: Witness, is_write: bool) -> Kind {
+    fn classify(&self, step: &Step, witness: Witness, is_write: bool) -> Kind {
         let is_page = matches!(self.history[step.operation].action, Action::List { .. });
         let is_conditional_write = matches!(step.effect, Effect::Write { .. });
         match (is_write, witness.state) {
@@ -254,12 +259,12 @@ impl<'a> Rules<'a> {
         }
     }
 
-    fn against_condition(&self, step: &Step) -> Option<Kind> {
+    fn check_condition(&self, step: &Step) -> Option<Kind> {
         let operation = &self.history[step.operation];
         let Action::Get { condition, .. } = &operation.action else {
             return None;
         };
-        let is_against = match (&operation.outcome, condition) {
+        let is_violated = match (&operation.outcome, condition) {
             (Outcome::Found { .. }, Condition::IsNot(_)) => false, // A 304 is recorded as the confirmed value.
             (Outcome::Found { value }, _) => !condition.holds(Some(value)),
             (
@@ -272,7 +277,7 @@ impl<'a> Rules<'a> {
                 _,
             ) => false,
         };
-        is_against.then_some(Kind::AnsweredAgainstCondition)
+        is_violated.then_some(Kind::AnsweredAgainstCondition)
     }
 
     /// Finds two conditional writes that succeeded on one state, although no write can have restored that state between
@@ -288,7 +293,7 @@ impl<'a> Rules<'a> {
                 winners.entry(guard).or_default().push(step);
             }
         }
-        let pairs = winners.values().flat_map(|same| same.windows(2));
+        let pairs = winners.values().flat_map(|steps| steps.windows(2));
         let is_wrong = |pair: &&[&Step]| observed(pair[0]).is_some_and(|state| !self.is_rewritten(state, pair));
         pairs
             .filter(is_wrong)
@@ -296,6 +301,7 @@ impl<'a> Rules<'a> {
             .collect()
     }
 
+    /// Whether a write can have restored `state` while this pair of steps was in progress.
     fn is_rewritten(&self, state: State, pair: &[&Step]) -> bool {
         let from = pair.iter().map(|step| step.call).min();
         let until = pair.iter().map(|step| step.end.unwrap_or(u64::MAX)).max();
@@ -338,7 +344,7 @@ impl Witnesses {
         let mut earliest = Vec::with_capacity(sorted.len());
         let mut best = [None; 2];
         for witness in sorted.iter().rev() {
-            best = with(best, *witness);
+            best = keep_earliest(best, *witness);
             earliest.push(best);
         }
         earliest.reverse();
@@ -358,7 +364,7 @@ impl Witnesses {
 }
 
 /// Keeps the two earliest ends of different states, the earlier one first.
-fn with(best: [Option<Witness>; 2], new: Witness) -> [Option<Witness>; 2] {
+fn keep_earliest(best: [Option<Witness>; 2], new: Witness) -> [Option<Witness>; 2] {
     let mut all: Vec<Witness> = best.into_iter().flatten().chain([new]).collect();
     all.sort_by_key(|witness| witness.end);
     let first = all[0];

@@ -3,6 +3,8 @@
 //!
 //! Between any two events, every pending step may take effect, and an unconditional write may do so repeatedly. All
 //! reachable combinations of time, state and completed steps are searched, without any reduction.
+//!
+//! A [`Step`] is the part of an operation that concerns one key.
 
 use std::collections::BTreeSet;
 
@@ -13,22 +15,22 @@ pub fn is_linearizable(steps: &[Step]) -> bool {
     assert!(steps.len() <= 32, "the brute-force checker is for small histories");
     let events = events(steps);
     let mut seen = BTreeSet::new();
-    let mut todo = vec![(0_usize, State::Absent, 0_u32)];
-    while let Some((position, state, done)) = todo.pop() {
-        if !seen.insert((position, state, done)) {
+    let mut stack = vec![(0_usize, State::Absent, 0_u32)];
+    while let Some((position, state, done_mask)) = stack.pop() {
+        if !seen.insert((position, state, done_mask)) {
             continue;
         }
         let Some(&(_, is_end, next)) = events.get(position) else {
             return true;
         };
-        if !is_end || done & (1 << next) != 0 {
-            todo.push((position + 1, state, done));
+        if !is_end || done_mask & (1 << next) != 0 {
+            stack.push((position + 1, state, done_mask));
         }
         for (index, step) in steps.iter().enumerate() {
             if is_pending(&events[..position], index)
-                && let Some(after) = fire(step.effect, state, done & (1 << index) != 0)
+                && let Some(after) = apply(step.effect, state, done_mask & (1 << index) != 0)
             {
-                todo.push((position, after, done | (1 << index)));
+                stack.push((position, after, done_mask | (1 << index)));
             }
         }
     }
@@ -52,13 +54,13 @@ fn is_pending(past: &[(u64, bool, usize)], step: usize) -> bool {
 }
 
 /// The state after the step takes effect, if it can.
-fn fire(effect: Effect, state: State, done: bool) -> Option<State> {
+fn apply(effect: Effect, state: State, is_done: bool) -> Option<State> {
     match effect {
-        Effect::Observed(_) | Effect::Refuted(_) => effect.seen_in(state).then_some(state),
+        Effect::Observed(_) | Effect::Refuted(_) => effect.is_satisfied_by(state).then_some(state),
         Effect::Write {
             to,
             guard: Guard::Always,
         } => Some(to),
-        Effect::Write { to, guard } => (!done && guard.holds(state)).then_some(to),
+        Effect::Write { to, guard } => (!is_done && guard.holds(state)).then_some(to),
     }
 }

@@ -4,6 +4,8 @@
 //! in any state. Then the remaining steps are *relaxed* group by group: a read is removed, and a write may take effect
 //! at any time after its call, or never. Both changes only permit more, so if the history still fails, the steps that
 //! were not relaxed contradict each other.
+//!
+//! A [`Step`] is the part of an operation that concerns one key. A step that has not been relaxed is *strict*.
 
 use std::collections::BTreeSet;
 
@@ -31,9 +33,9 @@ pub fn explain(name: &str, key: &KeyHistory, failing: usize) -> Finding {
     let conflict = shrink(&key.steps, failing).steps;
     let values: BTreeSet<u32> = conflict
         .iter()
-        .filter_map(|&step| value_seen(key.steps[step].effect))
+        .filter_map(|&step| mentioned_value(key.steps[step].effect))
         .collect();
-    let wrote_one = |step: &Step| match step.effect {
+    let writes_mentioned_value = |step: &Step| match step.effect {
         Effect::Write {
             to: State::Value(value),
             ..
@@ -44,7 +46,7 @@ pub fn explain(name: &str, key: &KeyHistory, failing: usize) -> Finding {
         .steps
         .iter()
         .enumerate()
-        .filter(|(_, step)| wrote_one(step))
+        .filter(|(_, step)| writes_mentioned_value(step))
         .map(|(index, _)| index);
     let shown: BTreeSet<usize> = conflict.iter().copied().chain(writers).collect();
     Finding {
@@ -57,35 +59,35 @@ pub fn explain(name: &str, key: &KeyHistory, failing: usize) -> Finding {
 /// Finds the steps that cannot be relaxed without making the history pass. `steps` must be sorted by their calls.
 pub fn shrink(steps: &[Step], failing: usize) -> Conflict {
     let window = Window::find(steps, failing);
-    let mut kept: BTreeSet<usize> = (0..steps.len()).filter(|&index| window.holds(&steps[index])).collect();
-    let (mut checked, mut group) = (0, kept.len().div_ceil(2).max(1));
+    let mut strict: BTreeSet<usize> = (0..steps.len()).filter(|&index| window.covers(&steps[index])).collect();
+    let (mut checked, mut group_size) = (0, strict.len().div_ceil(2).max(1));
     loop {
-        for candidates in chunks(&kept, failing, group) {
+        for candidates in chunks(&strict, failing, group_size) {
             if checked > STEPS_CHECKED_MAX {
                 return Conflict {
-                    steps: kept,
+                    steps: strict,
                     since: window.since,
                 };
             }
-            let fewer: BTreeSet<usize> = kept.difference(&candidates).copied().collect();
-            let relaxed = window.relaxed(steps, |index| fewer.contains(&index));
+            let remaining: BTreeSet<usize> = strict.difference(&candidates).copied().collect();
+            let relaxed = window.relaxed(steps, |index| remaining.contains(&index));
             checked += relaxed.len();
             if window.fails(&relaxed) {
-                kept = fewer;
+                strict = remaining;
             }
         }
-        if group == 1 {
+        if group_size == 1 {
             return Conflict {
-                steps: kept,
+                steps: strict,
                 since: window.since,
             };
         }
-        group = group.div_ceil(2);
+        group_size = group_size.div_ceil(2);
     }
 }
 
-fn chunks(kept: &BTreeSet<usize>, failing: usize, size: usize) -> Vec<BTreeSet<usize>> {
-    let others: Vec<usize> = kept.iter().copied().filter(|&step| step != failing).collect();
+fn chunks(strict: &BTreeSet<usize>, failing: usize, size: usize) -> Vec<BTreeSet<usize>> {
+    let others: Vec<usize> = strict.iter().copied().filter(|&step| step != failing).collect();
     others
         .chunks(size)
         .map(|chunk| chunk.iter().copied().collect())
@@ -123,16 +125,16 @@ impl Window {
     }
 
     /// Whether a step is entirely inside the window. A step that started earlier may already have taken effect.
-    fn holds(&self, step: &Step) -> bool {
+    fn covers(&self, step: &Step) -> bool {
         step.call >= self.since && step.end.is_some_and(|end| end <= self.until)
     }
 
-    /// The steps that overlap the window, all relaxed except for those that `is_kept` selects.
-    fn relaxed(&self, steps: &[Step], is_kept: impl Fn(usize) -> bool) -> Vec<Step> {
+    /// The steps that overlap the window, all relaxed except for those that `is_strict` selects.
+    fn relaxed(&self, steps: &[Step], is_strict: impl Fn(usize) -> bool) -> Vec<Step> {
         let overlaps = |step: &Step| step.call <= self.until && step.end.is_none_or(|end| end >= self.since);
         let inside = steps.iter().enumerate().filter(|(_, step)| overlaps(step));
         inside
-            .filter_map(|(index, step)| relax(step, is_kept(index) && self.holds(step)))
+            .filter_map(|(index, step)| relax(step, is_strict(index) && self.covers(step)))
             .collect()
     }
 
@@ -141,15 +143,15 @@ impl Window {
     }
 }
 
-fn relax(step: &Step, keep: bool) -> Option<Step> {
+fn relax(step: &Step, is_strict: bool) -> Option<Step> {
     match step.effect {
-        _ if keep => Some(*step),
+        _ if is_strict => Some(*step),
         Effect::Write { .. } => Some(Step { end: None, ..*step }),
         Effect::Observed(_) | Effect::Refuted(_) => None,
     }
 }
 
-fn value_seen(effect: Effect) -> Option<u32> {
+fn mentioned_value(effect: Effect) -> Option<u32> {
     match effect {
         Effect::Observed(State::Value(value)) => Some(value),
         Effect::Write { guard, .. } | Effect::Refuted(guard) => guard.value(),

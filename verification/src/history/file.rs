@@ -21,12 +21,12 @@ pub enum ReadError {
         source: serde_json::Error,
     },
     /// A line is an operation that cannot have been recorded.
-    #[error("line {line}: {why}")]
+    #[error("line {line}: {reason}")]
     Invalid {
         /// The line number, counted from one.
         line: usize,
         /// What is wrong with it.
-        why: &'static str,
+        reason: &'static str,
     },
     /// The file contains no operations.
     #[error("it contains no operations; docs/development/verification/histories.md describes the format")]
@@ -47,8 +47,8 @@ pub fn parse(input: impl BufRead) -> Result<Vec<Operation>, ReadError> {
             continue;
         }
         let operation = serde_json::from_str(&text).map_err(|source| ReadError::Syntax { line, source })?;
-        if let Some(why) = why_invalid(&operation) {
-            return Err(ReadError::Invalid { line, why });
+        if let Some(reason) = invalid_reason(&operation) {
+            return Err(ReadError::Invalid { line, reason });
         }
         history.push(operation);
     }
@@ -70,9 +70,9 @@ pub fn write(path: &Path, history: &[Operation]) -> io::Result<()> {
 }
 
 /// Why an operation cannot have been recorded, whatever the server did. `None` if it is well formed.
-fn why_invalid(operation: &Operation) -> Option<&'static str> {
-    match operation.answer {
-        Some(answer) if answer < operation.call => return Some("the response precedes the call"),
+fn invalid_reason(operation: &Operation) -> Option<&'static str> {
+    match operation.response_time {
+        Some(response_time) if response_time < operation.call => return Some("the response precedes the call"),
         Some(_) => {}
         None if matches!(operation.outcome, Outcome::Unknown { .. }) => {}
         None => return Some("an outcome is recorded although there was no response"),

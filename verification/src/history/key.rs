@@ -69,7 +69,7 @@ pub enum Effect {
 
 impl Effect {
     /// Whether this state satisfies a read-only step. Always false for a write.
-    pub fn seen_in(self, state: State) -> bool {
+    pub fn is_satisfied_by(self, state: State) -> bool {
         match self {
             Effect::Observed(observed) => observed == state,
             Effect::Refuted(guard) => !guard.holds(state),
@@ -118,19 +118,19 @@ impl KeyHistory {
         }
     }
 
-    fn push(&mut self, operation: usize, from: &Operation, effect: Effect) {
-        let end = match from.outcome {
+    fn push(&mut self, index: usize, operation: &Operation, effect: Effect) {
+        let end = match operation.outcome {
             Outcome::Unknown { .. } => None,
             Outcome::Done
             | Outcome::Found { .. }
             | Outcome::NotFound
             | Outcome::Page { .. }
             | Outcome::Refused
-            | Outcome::Failed { .. } => from.answer,
+            | Outcome::Failed { .. } => operation.response_time,
         };
         self.steps.push(Step {
-            operation,
-            call: from.call,
+            operation: index,
+            call: operation.call,
             end,
             effect,
         });
@@ -139,8 +139,10 @@ impl KeyHistory {
 
 /// Splits a history by key.
 pub fn split(history: &[Operation]) -> BTreeMap<String, KeyHistory> {
-    let mut keys: BTreeMap<String, KeyHistory> =
-        names(history).into_iter().map(|k| (k, KeyHistory::default())).collect();
+    let mut keys: BTreeMap<String, KeyHistory> = key_names(history)
+        .into_iter()
+        .map(|name| (name, KeyHistory::default()))
+        .collect();
     for (index, operation) in history.iter().enumerate() {
         match &operation.action {
             Action::Get { key, condition } => add_get(entry(&mut keys, key), index, operation, condition),
@@ -161,7 +163,7 @@ pub fn split(history: &[Operation]) -> BTreeMap<String, KeyHistory> {
     keys
 }
 
-fn names(history: &[Operation]) -> BTreeSet<String> {
+fn key_names(history: &[Operation]) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for operation in history {
         match &operation.action {
@@ -181,7 +183,7 @@ fn entry<'a>(keys: &'a mut BTreeMap<String, KeyHistory>, name: &str) -> &'a mut 
     keys.get_mut(name).expect("all key names were collected first")
 }
 
-/// A read that failed or got no response constrains nothing, and adds no step.
+/// Adds the step of a read. A read that failed or got no response constrains nothing, and adds no step.
 fn add_get(key: &mut KeyHistory, index: usize, operation: &Operation, condition: &Condition) {
     match &operation.outcome {
         Outcome::Found { value } => {
@@ -211,7 +213,7 @@ fn add_write(key: &mut KeyHistory, index: usize, operation: &Operation, to: Stat
     }
 }
 
-/// A page reads every key in its range, including those that it does not list.
+/// Adds the steps of a listing page. A page reads every key in its range, including those that it does not list.
 fn add_page(keys: &mut BTreeMap<String, KeyHistory>, index: usize, operation: &Operation, prefix: &str, after: &str) {
     let Outcome::Page { entries, until } = &operation.outcome else {
         return;

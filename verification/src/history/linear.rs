@@ -23,7 +23,7 @@ use crate::history::key::{Effect, Guard, State, Step};
 
 /// The most configurations that the search explores for one step before it gives up.
 pub const CONFIGURATIONS_MAX: usize = 50_000;
-/// The minimum number of pending conditional writes that triggers a sweep.
+/// The minimum number of pending conditional writes that triggers a sweep, which drops those that can never succeed.
 const SWEEP_MIN: usize = 16;
 
 /// The verdict for one key.
@@ -62,16 +62,16 @@ pub fn check_from(start: Start, steps: &[Step]) -> Linearizability {
         match event {
             Event::Call => search.on_call(step),
             Event::End => match search.on_end(step) {
-                Reach::Some => {}
-                Reach::None => return Linearizability::Violated { step },
-                Reach::TooMany => return Linearizability::Undecided,
+                Reachable::Some => {}
+                Reachable::None => return Linearizability::Violated { step },
+                Reachable::TooMany => return Linearizability::Undecided,
             },
         }
     }
     Linearizability::Linearizable
 }
 
-/// At equal times calls come first, so that steps whose intervals touch overlap.
+/// The start or the end of a step. At equal times calls come first, so that steps whose intervals touch overlap.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
     Call,
@@ -92,7 +92,8 @@ fn events(steps: &[Step]) -> Vec<(u64, Event, usize)> {
     events
 }
 
-enum Reach {
+/// How many configurations remain possible after a step has ended.
+enum Reachable {
     Some,
     None,
     TooMany,
@@ -104,10 +105,10 @@ struct Configuration {
     state: State,
     /// Conditional writes with a known end that have had their effect.
     done: BTreeSet<usize>,
-    /// Conditional writes of unknown outcome that have had their effect.
-    spent: BTreeSet<usize>,
+    /// Optional conditional writes, whose outcome is unknown, that have had their effect.
+    done_optional: BTreeSet<usize>,
     /// Pending reads and unconditional writes that have not been satisfied.
-    open: BTreeSet<usize>,
+    unsatisfied: BTreeSet<usize>,
 }
 
 impl Configuration {
@@ -115,8 +116,8 @@ impl Configuration {
         Configuration {
             state,
             done: BTreeSet::new(),
-            spent: BTreeSet::new(),
-            open: BTreeSet::new(),
+            done_optional: BTreeSet::new(),
+            unsatisfied: BTreeSet::new(),
         }
     }
 
@@ -124,8 +125,8 @@ impl Configuration {
     fn covers(&self, other: &Configuration) -> bool {
         self.state == other.state
             && self.done == other.done
-            && self.spent.is_subset(&other.spent)
-            && self.open.is_subset(&other.open)
+            && self.done_optional.is_subset(&other.done_optional)
+            && self.unsatisfied.is_subset(&other.unsatisfied)
     }
 }
 
@@ -167,9 +168,9 @@ struct Search<'a> {
     /// When the last write of each value is called.
     written_until: BTreeMap<u32, u64>,
     /// Pending unconditional writes with a known end.
-    blind: BTreeSet<usize>,
+    unconditional: BTreeSet<usize>,
     /// The states that unconditional writes with unknown outcomes may write at any time from now on.
-    lingering: BTreeSet<State>,
+    repeatable_states: BTreeSet<State>,
     /// Pending conditional writes, sorted by guard so that a range query finds those that a state enables.
     conditional: BTreeSet<(Guard, usize)>,
     /// The number of pending conditional writes that triggers the next sweep.
@@ -180,15 +181,15 @@ impl<'a> Search<'a> {
     fn new(start: Start, steps: &'a [Step]) -> Self {
         let (mut mentioned_until, mut written_until) = (BTreeMap::new(), BTreeMap::new());
         for step in steps {
-            if let Some(value) = mentioned(step.effect) {
-                raise(&mut mentioned_until, value, step.end.unwrap_or(u64::MAX));
+            if let Some(value) = mentioned_value(step.effect) {
+                raise_to(&mut mentioned_until, value, step.end.unwrap_or(u64::MAX));
             }
             if let Effect::Write {
                 to: State::Value(value),
                 ..
             } = step.effect
             {
-                raise(&mut written_until, value, step.call);
+                raise_to(&mut written_until, value, step.call);
             }
         }
         let mut states = vec![State::Absent];
@@ -206,8 +207,8 @@ impl<'a> Search<'a> {
             frontier,
             mentioned_until,
             written_until,
-            blind: BTreeSet::new(),
-            lingering: BTreeSet::new(),
+            unconditional: BTreeSet::new(),
+            repeatable_states: BTreeSet::new(),
             conditional: BTreeSet::new(),
             sweep_at: SWEEP_MIN,
         }
@@ -216,15 +217,15 @@ impl<'a> Search<'a> {
     fn on_call(&mut self, step: usize) {
         let Step { effect, end, .. } = self.steps[step];
         match (effect, end) {
-            (Effect::Observed(_) | Effect::Refuted(_), _) => self.require(step),
+            (Effect::Observed(_) | Effect::Refuted(_), _) => self.mark_unsatisfied(step),
             (
                 Effect::Write {
                     guard: Guard::Always, ..
                 },
                 Some(_),
             ) => {
-                self.blind.insert(step);
-                self.require(step);
+                self.unconditional.insert(step);
+                self.mark_unsatisfied(step);
             }
             (
                 Effect::Write {
@@ -233,7 +234,7 @@ impl<'a> Search<'a> {
                 },
                 None,
             ) => {
-                self.lingering.insert(to);
+                self.repeatable_states.insert(to);
             }
             (Effect::Write { guard, .. }, _) => {
                 self.conditional.insert((guard, step));
@@ -242,53 +243,53 @@ impl<'a> Search<'a> {
     }
 
     /// Marks the step as unsatisfied in every configuration whose state does not already satisfy it.
-    fn require(&mut self, step: usize) {
+    fn mark_unsatisfied(&mut self, step: usize) {
         let effect = self.steps[step].effect;
         for configuration in self.frontier.groups.values_mut().flatten() {
-            if !effect.seen_in(configuration.state) {
-                configuration.open.insert(step);
+            if !effect.is_satisfied_by(configuration.state) {
+                configuration.unsatisfied.insert(step);
             }
         }
     }
 
     /// Handles the end of a step, which must have taken effect by now.
-    fn on_end(&mut self, step: usize) -> Reach {
+    fn on_end(&mut self, step: usize) -> Reachable {
         self.simplify();
         let mut reached = Frontier::default();
         let mut seen = Frontier::default();
-        let mut todo: Vec<Configuration> = Vec::new();
+        let mut stack: Vec<Configuration> = Vec::new();
         for start in std::mem::take(&mut self.frontier).into_configurations() {
             if self.is_satisfied(step, &start) {
-                reached.insert(self.without(step, start.clone()));
+                reached.insert(self.retire_step(step, start.clone()));
             }
             seen.insert(start.clone());
-            todo.push(start);
+            stack.push(start);
         }
-        while let Some(from) = todo.pop() {
+        while let Some(from) = stack.pop() {
             if !self.should_continue(step, &from) {
                 continue;
             }
             for next in self.moves(&from) {
                 if self.is_last_effect(step, &next) {
-                    reached.insert(self.without(step, next.clone()));
+                    reached.insert(self.retire_step(step, next.clone()));
                 }
                 if seen.insert(next.clone()) {
-                    todo.push(next);
+                    stack.push(next);
                 }
             }
             if seen.inserted > CONFIGURATIONS_MAX {
-                return Reach::TooMany;
+                return Reachable::TooMany;
             }
         }
-        self.blind.remove(&step);
+        self.unconditional.remove(&step);
         if let Effect::Write { guard, .. } = self.steps[step].effect {
             self.conditional.remove(&(guard, step));
         }
         self.frontier = reached;
         if self.frontier.groups.is_empty() {
-            Reach::None
+            Reachable::None
         } else {
-            Reach::Some
+            Reachable::Some
         }
     }
 
@@ -298,7 +299,7 @@ impl<'a> Search<'a> {
             | Effect::Refuted(_)
             | Effect::Write {
                 guard: Guard::Always, ..
-            } => !configuration.open.contains(&step),
+            } => !configuration.unsatisfied.contains(&step),
             Effect::Write { .. } => configuration.done.contains(&step),
         }
     }
@@ -306,31 +307,31 @@ impl<'a> Search<'a> {
     /// Whether to explore further from a configuration. An unconditional write may take effect again at its end, so
     /// everything is explored for it. Any other step has one effect, and later effects can be deferred.
     fn should_continue(&self, step: usize, configuration: &Configuration) -> bool {
-        self.blind.contains(&step) || !self.is_satisfied(step, configuration)
+        self.unconditional.contains(&step) || !self.is_satisfied(step, configuration)
     }
 
     /// Whether a configuration may be the one right after the step's last effect.
     fn is_last_effect(&self, step: usize, configuration: &Configuration) -> bool {
-        let holds_it = match self.steps[step].effect {
+        let has_written_state = match self.steps[step].effect {
             Effect::Write {
                 to,
                 guard: Guard::Always,
             } => configuration.state == self.canonical(to),
             Effect::Write { .. } | Effect::Observed(_) | Effect::Refuted(_) => true,
         };
-        holds_it && self.is_satisfied(step, configuration)
+        has_written_state && self.is_satisfied(step, configuration)
     }
 
-    fn without(&self, step: usize, mut configuration: Configuration) -> Configuration {
+    fn retire_step(&self, step: usize, mut configuration: Configuration) -> Configuration {
         configuration.done.remove(&step);
         configuration
     }
 
     /// The configurations that one more effect leads to.
     fn moves(&self, from: &Configuration) -> Vec<Configuration> {
-        let mut moves = self.blind_moves(from);
-        let mut alike = BTreeSet::new();
-        for &(guard, step) in ranges(from.state)
+        let mut moves = self.unconditional_moves(from);
+        let mut tried = BTreeSet::new();
+        for &(guard, step) in guard_ranges(from.state)
             .into_iter()
             .flat_map(|range| self.conditional.range(range))
         {
@@ -338,50 +339,50 @@ impl<'a> Search<'a> {
                 continue;
             };
             let (to, is_optional) = (self.canonical(to), self.steps[step].end.is_none());
-            if from.done.contains(&step) || from.spent.contains(&step) || !guard.holds(from.state) {
+            if from.done.contains(&step) || from.done_optional.contains(&step) || !guard.holds(from.state) {
                 continue;
             }
-            if is_optional && !alike.insert((guard, to)) {
+            if is_optional && !tried.insert((guard, to)) {
                 continue;
             }
             let mut next = from.clone();
             if is_optional {
-                next.spent.insert(step)
+                next.done_optional.insert(step)
             } else {
                 next.done.insert(step)
             };
-            self.show(&mut next, to);
+            self.enter_state(&mut next, to);
             moves.push(next);
         }
         moves
     }
 
     /// The configurations after one unconditional write, preceded in the same instant by all the others.
-    fn blind_moves(&self, from: &Configuration) -> Vec<Configuration> {
-        let mut targets: BTreeSet<State> = self.lingering.clone();
-        targets.extend(self.blind.iter().filter_map(|&step| self.target(step)));
+    fn unconditional_moves(&self, from: &Configuration) -> Vec<Configuration> {
+        let mut targets: BTreeSet<State> = self.repeatable_states.clone();
+        targets.extend(self.unconditional.iter().filter_map(|&step| self.target(step)));
         if targets.is_empty() {
             return Vec::new();
         }
-        let mut passed = from.clone();
-        passed.open.retain(|step| !self.blind.contains(step));
+        let mut after_all = from.clone();
+        after_all.unsatisfied.retain(|step| !self.unconditional.contains(step));
         for &target in &targets {
-            self.show(&mut passed, target);
+            self.enter_state(&mut after_all, target);
         }
         targets
             .into_iter()
             .map(|state| Configuration {
                 state,
-                ..passed.clone()
+                ..after_all.clone()
             })
             .collect()
     }
 
-    fn show(&self, configuration: &mut Configuration, state: State) {
+    fn enter_state(&self, configuration: &mut Configuration, state: State) {
         configuration.state = state;
         configuration
-            .open
-            .retain(|&step| !self.steps[step].effect.seen_in(state));
+            .unsatisfied
+            .retain(|&step| !self.steps[step].effect.is_satisfied_by(state));
     }
 
     fn target(&self, step: usize) -> Option<State> {
@@ -402,7 +403,11 @@ impl<'a> Search<'a> {
 
     /// Discards distinctions that can no longer affect the verdict.
     fn simplify(&mut self) {
-        self.lingering = self.lingering.iter().map(|&state| self.canonical(state)).collect();
+        self.repeatable_states = self
+            .repeatable_states
+            .iter()
+            .map(|&state| self.canonical(state))
+            .collect();
         if self.conditional.len() >= self.sweep_at {
             self.sweep();
             self.sweep_at = SWEEP_MIN.max(2 * self.conditional.len());
@@ -417,20 +422,23 @@ impl<'a> Search<'a> {
 
     /// Drops the conditional writes with unknown outcomes whose expected value can never be stored again.
     fn sweep(&mut self) {
-        for (guard, step) in self.dead() {
+        for (guard, step) in self.impossible_writes() {
             self.conditional.remove(&(guard, step));
             self.frontier.groups.values_mut().flatten().for_each(|configuration| {
-                configuration.spent.remove(&step);
+                configuration.done_optional.remove(&step);
             });
         }
     }
 
-    fn dead(&self) -> Vec<(Guard, usize)> {
+    fn impossible_writes(&self) -> Vec<(Guard, usize)> {
         let mut possible: BTreeSet<State> = self.frontier.iter().map(|configuration| configuration.state).collect();
-        possible.extend(self.lingering.iter().copied());
-        let pending = self.blind.iter().chain(self.conditional.iter().map(|(_, step)| step));
+        possible.extend(self.repeatable_states.iter().copied());
+        let pending = self
+            .unconditional
+            .iter()
+            .chain(self.conditional.iter().map(|(_, step)| step));
         possible.extend(pending.filter_map(|&step| self.target(step)));
-        let is_dead = |&(guard, step): &(Guard, usize)| match guard {
+        let is_impossible = |&(guard, step): &(Guard, usize)| match guard {
             Guard::Is(value) => {
                 let is_written_later = self.written_until.get(&value).is_some_and(|&until| until >= self.now);
                 let is_optional = self.steps[step].end.is_none();
@@ -438,21 +446,21 @@ impl<'a> Search<'a> {
             }
             Guard::Always | Guard::Absent | Guard::Present | Guard::IsNot(_) => false,
         };
-        self.conditional.iter().copied().filter(is_dead).collect()
+        self.conditional.iter().copied().filter(is_impossible).collect()
     }
 }
 
 /// The ranges of pending conditional writes whose guards may hold in a state.
-fn ranges(state: State) -> Vec<RangeInclusive<(Guard, usize)>> {
-    let of = |first, last| (first, 0)..=(last, usize::MAX);
-    let is_not = of(Guard::IsNot(0), Guard::IsNot(u32::MAX));
+fn guard_ranges(state: State) -> Vec<RangeInclusive<(Guard, usize)>> {
+    let range = |first, last| (first, 0)..=(last, usize::MAX);
+    let is_not = range(Guard::IsNot(0), Guard::IsNot(u32::MAX));
     match state {
-        State::Absent => vec![of(Guard::Absent, Guard::Absent), is_not],
-        State::Unmentioned => vec![of(Guard::Present, Guard::Present), is_not],
+        State::Absent => vec![range(Guard::Absent, Guard::Absent), is_not],
+        State::Unmentioned => vec![range(Guard::Present, Guard::Present), is_not],
         State::Value(value) => {
             vec![
-                of(Guard::Present, Guard::Present),
-                of(Guard::Is(value), Guard::Is(value)),
+                range(Guard::Present, Guard::Present),
+                range(Guard::Is(value), Guard::Is(value)),
                 is_not,
             ]
         }
@@ -460,7 +468,7 @@ fn ranges(state: State) -> Vec<RangeInclusive<(Guard, usize)>> {
 }
 
 /// The value a step depends on.
-fn mentioned(effect: Effect) -> Option<u32> {
+fn mentioned_value(effect: Effect) -> Option<u32> {
     match effect {
         Effect::Observed(State::Value(value)) => Some(value),
         Effect::Observed(State::Absent | State::Unmentioned) => None,
@@ -468,7 +476,7 @@ fn mentioned(effect: Effect) -> Option<u32> {
     }
 }
 
-fn raise(times: &mut BTreeMap<u32, u64>, value: u32, time: u64) {
+fn raise_to(times: &mut BTreeMap<u32, u64>, value: u32, time: u64) {
     let entry = times.entry(value).or_insert(time);
     *entry = (*entry).max(time);
 }

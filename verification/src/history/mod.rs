@@ -37,7 +37,8 @@ pub struct Operation {
     /// When the request started, in nanoseconds since the start of the run.
     pub call: u64,
     /// When the response was complete, or `None` if there was no response.
-    pub answer: Option<u64>,
+    #[serde(rename = "answer")]
+    pub response_time: Option<u64>,
     /// The request.
     pub action: Action,
     /// The result, as far as the client knows it.
@@ -114,8 +115,8 @@ impl Condition {
             Condition::Always => true,
             Condition::Absent => value.is_none(),
             Condition::Present => value.is_some(),
-            Condition::Is(tag) => value == Some(tag),
-            Condition::IsNot(tag) => value != Some(tag),
+            Condition::Is(etag) => value == Some(etag),
+            Condition::IsNot(etag) => value != Some(etag),
         }
     }
 }
@@ -145,12 +146,14 @@ pub enum Outcome {
     /// The request was rejected before it was executed, and will never take effect.
     Failed {
         /// The status or error, which is used only in reports.
-        why: String,
+        #[serde(rename = "why")]
+        reason: String,
     },
     /// There was no response, or it leaves open whether the write has taken effect or still will.
     Unknown {
         /// The status or error, which is used only in reports.
-        why: String,
+        #[serde(rename = "why")]
+        reason: String,
     },
 }
 
@@ -195,8 +198,8 @@ pub fn check(history: &[Operation]) -> Verdict {
     verdict.findings = anomaly::pages(history);
     for (name, key) in &keys {
         match check_key(name, key, history) {
-            KeyVerdict::Good => {}
-            KeyVerdict::Bad(findings) => verdict.findings.extend(findings),
+            KeyVerdict::Valid => {}
+            KeyVerdict::Violated(findings) => verdict.findings.extend(findings),
             KeyVerdict::Undecided => verdict.undecided.push(name.clone()),
         }
     }
@@ -204,8 +207,8 @@ pub fn check(history: &[Operation]) -> Verdict {
 }
 
 enum KeyVerdict {
-    Good,
-    Bad(Vec<anomaly::Finding>),
+    Valid,
+    Violated(Vec<anomaly::Finding>),
     Undecided,
 }
 
@@ -213,11 +216,11 @@ enum KeyVerdict {
 fn check_key(name: &str, key: &key::KeyHistory, history: &[Operation]) -> KeyVerdict {
     let named = anomaly::of_key(name, key, history);
     if !named.is_empty() {
-        return KeyVerdict::Bad(named);
+        return KeyVerdict::Violated(named);
     }
     match linear::check(&key.steps) {
-        linear::Linearizability::Linearizable => KeyVerdict::Good,
+        linear::Linearizability::Linearizable => KeyVerdict::Valid,
         linear::Linearizability::Undecided => KeyVerdict::Undecided,
-        linear::Linearizability::Violated { step } => KeyVerdict::Bad(vec![conflict::explain(name, key, step)]),
+        linear::Linearizability::Violated { step } => KeyVerdict::Violated(vec![conflict::explain(name, key, step)]),
     }
 }

@@ -10,7 +10,7 @@ const FINDINGS_SHOWN_MAX: usize = 20;
 /// The number of operations that are shown for one finding. Earlier ones are omitted.
 const OPERATIONS_SHOWN_MAX: usize = 40;
 /// The number of characters of an ETag that are shown.
-const TAG_SHOWN_LEN: usize = 12;
+const ETAG_SHOWN_LEN: usize = 12;
 
 /// A verdict together with the history it is about.
 pub struct Report<'a> {
@@ -47,7 +47,7 @@ impl Display for Report<'_> {
         let unknown = self
             .history
             .iter()
-            .filter(|o| matches!(o.outcome, Outcome::Unknown { .. }))
+            .filter(|operation| matches!(operation.outcome, Outcome::Unknown { .. }))
             .count();
         write!(
             f,
@@ -55,7 +55,7 @@ impl Display for Report<'_> {
         )?;
         match (findings.len(), undecided.len()) {
             (0, 0) => write!(f, "good"),
-            (bad, open) => write!(f, "{bad} violations, {open} keys undecided"),
+            (violations, undecided_keys) => write!(f, "{violations} violations, {undecided_keys} keys undecided"),
         }
     }
 }
@@ -71,7 +71,7 @@ pub struct FindingReport<'a> {
 impl Display for FindingReport<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Finding { key, kind, .. } = self.finding;
-        writeln!(f, "key {key:?}: {kind:?}: {}", kind.sentence())?;
+        writeln!(f, "key {key:?}: {kind:?}: {}", kind.description())?;
         write_lines(f, key, &self.operations())
     }
 }
@@ -112,21 +112,23 @@ impl Display for KeyReport<'_> {
 }
 
 fn write_lines(f: &mut Formatter<'_>, key: &str, operations: &[&Operation]) -> fmt::Result {
-    let left_out = operations.len().saturating_sub(OPERATIONS_SHOWN_MAX);
-    if left_out > 0 {
-        writeln!(f, "  ... {left_out} earlier ones")?;
+    let omitted = operations.len().saturating_sub(OPERATIONS_SHOWN_MAX);
+    if omitted > 0 {
+        writeln!(f, "  ... {omitted} earlier ones")?;
     }
-    let mut shown = operations[left_out..].iter();
-    shown.try_for_each(|operation| writeln!(f, "  {}", line(operation, key)))
+    let mut shown = operations[omitted..].iter();
+    shown.try_for_each(|operation| writeln!(f, "  {}", format_line(operation, key)))
 }
 
-fn line(operation: &Operation, key: &str) -> String {
-    let end = operation.answer.map_or_else(|| "         ...".to_owned(), seconds);
+fn format_line(operation: &Operation, key: &str) -> String {
+    let end = operation
+        .response_time
+        .map_or_else(|| "         ...".to_owned(), seconds);
     let (call, client) = (seconds(operation.call), operation.client);
     format!(
         "{call} to {end}  client {client:<4} {} -> {}",
-        action(&operation.action),
-        outcome(&operation.outcome, key)
+        format_action(&operation.action),
+        format_outcome(&operation.outcome, key)
     )
 }
 
@@ -138,48 +140,50 @@ fn seconds(nanoseconds: u64) -> String {
     )
 }
 
-fn action(action: &Action) -> String {
+fn format_action(action: &Action) -> String {
     match action {
-        Action::Get { condition, .. } => format!("GET{}", header(condition)),
-        Action::Put { value, condition, .. } => format!("PUT {}{}", tag(value), header(condition)),
-        Action::Delete { condition, .. } => format!("DELETE{}", header(condition)),
+        Action::Get { condition, .. } => format!("GET{}", format_condition(condition)),
+        Action::Put { value, condition, .. } => {
+            format!("PUT {}{}", abbreviate_etag(value), format_condition(condition))
+        }
+        Action::Delete { condition, .. } => format!("DELETE{}", format_condition(condition)),
         Action::List { prefix, after } => format!("LIST prefix {prefix:?} after {after:?}"),
     }
 }
 
-fn header(condition: &Condition) -> String {
+fn format_condition(condition: &Condition) -> String {
     match condition {
         Condition::Always => String::new(),
         Condition::Absent => " If-None-Match: *".to_owned(),
         Condition::Present => " If-Match: *".to_owned(),
-        Condition::Is(value) => format!(" If-Match: {}", tag(value)),
-        Condition::IsNot(value) => format!(" If-None-Match: {}", tag(value)),
+        Condition::Is(value) => format!(" If-Match: {}", abbreviate_etag(value)),
+        Condition::IsNot(value) => format!(" If-None-Match: {}", abbreviate_etag(value)),
     }
 }
 
-fn outcome(outcome: &Outcome, key: &str) -> String {
+fn format_outcome(outcome: &Outcome, key: &str) -> String {
     match outcome {
         Outcome::Done => "done".to_owned(),
-        Outcome::Found { value } => tag(value),
+        Outcome::Found { value } => abbreviate_etag(value),
         Outcome::NotFound => "no such object".to_owned(),
         Outcome::Refused => "precondition failed".to_owned(),
-        Outcome::Failed { why } => format!("failed: {why}"),
-        Outcome::Unknown { why } => format!("unknown: {why}"),
+        Outcome::Failed { reason } => format!("failed: {reason}"),
+        Outcome::Unknown { reason } => format!("unknown: {reason}"),
         Outcome::Page { entries, until } => {
             let listed = entries.iter().find(|entry| entry.key == key);
-            let what = listed.map_or_else(
+            let presence = listed.map_or_else(
                 || "without it".to_owned(),
-                |entry| format!("with {}", tag(&entry.value)),
+                |entry| format!("with {}", abbreviate_etag(&entry.value)),
             );
             let until = until
                 .as_ref()
                 .map_or_else(|| "the end".to_owned(), |until| format!("{until:?}"));
-            format!("{} entries up to {until}, {what}", entries.len())
+            format!("{} entries up to {until}, {presence}", entries.len())
         }
     }
 }
 
 /// Abbreviates an ETag for display.
-pub fn tag(value: &str) -> String {
-    value.chars().take(TAG_SHOWN_LEN).collect()
+pub fn abbreviate_etag(value: &str) -> String {
+    value.chars().take(ETAG_SHOWN_LEN).collect()
 }

@@ -1,4 +1,4 @@
-//! Clients that send random requests while faults are injected.
+//! K2V clients that send random requests while faults are injected. The [parent module](super) defines the K2V terms.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,24 +12,25 @@ use super::{Backend, Failure, SORT_KEYS, Session, item_key, nanos};
 
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 const POLL_TIMEOUTS_MS: [u64; 3] = [100, 300, 1_000];
-/// The partition keys of one epoch.
+/// The number of partition keys in one period (see [`ClientPlan::period`]).
 const PARTITIONS: u32 = 3;
 
 /// The size of a run.
 #[derive(Clone, Copy)]
-pub(crate) struct Plan {
+pub(crate) struct ClientPlan {
     pub(crate) clients: u32,
     /// The number of sort keys that are written under each partition key.
     pub(crate) keys: usize,
     pub(crate) duration: Duration,
-    /// How long clients prefer one set of partition keys. Afterwards its items are mostly idle, and their tombstones age.
-    pub(crate) epoch: Duration,
+    /// How long clients prefer one set of partition keys. Afterwards its items are mostly idle, and their tombstones
+    /// age.
+    pub(crate) period: Duration,
     /// The longest pause between two actions of a client.
     pub(crate) pause_max: Duration,
     pub(crate) seed: u64,
 }
 
-pub(crate) async fn run_clients<B: Backend>(session: &Session<'_, B>, plan: Plan) {
+pub(crate) async fn run_clients<B: Backend>(session: &Session<'_, B>, plan: ClientPlan) {
     let mut rng = Rng::with_seed(plan.seed);
     let client = |_| Client {
         session,
@@ -43,7 +44,7 @@ pub(crate) async fn run_clients<B: Backend>(session: &Session<'_, B>, plan: Plan
 
 struct Client<'a, B> {
     session: &'a Session<'a, B>,
-    plan: Plan,
+    plan: ClientPlan,
     rng: Rng,
     /// The latest token of each item. It can be stale, or already used.
     tokens: BTreeMap<ItemKey, Token>,
@@ -55,7 +56,10 @@ impl<B: Backend> Client<'_, B> {
         let backend = &self.session.backend;
         let start = backend.now();
         while backend.now() - start < nanos(self.plan.duration) {
-            let pause_max = match self.act((backend.now() - start) / nanos(self.plan.epoch)).await {
+            let pause_max = match self
+                .send_random_request((backend.now() - start) / nanos(self.plan.period))
+                .await
+            {
                 Ok(()) => self.plan.pause_max,
                 Err(_) => BACKOFF_MAX,
             };
@@ -65,8 +69,8 @@ impl<B: Backend> Client<'_, B> {
         }
     }
 
-    async fn act(&mut self, epoch: u64) -> Result<(), Failure> {
-        let (session, key) = (self.session, self.key(epoch));
+    async fn send_random_request(&mut self, period: u64) -> Result<(), Failure> {
+        let (session, key) = (self.session, self.key(period));
         let timeout = Duration::from_millis(self.pick(&POLL_TIMEOUTS_MS));
         match self.rng.u32(..100) {
             roll @ 0..10 => {
@@ -79,7 +83,7 @@ impl<B: Backend> Client<'_, B> {
             }
             42..50 => session.write(vec![self.change(key)]).await,
             50..55 => {
-                let keys = [key, self.key(epoch), self.key(epoch)];
+                let keys = [key, self.key(period), self.key(period)];
                 session.write(keys.map(|key| self.change(key)).into()).await
             }
             55..74 => self.read(&key).await,
@@ -101,8 +105,8 @@ impl<B: Backend> Client<'_, B> {
                 }
             }
             _ => {
-                let new = Subscription::new(&key.partition, self.range(false));
-                let subscription = self.subscriptions.entry(key.partition).or_insert(new);
+                let new_subscription = Subscription::new(&key.partition, self.range(false));
+                let subscription = self.subscriptions.entry(key.partition).or_insert(new_subscription);
                 session.poll_range(subscription, timeout).await?;
                 session.poll_range(subscription, timeout).await.map(drop)
             }
@@ -138,16 +142,17 @@ impl<B: Backend> Client<'_, B> {
         }
     }
 
-    /// Low partition and sort keys are more likely, so that some items are contended and others are not.
-    fn key(&mut self, latest: u64) -> ItemKey {
-        let epoch = match self.rng.u32(..100) {
-            0..85 => latest,
-            _ => self.rng.u64(..=latest),
+    /// Chooses a random key. Low partition and sort keys are more likely, so that some items are contended and others
+    /// are not.
+    fn key(&mut self, current_period: u64) -> ItemKey {
+        let period = match self.rng.u32(..100) {
+            0..85 => current_period,
+            _ => self.rng.u64(..=current_period),
         };
         let keys = self.plan.keys.min(SORT_KEYS.len());
         let partition = self.rng.u32(..PARTITIONS).min(self.rng.u32(..PARTITIONS));
         let sort = self.rng.usize(..keys).min(self.rng.usize(..keys));
-        item_key(&format!("{epoch:04}/{partition}"), SORT_KEYS[sort])
+        item_key(&format!("{period:04}/{partition}"), SORT_KEYS[sort])
     }
 
     fn range(&mut self, reverse: bool) -> KeyRange {

@@ -1,4 +1,4 @@
-//! The K2V API over HTTP.
+//! The K2V key-value API (docs/use/k2v.md) over HTTP.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -22,10 +22,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends each request to the next endpoint in turn.
 pub(crate) struct HttpBackend {
-    /// Its endpoints are those of the K2V API.
+    /// The store, with the endpoints of its K2V API.
     target: Target,
     clock: Clock,
-    requests: Cell<usize>,
+    request_count: Cell<usize>,
     /// The idle connections to each endpoint.
     idle: RefCell<Vec<Vec<Connection>>>,
     /// Whether some nodes run an earlier release.
@@ -36,7 +36,7 @@ impl HttpBackend {
     pub(crate) fn new(target: Target, clock: Clock, has_older_nodes: bool) -> Self {
         HttpBackend {
             idle: RefCell::new(target.endpoints.iter().map(|_| Vec::new()).collect()),
-            requests: Cell::new(0),
+            request_count: Cell::new(0),
             target,
             clock,
             has_older_nodes,
@@ -44,7 +44,7 @@ impl HttpBackend {
     }
 
     async fn send(&self, request: Request, poll_timeout_s: u64) -> Result<Reply, Failure> {
-        let node = self.requests.replace(self.requests.get() + 1) % self.target.endpoints.len();
+        let node = self.request_count.replace(self.request_count.get() + 1) % self.target.endpoints.len();
         let idle = self.idle.borrow_mut()[node].pop();
         let mut connection = idle.unwrap_or_else(|| Connection::new(self.target.endpoints[node].clone()));
         let timeout = RESPONSE_TIMEOUT + Duration::from_secs(poll_timeout_s);
@@ -61,7 +61,7 @@ impl HttpBackend {
             }
             Ok(reply) => Ok(reply),
             Err(s3client::Failure::NotSent(reason)) => Err(Failure::NotSent(reason)),
-            Err(s3client::Failure::NoAnswer(reason)) => Err(Failure::Unknown(reason)),
+            Err(s3client::Failure::NoResponse(reason)) => Err(Failure::Unknown(reason)),
         }
     }
 }

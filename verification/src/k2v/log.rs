@@ -1,4 +1,5 @@
-//! The histories of all items, and the reports of their violations.
+//! The histories of all K2V items, and the reports of their violations. The [parent module](super) defines the K2V
+//! terms.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,17 +13,17 @@ use crate::history::items::{self, Operation, View, Violation};
 
 /// The number of operations that a report shows, apart from those that concern the value.
 const SHOWN_MAX: usize = 30;
-/// One defect usually causes many problems.
+/// The maximum number of problems that are reported. One defect usually causes many.
 const PROBLEMS_MAX: usize = 10;
 
 /// What all clients of a run have sent and received.
 #[derive(Default)]
 pub(crate) struct Log {
-    /// Each operation has the name of its request.
+    /// The operations on each item, each with the name of its request.
     items: RefCell<BTreeMap<ItemKey, Vec<(&'static str, Operation)>>>,
     problems: RefCell<Vec<Problem>>,
     events: RefCell<BTreeMap<&'static str, usize>>,
-    values: Cell<u64>,
+    last_value: Cell<u64>,
 }
 
 /// A violated guarantee.
@@ -36,8 +37,8 @@ pub(crate) struct Problem {
 impl Log {
     /// Returns a value that no other write has.
     pub(super) fn new_value(&self) -> u64 {
-        self.values.set(self.values.get() + 1);
-        self.values.get()
+        self.last_value.set(self.last_value.get() + 1);
+        self.last_value.get()
     }
 
     pub(super) fn record(&self, key: ItemKey, request: &'static str, operation: Operation) {
@@ -82,10 +83,10 @@ impl Log {
         for (key, history) in self.items.borrow().iter() {
             let operations: Vec<Operation> = history.iter().map(|(_, operation)| operation.clone()).collect();
             if let Some(violation) = items::check(&operations, nanos(purge_age)).first() {
-                let (rule, value) = (violation.rule, show_value(violation.value));
+                let (rule, value) = (violation.rule, format_value(violation.value));
                 problems.push(Problem {
                     time: Duration::from_nanos(operations[violation.operation].span().end),
-                    description: format!("{rule:?} ({value}) on {key:?}\n{}", show(history, violation)),
+                    description: format!("{rule:?} ({value}) on {key:?}\n{}", format_history(history, violation)),
                 });
             }
         }
@@ -108,20 +109,20 @@ pub(super) fn decode(content: &Bytes) -> Option<u64> {
 }
 
 /// The operations that started before the violation was complete, and that are the latest ones or concern its value.
-fn show(history: &[(&str, Operation)], violation: &Violation) -> String {
+fn format_history(history: &[(&str, Operation)], violation: &Violation) -> String {
     let end = history[violation.operation].1.span().end;
     let mut shown: Vec<usize> = (0..history.len())
         .filter(|index| history[*index].1.span().start < end)
         .collect();
     shown.sort_by_key(|index| history[*index].1.span().start);
-    let recent = shown.len().saturating_sub(SHOWN_MAX);
+    let first_recent = shown.len().saturating_sub(SHOWN_MAX);
     let mut lines = String::new();
     for (position, index) in shown.into_iter().enumerate() {
         let (request, operation) = &history[index];
         let is_culprit = index == violation.operation;
-        if is_culprit || position >= recent || violation.value.is_some_and(|value| changes(operation, value)) {
+        if is_culprit || position >= first_recent || violation.value.is_some_and(|value| changes(operation, value)) {
             let (span, mark) = (operation.span(), if is_culprit { '>' } else { ' ' });
-            let (start, end, details) = (seconds(span.start), seconds(span.end), show_operation(operation));
+            let (start, end, details) = (seconds(span.start), seconds(span.end), format_operation(operation));
             lines += &format!("{mark}{start:>10.6} {end:>10.6}  {request}: {details}\n");
         }
     }
@@ -129,13 +130,13 @@ fn show(history: &[(&str, Operation)], violation: &Violation) -> String {
 }
 
 /// Whether the operation writes or replaces the value.
-fn changes(operation: &Operation, changed: u64) -> bool {
+fn changes(operation: &Operation, target: u64) -> bool {
     matches!(operation, Operation::Write { value, token, .. }
-        if *value == Some(changed) || token.as_ref().is_some_and(|token| token.values.contains(&changed)))
+        if *value == Some(target) || token.as_ref().is_some_and(|token| token.values.contains(&target)))
 }
 
-fn show_operation(operation: &Operation) -> String {
-    let earlier = |view: &View| format!("{} as of {:.6}", show_view(view), seconds(view.span.end));
+fn format_operation(operation: &Operation) -> String {
+    let format_earlier_view = |view: &View| format!("{} as of {:.6}", format_view(view), seconds(view.span.end));
     match operation {
         Operation::Write {
             value,
@@ -143,25 +144,25 @@ fn show_operation(operation: &Operation) -> String {
             is_acknowledged,
             ..
         } => {
-            let replaced = token.as_ref().map_or("nothing".to_owned(), earlier);
+            let replaced = token.as_ref().map_or("nothing".to_owned(), format_earlier_view);
             let outcome = if *is_acknowledged { "" } else { ", outcome unknown" };
-            format!("{} replaces {replaced}{outcome}", show_value(*value))
+            format!("{} replaces {replaced}{outcome}", format_value(*value))
         }
-        Operation::Read(view) => show_view(view),
-        Operation::Unchanged { view, .. } => format!("no change from {}", earlier(view)),
+        Operation::Read(view) => format_view(view),
+        Operation::Unchanged { view, .. } => format!("no change from {}", format_earlier_view(view)),
     }
 }
 
-fn show_view(view: &View) -> String {
+fn format_view(view: &View) -> String {
     let values = view.values.iter().copied().map(Some);
     let values: Vec<String> = values
         .chain(view.has_tombstone.then_some(None))
-        .map(show_value)
+        .map(format_value)
         .collect();
     format!("[{}]", values.join(", "))
 }
 
-fn show_value(value: Option<u64>) -> String {
+fn format_value(value: Option<u64>) -> String {
     value.map_or("tombstone".to_owned(), |value| value.to_string())
 }
 

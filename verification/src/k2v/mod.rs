@@ -1,5 +1,10 @@
 //! The K2V workload. The simulation and the fault injection on real processes run the same clients and checks, each
 //! through its own [`Backend`]. [`history::items`](crate::history::items) checks the responses.
+//!
+//! K2V is the key-value API (docs/use/k2v.md). An *item* has a partition key, a sort key and one or more concurrent
+//! values. A read returns a *causality token*, and a write with that token replaces the values that were read. A *poll*
+//! waits until an item or a range changes, and a range poll returns a *marker* from which the next one continues. The
+//! *index* lists the partition keys with their counts.
 
 mod client;
 pub(crate) mod http;
@@ -14,7 +19,7 @@ use trellis_s3api::store::items::{
     Item, ItemKey, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
 };
 
-pub(crate) use client::{Plan, run_clients};
+pub(crate) use client::{ClientPlan, run_clients};
 pub(crate) use log::Log;
 pub(crate) use session::Session;
 

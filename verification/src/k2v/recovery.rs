@@ -1,4 +1,5 @@
-//! The checks that run while no faults are injected. A failure is recorded in the log.
+//! The K2V checks that run while no faults are injected. A failure is recorded in the log. The [parent module](super)
+//! defines the K2V terms.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,11 +11,12 @@ use super::session::{Change, Subscription};
 use super::{Backend, Failure, SORT_KEYS, Session, item_key, nanos};
 use crate::history::items::View;
 
-/// How long a check is retried. Nodes need time to notice that a peer is back or gone.
+/// How long a check is retried. Nodes need time to notice that a peer has returned or failed.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(100);
 const POLL_TIMEOUT: Duration = Duration::from_secs(20);
-/// Makes it likely that the polls are waiting when the write arrives. They must return in either case.
+/// The delay between the polls and the write, which makes it likely that the polls are waiting when the write arrives.
+/// They must return in either case.
 const POLL_HEAD_START: Duration = Duration::from_millis(200);
 const INDEX_PAGE_KEYS: usize = 7;
 
@@ -77,10 +79,10 @@ impl<B: Backend> Session<'_, B> {
             counts.values += view.values.len() as u64;
             counts.bytes += view.values.iter().map(|value| encode(*value).len() as u64).sum::<u64>();
         }
-        let (mut range, mut found) = (KeyRange::default(), BTreeMap::new());
+        let (mut range, mut indexed) = (KeyRange::default(), BTreeMap::new());
         loop {
             let page = self.read_index(&range, INDEX_PAGE_KEYS).await?;
-            found.extend(page.entries);
+            indexed.extend(page.entries);
             match page.next {
                 None => break,
                 next if next <= range.start => {
@@ -89,12 +91,12 @@ impl<B: Backend> Session<'_, B> {
                 next => range.start = next,
             }
         }
-        let mut keys = expected.keys().chain(found.keys());
-        match keys.find(|key| expected.get(*key) != found.get(*key)) {
+        let mut keys = expected.keys().chain(indexed.keys());
+        match keys.find(|key| expected.get(*key) != indexed.get(*key)) {
             None => Ok(()),
             Some(key) => Err(Failure::Unexpected(format!(
                 "the index has {:?} for {key:?}, but the items amount to {:?}",
-                found.get(key),
+                indexed.get(key),
                 expected.get(key)
             ))),
         }
@@ -111,12 +113,12 @@ impl<B: Backend> Session<'_, B> {
             self.backend.sleep(POLL_HEAD_START).await;
             self.insert(&key).await
         };
-        let (item, range, written) = tokio::join!(
+        let (item, range, write_result) = tokio::join!(
             self.poll_item(&key, &token, POLL_TIMEOUT),
             self.poll_range(&mut subscription, POLL_TIMEOUT),
             write,
         );
-        written?;
+        write_result?;
         for (kind, is_woken) in [("item", item?), ("range", range?)] {
             if !is_woken {
                 self.report(format!("without faults, a waiting {kind} poll missed a write"));
@@ -130,13 +132,13 @@ impl<B: Backend> Session<'_, B> {
         self.write(vec![Change { key, token, is_delete }]).await
     }
 
-    pub(super) async fn retry<T>(&self, what: &str, attempt: impl AsyncFn() -> Result<T, Failure>) -> Option<T> {
+    pub(super) async fn retry<T>(&self, description: &str, attempt: impl AsyncFn() -> Result<T, Failure>) -> Option<T> {
         let deadline = self.backend.now() + nanos(RETRY_TIMEOUT);
         loop {
             match attempt().await {
                 Ok(result) => return Some(result),
                 Err(failure) if self.backend.now() > deadline => {
-                    self.report(format!("without faults, {what} failed: {failure}"));
+                    self.report(format!("without faults, {description} failed: {failure}"));
                     return None;
                 }
                 Err(_) => self.backend.sleep(RETRY_DELAY).await,

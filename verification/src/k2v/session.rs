@@ -1,4 +1,5 @@
-//! Sends requests, checks the form of their responses, and records them in the histories of their items.
+//! Sends K2V requests, checks the form of their responses, and records them in the histories of their items. The
+//! [parent module](super) defines the K2V terms.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +10,7 @@ use super::log::{decode, encode};
 use super::{Backend, Failure, Log, SORT_KEYS, item_key};
 use crate::history::items::{Operation, Poll, Span, View};
 
-/// Any number of clients can share a session.
+/// Sends requests through a backend, and records them in a log. Any number of clients can share a session.
 pub(crate) struct Session<'a, B> {
     pub(super) backend: B,
     pub(super) log: &'a Log,
@@ -84,7 +85,7 @@ impl<'a, B: Backend> Session<'a, B> {
         result
     }
 
-    /// Returns the item's token, unless it is absent.
+    /// Reads an item, and returns its token unless it is absent.
     pub(super) async fn read(&self, key: &ItemKey) -> Result<Option<Token>, Failure> {
         let (span, item) = self.send("read", self.backend.read(key.clone())).await;
         let item = item?;
@@ -137,7 +138,7 @@ impl<'a, B: Backend> Session<'a, B> {
         Ok(page)
     }
 
-    /// Returns whether the item changed.
+    /// Polls an item, and returns whether it changed.
     pub(super) async fn poll_item(&self, key: &ItemKey, token: &Token, timeout: Duration) -> Result<bool, Failure> {
         let request = self.backend.poll_item(key.clone(), token.text.clone(), timeout);
         let (span, polled) = self.send("item poll", request).await;
@@ -153,14 +154,14 @@ impl<'a, B: Backend> Session<'a, B> {
             }
         };
         self.log.count(event);
-        let new = self.record_item(key, "item poll", span, item.as_ref());
-        if new.is_some_and(|new| new.text == token.text) {
+        let new_token = self.record_item(key, "item poll", span, item.as_ref());
+        if new_token.is_some_and(|new_token| new_token.text == token.text) {
             self.report(format!("a poll of {key:?} returned its own token"));
         }
         Ok(true)
     }
 
-    /// Returns whether any item was returned.
+    /// Polls a range, and returns whether the response contained any item.
     pub(super) async fn poll_range(&self, subscription: &mut Subscription, timeout: Duration) -> Result<bool, Failure> {
         let Subscription {
             partition,
@@ -263,7 +264,7 @@ impl<'a, B: Backend> Session<'a, B> {
     fn check_sort_keys(&self, items: &[(String, Item)], range: &KeyRange) {
         if let Some((sort, _)) = items
             .iter()
-            .find(|(sort, _)| !sort_keys(range).any(|known| known == sort))
+            .find(|(sort, _)| !sort_keys(range).any(|expected| expected == sort))
         {
             self.report(format!(
                 "the sort key {sort:?} is outside {range:?}, or was never written"

@@ -1,4 +1,5 @@
-//! Polls that wait while faults are injected, and must still notice a write afterwards (K4).
+//! K2V polls that wait while faults are injected, and must still detect a write afterwards (claim K4 in
+//! docs/design/k2v.md).
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use super::{Backend, SORT_KEYS, Session, item_key};
 
 /// The number of items. Each has an item poll and a range poll.
 const ITEMS: usize = 3;
-/// The longest that the API allows.
+/// The longest poll timeout that the API allows.
 const POLL_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a poll may take to return after the write was acknowledged.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -21,27 +22,27 @@ impl<B: Backend> Session<'_, B> {
     /// Polls idle items until `faults` has ended, and then checks that a write to each item ends its polls.
     pub(crate) async fn with_waiting_polls<T>(&self, faults: impl Future<Output = T>) -> T {
         let key = |number| item_key(&format!("waiting/{number}"), SORT_KEYS[0]);
-        let (keys, is_over): (Vec<ItemKey>, _) = ((0..ITEMS).map(key).collect(), Cell::new(false));
+        let (keys, faults_ended): (Vec<ItemKey>, _) = ((0..ITEMS).map(key).collect(), Cell::new(false));
         let polls = keys.iter().map(async |key| {
             tokio::join!(
-                self.keep_polling_item(key, &is_over),
-                self.keep_polling_range(key, &is_over)
+                self.keep_polling_item(key, &faults_ended),
+                self.keep_polling_range(key, &faults_ended)
             );
         });
-        let (written, is_written) = tokio::sync::oneshot::channel();
+        let (written_sender, written_receiver) = tokio::sync::oneshot::channel();
         let write = async {
             let result = faults.await;
-            is_over.set(true);
+            faults_ended.set(true);
             for key in &keys {
                 self.retry("a write to a polled item", async || self.insert(key).await)
                     .await;
             }
             // The polls may all have returned already.
-            let _ = written.send(());
+            let _ = written_sender.send(());
             result
         };
         let timeout = async {
-            let _ = is_written.await;
+            let _ = written_receiver.await;
             self.backend.sleep(WAKE_TIMEOUT).await;
         };
         let wait = async {
@@ -54,11 +55,11 @@ impl<B: Backend> Session<'_, B> {
         tokio::join!(write, wait).0
     }
 
-    async fn keep_polling_item(&self, key: &ItemKey, is_over: &Cell<bool>) {
-        while !is_over.get() {
+    async fn keep_polling_item(&self, key: &ItemKey, faults_ended: &Cell<bool>) {
+        while !faults_ended.get() {
             // Failures are expected, and the session has recorded them.
             match self.read(key).await {
-                Ok(Some(token)) if !is_over.get() => drop(self.poll_item(key, &token, POLL_TIMEOUT).await),
+                Ok(Some(token)) if !faults_ended.get() => drop(self.poll_item(key, &token, POLL_TIMEOUT).await),
                 Ok(None) => drop(self.insert(key).await),
                 Ok(Some(_)) | Err(_) => {}
             }
@@ -66,9 +67,9 @@ impl<B: Backend> Session<'_, B> {
         }
     }
 
-    async fn keep_polling_range(&self, key: &ItemKey, is_over: &Cell<bool>) {
+    async fn keep_polling_range(&self, key: &ItemKey, faults_ended: &Cell<bool>) {
         let mut subscription = Subscription::new(&key.partition, KeyRange::default());
-        while !is_over.get() {
+        while !faults_ended.get() {
             drop(self.poll_range(&mut subscription, POLL_TIMEOUT).await);
             self.backend.sleep(RETRY_DELAY).await;
         }

@@ -12,43 +12,43 @@ use super::{Failure, Reply, Request, Session};
 use crate::history::Outcome;
 
 /// The default number of attempts in SDKs, including the first (boto3 in standard mode, and most others).
-pub const ATTEMPTS_OF_SDKS: u32 = 3;
+pub const SDK_DEFAULT_ATTEMPTS: u32 = 3;
 
 /// The result of all attempts of a request.
 pub(super) struct Attempts {
     /// The result of the last attempt.
     pub(super) response: Result<Reply, Failure>,
     /// The start time of the first attempt.
-    pub(super) first: u64,
+    pub(super) first_start: u64,
     /// The start time of the last attempt.
-    pub(super) last: u64,
+    pub(super) last_start: u64,
     /// Whether an earlier attempt may have taken effect, or may still do so.
-    pub(super) is_repeat: bool,
+    pub(super) has_uncertain_attempt: bool,
 }
 
 impl Session {
     /// Sends a request up to the target's number of attempts, each time to the next endpoint.
     pub(super) async fn send(&mut self, request: &Request) -> Attempts {
-        let first = self.recorder.now();
-        let (mut last, mut is_repeat) = (first, false);
+        let first_start = self.recorder.now();
+        let (mut last_start, mut has_uncertain_attempt) = (first_start, false);
         let mut response = self.send_once(request).await;
         for _ in 1..self.target.attempts {
             if !is_retryable(&response) {
                 break;
             }
-            is_repeat |= !matches!(response, Err(Failure::NotSent(_)));
+            has_uncertain_attempt |= !matches!(response, Err(Failure::NotSent(_)));
             self.recorder.record_retry();
-            last = self.recorder.now();
+            last_start = self.recorder.now();
             response = self.send_once(request).await;
         }
-        if let Some(error) = error(&response) {
-            self.recorder.noticed(format!("{request}: {error}"));
+        if let Some(error) = visible_error(&response) {
+            self.recorder.record_error(format!("{request}: {error}"));
         }
         Attempts {
             response,
-            first,
-            last,
-            is_repeat,
+            first_start,
+            last_start,
+            has_uncertain_attempt,
         }
     }
 }
@@ -56,32 +56,34 @@ impl Session {
 impl Attempts {
     /// The history entries for a write, each with its start time and outcome.
     pub(super) fn entries(&self, outcome: &Outcome) -> Vec<(u64, Outcome)> {
-        let began = match outcome {
+        let start = match outcome {
             // The condition was false at some point during the last attempt.
-            Outcome::Refused => self.last,
+            Outcome::Refused => self.last_start,
             // All attempts form one operation, because the last may return the result of the first.
             Outcome::Done
             | Outcome::Found { .. }
             | Outcome::NotFound
             | Outcome::Page { .. }
             | Outcome::Failed { .. }
-            | Outcome::Unknown { .. } => self.first,
+            | Outcome::Unknown { .. } => self.first_start,
         };
-        let earlier = self.is_repeat.then(|| (self.first, unknown_attempt()));
-        earlier.into_iter().chain([(began, outcome.clone())]).collect()
+        let earlier = self
+            .has_uncertain_attempt
+            .then(|| (self.first_start, unknown_attempt()));
+        earlier.into_iter().chain([(start, outcome.clone())]).collect()
     }
 
     /// The outcome that the client can conclude for a write whose last attempt had this outcome.
-    pub(super) fn known(&self, outcome: Outcome) -> Outcome {
+    pub(super) fn concluded_outcome(&self, outcome: Outcome) -> Outcome {
         // An earlier attempt may have changed the state on which the last one was evaluated.
-        let is_open = self.is_repeat && matches!(outcome, Outcome::Refused | Outcome::Failed { .. });
-        if is_open { unknown_attempt() } else { outcome }
+        let is_uncertain = self.has_uncertain_attempt && matches!(outcome, Outcome::Refused | Outcome::Failed { .. });
+        if is_uncertain { unknown_attempt() } else { outcome }
     }
 }
 
 fn unknown_attempt() -> Outcome {
     Outcome::Unknown {
-        why: "an earlier attempt had an unknown outcome".to_owned(),
+        reason: "an earlier attempt had an unknown outcome".to_owned(),
     }
 }
 
@@ -95,13 +97,13 @@ fn is_retryable(response: &Result<Reply, Failure>) -> bool {
     ];
     match response {
         Ok(reply) => TRANSIENT.contains(&reply.status) || reply.has_code("RequestTimeout"),
-        Err(Failure::NotSent(_) | Failure::NoAnswer(_)) => true,
+        Err(Failure::NotSent(_) | Failure::NoResponse(_)) => true,
     }
 }
 
 /// The error that the application sees, if any. A missing object, a failed condition and a conflict are not errors,
 /// because they also occur in a healthy cluster.
-fn error(response: &Result<Reply, Failure>) -> Option<String> {
+fn visible_error(response: &Result<Reply, Failure>) -> Option<String> {
     const EXPECTED: [StatusCode; 3] = [
         StatusCode::NOT_FOUND,
         StatusCode::CONFLICT,
@@ -119,33 +121,33 @@ fn error(response: &Result<Reply, Failure>) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn attempts(is_repeat: bool) -> Attempts {
+    fn attempts(has_uncertain_attempt: bool) -> Attempts {
         Attempts {
             response: Err(Failure::NotSent(String::new())),
-            first: 1,
-            last: 2,
-            is_repeat,
+            first_start: 1,
+            last_start: 2,
+            has_uncertain_attempt,
         }
     }
 
     #[test]
     fn earlier_attempt_is_recorded_with_an_unknown_outcome() {
-        let (once, again) = (attempts(false), attempts(true));
-        assert_eq!(once.entries(&Outcome::Done), [(1, Outcome::Done)]);
+        let (single, retried) = (attempts(false), attempts(true));
+        assert_eq!(single.entries(&Outcome::Done), [(1, Outcome::Done)]);
         assert_eq!(
-            again.entries(&Outcome::Done),
+            retried.entries(&Outcome::Done),
             [(1, unknown_attempt()), (1, Outcome::Done)]
         );
-        assert_eq!(again.known(Outcome::Done), Outcome::Done);
+        assert_eq!(retried.concluded_outcome(Outcome::Done), Outcome::Done);
     }
 
     #[test]
     fn failed_condition_applies_only_to_the_last_attempt() {
-        let (once, again) = (attempts(false), attempts(true));
-        assert_eq!(once.known(Outcome::Refused), Outcome::Refused);
-        assert_eq!(again.known(Outcome::Refused), unknown_attempt());
+        let (single, retried) = (attempts(false), attempts(true));
+        assert_eq!(single.concluded_outcome(Outcome::Refused), Outcome::Refused);
+        assert_eq!(retried.concluded_outcome(Outcome::Refused), unknown_attempt());
         assert_eq!(
-            again.entries(&Outcome::Refused),
+            retried.entries(&Outcome::Refused),
             [(1, unknown_attempt()), (2, Outcome::Refused)]
         );
     }

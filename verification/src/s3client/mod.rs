@@ -47,7 +47,7 @@ pub struct Target {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BucketDeletion {
     /// The bucket was deleted, by this request or another one.
-    Gone,
+    Deleted,
     /// The bucket was not deleted, because it is not empty.
     NotEmpty,
     /// The bucket may have been deleted, or may be at any later time.
@@ -101,15 +101,15 @@ impl Session {
     /// as two empty listings of the prefix: one during the deletion and one after it.
     pub async fn delete_bucket(&mut self, prefix: &str) -> BucketDeletion {
         let call = self.recorder.now();
-        let deleted = match self.send(&self.request(Method::DELETE, "")).await.response {
+        let deletion = match self.send(&self.request(Method::DELETE, "")).await.response {
             Ok(reply) => match reply.status {
-                StatusCode::NO_CONTENT | StatusCode::OK | StatusCode::NOT_FOUND => BucketDeletion::Gone,
+                StatusCode::NO_CONTENT | StatusCode::OK | StatusCode::NOT_FOUND => BucketDeletion::Deleted,
                 StatusCode::CONFLICT if reply.has_code("BucketNotEmpty") => BucketDeletion::NotEmpty,
                 _ => BucketDeletion::Unknown,
             },
             Err(_) => BucketDeletion::Unknown,
         };
-        if deleted == BucketDeletion::Gone {
+        if deletion == BucketDeletion::Deleted {
             for call in [call, self.recorder.now()] {
                 let (prefix, after) = (prefix.to_owned(), String::new());
                 let empty = Outcome::Page {
@@ -120,12 +120,12 @@ impl Session {
                     .record(self.client, call, Action::List { prefix, after }, empty);
             }
         }
-        deleted
+        deletion
     }
 
     /// Writes an object. Its ETag is known in advance, because it is the MD5 of the body.
     pub async fn put(&mut self, key: &str, body: Bytes, condition: Condition) -> Outcome {
-        let value = tag_of(&body);
+        let value = etag_of(&body);
         let request = self
             .request(Method::PUT, key)
             .with_condition(&condition)
@@ -136,11 +136,11 @@ impl Session {
             condition,
         };
         let (outcome, reply) = self.write(action, &request).await;
-        if let Some(tag) = reply.as_ref().filter(|_| outcome == Outcome::Done).map(Reply::tag)
-            && tag.as_deref() != Some(&value)
+        if let Some(etag) = reply.as_ref().filter(|_| outcome == Outcome::Done).map(Reply::etag)
+            && etag.as_deref() != Some(&value)
         {
-            self.recorder.complain(format!(
-                "PUT {key}: the response has ETag {tag:?}, but the body is {value}"
+            self.recorder.record_contradiction(format!(
+                "PUT {key}: the response has ETag {etag:?}, but the body is {value}"
             ));
         }
         outcome
@@ -170,7 +170,7 @@ impl Session {
         };
         self.recorder.record(
             self.client,
-            result.last,
+            result.last_start,
             Action::Get {
                 key: key.to_owned(),
                 condition,
@@ -185,10 +185,12 @@ impl Session {
         let request = self.request(Method::HEAD, key);
         let result = self.send(&request).await;
         let outcome = match result.response {
-            Ok(reply) => match (reply.status, reply.tag()) {
+            Ok(reply) => match (reply.status, reply.etag()) {
                 (StatusCode::OK, Some(value)) => Outcome::Found { value },
                 (StatusCode::NOT_FOUND, _) => Outcome::NotFound,
-                _ => Outcome::Unknown { why: reply.describe() },
+                _ => Outcome::Unknown {
+                    reason: reply.describe(),
+                },
             },
             Err(failure) => failure.outcome(),
         };
@@ -196,7 +198,8 @@ impl Session {
             key: key.to_owned(),
             condition: Condition::Always,
         };
-        self.recorder.record(self.client, result.last, action, outcome.clone());
+        self.recorder
+            .record(self.client, result.last_start, action, outcome.clone());
         outcome
     }
 
@@ -224,7 +227,7 @@ impl Session {
         }
         let result = self.send(&request).await;
         let (outcome, next) = match result.response {
-            Ok(reply) if reply.status == StatusCode::OK => transport::page(&reply, after),
+            Ok(reply) if reply.status == StatusCode::OK => transport::parse_page(&reply, after),
             Ok(reply) if reply.status == StatusCode::NOT_FOUND => (
                 Outcome::Page {
                     entries: vec![],
@@ -232,14 +235,20 @@ impl Session {
                 },
                 None,
             ),
-            Ok(reply) => (Outcome::Unknown { why: reply.describe() }, None),
+            Ok(reply) => (
+                Outcome::Unknown {
+                    reason: reply.describe(),
+                },
+                None,
+            ),
             Err(failure) => (failure.outcome(), None),
         };
         let action = Action::List {
             prefix: prefix.to_owned(),
             after: after.to_owned(),
         };
-        self.recorder.record(self.client, result.last, action, outcome.clone());
+        self.recorder
+            .record(self.client, result.last_start, action, outcome.clone());
         (outcome, next)
     }
 
@@ -251,32 +260,37 @@ impl Session {
     async fn write(&mut self, action: Action, request: &Request) -> (Outcome, Option<Reply>) {
         let result = self.send(request).await;
         let outcome = match &result.response {
-            Ok(reply) => written(&action, reply),
+            Ok(reply) => write_outcome(&action, reply),
             Err(failure) => failure.outcome(),
         };
         for (call, outcome) in result.entries(&outcome) {
             self.recorder.record(self.client, call, action.clone(), outcome);
         }
-        (result.known(outcome), result.response.ok())
+        (result.concluded_outcome(outcome), result.response.ok())
     }
 
     /// Interprets the response to a GET, and checks that the body matches the ETag.
     fn read(&self, key: &str, condition: &Condition, reply: Reply) -> (Outcome, Option<Bytes>) {
         match (reply.status, condition) {
             (StatusCode::OK, _) => {
-                let (body, tag) = (tag_of(&reply.body), reply.tag().unwrap_or_default());
+                let (body_md5, etag) = (etag_of(&reply.body), reply.etag().unwrap_or_default());
                 // The ETag of a multipart object is not the MD5 of its body.
-                if tag != body && !self.recorder.is_composed_of(&tag, &body) {
+                if etag != body_md5 && !self.recorder.has_multipart_md5(&etag, &body_md5) {
                     self.recorder
-                        .complain(format!("GET {key}: ETag {tag}, but the body is {body}"));
+                        .record_contradiction(format!("GET {key}: ETag {etag}, but the body is {body_md5}"));
                 }
-                (Outcome::Found { value: tag }, Some(reply.body))
+                (Outcome::Found { value: etag }, Some(reply.body))
             }
             (StatusCode::NOT_MODIFIED, Condition::IsNot(value)) => (Outcome::Found { value: value.clone() }, None),
             (StatusCode::PRECONDITION_FAILED, _) if !condition.is_always() => (Outcome::Refused, None),
             // A missing bucket counts as a missing object, so that the checker detects a bucket that was lost.
             (StatusCode::NOT_FOUND, _) => (Outcome::NotFound, None),
-            _ => (Outcome::Unknown { why: reply.describe() }, None),
+            _ => (
+                Outcome::Unknown {
+                    reason: reply.describe(),
+                },
+                None,
+            ),
         }
     }
 
@@ -284,33 +298,35 @@ impl Session {
     async fn send_once(&mut self, request: &Request) -> Result<Reply, Failure> {
         self.operations += 1;
         self.endpoint_index = (self.endpoint_index + 1) % self.connections.len();
-        let limit = Duration::from_millis(RESPONSE_TIMEOUT_MS);
+        let timeout = Duration::from_millis(RESPONSE_TIMEOUT_MS);
         self.connections[self.endpoint_index]
-            .exchange(request, &self.target.credentials, limit)
+            .exchange(request, &self.target.credentials, timeout)
             .await
     }
 }
 
 /// Interprets the response to a write.
-fn written(action: &Action, reply: &Reply) -> Outcome {
+fn write_outcome(action: &Action, reply: &Reply) -> Outcome {
     let is_conditional = match action {
         Action::Put { condition, .. } | Action::Delete { condition, .. } | Action::Get { condition, .. } => {
             !condition.is_always()
         }
         Action::List { .. } => false,
     };
-    let is_elsewhere = ["NoSuchBucket", "NoSuchUpload"].iter().any(|code| reply.has_code(code));
-    let why = reply.describe();
+    let is_other_not_found = ["NoSuchBucket", "NoSuchUpload"].iter().any(|code| reply.has_code(code));
+    let reason = reply.describe();
     match reply.status {
         StatusCode::OK | StatusCode::NO_CONTENT => Outcome::Done,
-        StatusCode::PRECONDITION_FAILED | StatusCode::NOT_FOUND if is_conditional && !is_elsewhere => Outcome::Refused,
-        StatusCode::CONFLICT | StatusCode::REQUEST_TIMEOUT => Outcome::Unknown { why },
-        status if status.is_client_error() || status == StatusCode::NOT_IMPLEMENTED => Outcome::Failed { why },
-        _ => Outcome::Unknown { why },
+        StatusCode::PRECONDITION_FAILED | StatusCode::NOT_FOUND if is_conditional && !is_other_not_found => {
+            Outcome::Refused
+        }
+        StatusCode::CONFLICT | StatusCode::REQUEST_TIMEOUT => Outcome::Unknown { reason },
+        status if status.is_client_error() || status == StatusCode::NOT_IMPLEMENTED => Outcome::Failed { reason },
+        _ => Outcome::Unknown { reason },
     }
 }
 
 /// The ETag of a body that was written with a single PUT.
-pub fn tag_of(body: &[u8]) -> String {
+pub fn etag_of(body: &[u8]) -> String {
     Md5::digest(body).iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -16,17 +16,17 @@ pub struct Recorder {
 #[derive(Debug, Default)]
 struct Records {
     history: Vec<Operation>,
-    complaints: Vec<String>,
+    contradictions: Vec<String>,
     /// The MD5 of the complete body of each multipart object, by ETag.
-    composed: BTreeMap<String, String>,
-    noticed: ClientImpact,
+    multipart_md5s: BTreeMap<String, String>,
+    client_impact: ClientImpact,
 }
 
 /// The effects of node failures that were visible to clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientImpact {
     /// The number of retries.
-    pub repeats: u64,
+    pub retries: u64,
     /// The errors that remained after all retries.
     pub errors: Vec<String>,
 }
@@ -52,44 +52,47 @@ impl Recorder {
 
     /// Records an operation that started at `call` and has just finished.
     pub fn record(&self, client: u32, call: u64, action: Action, outcome: Outcome) {
-        let answer = Some(self.now());
+        let response_time = Some(self.now());
         self.records().history.push(Operation {
             client,
             call,
-            answer,
+            response_time,
             action,
             outcome,
         });
     }
 
     /// Records the MD5 of the complete body of the multipart object with this ETag.
-    pub fn composed_of(&self, tag: &str, body_md5: String) {
-        self.records().composed.insert(tag.to_owned(), body_md5);
+    pub fn record_multipart_md5(&self, etag: &str, body_md5: String) {
+        self.records().multipart_md5s.insert(etag.to_owned(), body_md5);
     }
 
     /// Whether this ETag belongs to a multipart object whose body has this MD5.
-    pub fn is_composed_of(&self, tag: &str, body_md5: &str) -> bool {
-        self.records().composed.get(tag).is_some_and(|known| known == body_md5)
+    pub fn has_multipart_md5(&self, etag: &str, body_md5: &str) -> bool {
+        self.records()
+            .multipart_md5s
+            .get(etag)
+            .is_some_and(|recorded| recorded == body_md5)
     }
 
     /// Records a response that contradicts itself.
-    pub fn complain(&self, complaint: String) {
-        self.records().complaints.push(complaint);
+    pub fn record_contradiction(&self, description: String) {
+        self.records().contradictions.push(description);
     }
 
     /// Counts a retry.
     pub(super) fn record_retry(&self) {
-        self.records().noticed.repeats += 1;
+        self.records().client_impact.retries += 1;
     }
 
     /// Records an error that remained after the last attempt.
-    pub(super) fn noticed(&self, error: String) {
-        self.records().noticed.errors.push(error);
+    pub(super) fn record_error(&self, error: String) {
+        self.records().client_impact.errors.push(error);
     }
 
     /// Returns and clears the retries and errors.
-    pub fn take_noticed(&self) -> ClientImpact {
-        std::mem::take(&mut self.records().noticed)
+    pub fn take_client_impact(&self) -> ClientImpact {
+        std::mem::take(&mut self.records().client_impact)
     }
 
     /// Returns and clears the history and the self-contradictory responses.
@@ -97,7 +100,7 @@ impl Recorder {
         let mut records = self.records();
         (
             std::mem::take(&mut records.history),
-            std::mem::take(&mut records.complaints),
+            std::mem::take(&mut records.contradictions),
         )
     }
 

@@ -102,8 +102,8 @@ pub(crate) enum Service {
 }
 
 /// The headers that sign a request: the date, the hash of the body, and a signature that covers all headers.
-pub(crate) fn sign(request: &Unsigned<'_>, credentials: &Credentials, at: OffsetDateTime) -> Vec<(String, String)> {
-    sign_for(Service::S3, request, credentials, at)
+pub(crate) fn sign(request: &Unsigned<'_>, credentials: &Credentials, time: OffsetDateTime) -> Vec<(String, String)> {
+    sign_for(Service::S3, request, credentials, time)
 }
 
 /// Like [`sign`], for any service.
@@ -111,22 +111,22 @@ pub(super) fn sign_for(
     service: Service,
     request: &Unsigned<'_>,
     credentials: &Credentials,
-    at: OffsetDateTime,
+    time: OffsetDateTime,
 ) -> Vec<(String, String)> {
-    let moment = at.format(format_description!("[year][month][day]T[hour][minute][second]Z"));
-    let moment = moment.expect("a date after year 0 has four digits of year");
+    let timestamp = time.format(format_description!("[year][month][day]T[hour][minute][second]Z"));
+    let timestamp = timestamp.expect("a date after year 0 has four digits of year");
     let hash = match request.payload {
         Payload::Signed => hex(&Sha256::digest(request.body)),
         Payload::Unsigned => "UNSIGNED-PAYLOAD".to_owned(),
         Payload::UnsignedChunks => "STREAMING-UNSIGNED-PAYLOAD-TRAILER".to_owned(),
     };
-    let day = &moment[..8];
-    let mut added = vec![
+    let day = &timestamp[..8];
+    let mut signature_headers = vec![
         ("x-amz-content-sha256".to_owned(), hash.clone()),
-        ("x-amz-date".to_owned(), moment.clone()),
+        ("x-amz-date".to_owned(), timestamp.clone()),
     ];
 
-    let mut headers: Vec<&(String, String)> = request.headers.iter().chain(&added).collect();
+    let mut headers: Vec<&(String, String)> = request.headers.iter().chain(&signature_headers).collect();
     headers.sort();
     let lines: String = headers
         .iter()
@@ -144,20 +144,20 @@ pub(super) fn sign_for(
 
     let scope = format!("{day}/{}/{service}/aws4_request", credentials.region);
     let text = format!(
-        "AWS4-HMAC-SHA256\n{moment}\n{scope}\n{}",
+        "AWS4-HMAC-SHA256\n{timestamp}\n{scope}\n{}",
         hex(&Sha256::digest(canonical))
     );
     let mut key = format!("AWS4{}", credentials.secret_access_key).into_bytes();
     for part in [day, &credentials.region, service, "aws4_request"] {
-        key = authenticate(&key, part);
+        key = hmac_sha256(&key, part);
     }
-    let (id, signature) = (&credentials.access_key_id, hex(&authenticate(&key, &text)));
+    let (id, signature) = (&credentials.access_key_id, hex(&hmac_sha256(&key, &text)));
     let header = format!("AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}");
-    added.push(("authorization".to_owned(), header));
-    added
+    signature_headers.push(("authorization".to_owned(), header));
+    signature_headers
 }
 
-fn authenticate(key: &[u8], text: &str) -> Vec<u8> {
+fn hmac_sha256(key: &[u8], text: &str) -> Vec<u8> {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     mac.update(text.as_bytes());
     mac.finalize().into_bytes().to_vec()

@@ -108,8 +108,8 @@ impl Request {
             Condition::Always => self,
             Condition::Absent => self.with_header("if-none-match", "*".to_owned()),
             Condition::Present => self.with_header("if-match", "*".to_owned()),
-            Condition::Is(tag) => self.with_header("if-match", format!("\"{tag}\"")),
-            Condition::IsNot(tag) => self.with_header("if-none-match", format!("\"{tag}\"")),
+            Condition::Is(etag) => self.with_header("if-match", format!("\"{etag}\"")),
+            Condition::IsNot(etag) => self.with_header("if-none-match", format!("\"{etag}\"")),
         }
     }
 
@@ -117,7 +117,7 @@ impl Request {
         let mut headers = self.headers.clone();
         headers.push(("host".to_owned(), host.to_owned()));
         let (method, path, query, body) = (self.method.as_str(), &self.path, &self.query, &self.body);
-        let added = sign::sign_for(
+        let signature_headers = sign::sign_for(
             self.service,
             &Unsigned {
                 method,
@@ -134,9 +134,10 @@ impl Request {
             query if query.is_empty() => sign::escape_path(path),
             query => format!("{}?{query}", sign::escape_path(path)),
         };
-        let start = hyper::Request::builder().method(self.method.clone()).uri(uri);
-        let all = headers.iter().chain(&added);
-        all.fold(start, |request, (name, value)| request.header(name, value))
+        let builder = hyper::Request::builder().method(self.method.clone()).uri(uri);
+        let all_headers = headers.iter().chain(&signature_headers);
+        all_headers
+            .fold(builder, |request, (name, value)| request.header(name, value))
             .body(Full::new(body.clone()))
     }
 }
@@ -161,7 +162,7 @@ pub struct Reply {
 
 impl Reply {
     /// The ETag without quotes.
-    pub fn tag(&self) -> Option<String> {
+    pub fn etag(&self) -> Option<String> {
         Some(self.headers.get("etag")?.to_str().ok()?.trim_matches('"').to_owned())
     }
 
@@ -190,15 +191,15 @@ pub enum Failure {
     NotSent(String),
     /// The server may have executed the request, or may still do so.
     #[error("no response: {0}")]
-    NoAnswer(String),
+    NoResponse(String),
 }
 
 impl Failure {
     /// The corresponding outcome in a history.
     pub fn outcome(&self) -> Outcome {
         match self {
-            Failure::NotSent(why) => Outcome::Failed { why: why.clone() },
-            Failure::NoAnswer(why) => Outcome::Unknown { why: why.clone() },
+            Failure::NotSent(reason) => Outcome::Failed { reason: reason.clone() },
+            Failure::NoResponse(reason) => Outcome::Unknown { reason: reason.clone() },
         }
     }
 }
@@ -206,10 +207,10 @@ impl Failure {
 /// A connection to one endpoint, which is opened on demand and reused until it fails.
 pub struct Connection {
     endpoint: Endpoint,
-    open: Option<Open>,
+    open: Option<OpenConnection>,
 }
 
-struct Open {
+struct OpenConnection {
     sender: SendRequest<Full<Bytes>>,
     /// The task that drives the connection. It is aborted when this is dropped.
     _driver: JoinSet<()>,
@@ -217,9 +218,9 @@ struct Open {
 
 /// Whether the body of a response is kept.
 #[derive(Clone, Copy)]
-enum Bodies {
-    Kept,
-    Dropped,
+enum BodyHandling {
+    Collect,
+    Discard,
 }
 
 impl Connection {
@@ -233,9 +234,9 @@ impl Connection {
         &mut self,
         request: &Request,
         credentials: &Credentials,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Reply, Failure> {
-        self.send(request, credentials, limit, Bodies::Kept).await
+        self.send(request, credentials, timeout, BodyHandling::Collect).await
     }
 
     /// Like [`Connection::exchange`], but discards the body of the response as it arrives.
@@ -243,17 +244,17 @@ impl Connection {
         &mut self,
         request: &Request,
         credentials: &Credentials,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Reply, Failure> {
-        self.send(request, credentials, limit, Bodies::Dropped).await
+        self.send(request, credentials, timeout, BodyHandling::Discard).await
     }
 
     async fn send(
         &mut self,
         request: &Request,
         credentials: &Credentials,
-        limit: Duration,
-        bodies: Bodies,
+        timeout: Duration,
+        body_handling: BodyHandling,
     ) -> Result<Reply, Failure> {
         let not_sent = |error: &dyn Display| Failure::NotSent(error.to_string());
         let signed = request
@@ -261,19 +262,19 @@ impl Connection {
             .map_err(|error| not_sent(&error))?;
         let mut open = match self.open.take() {
             Some(open) if open.sender.is_ready() => open,
-            Some(_) | None => connect(&self.endpoint, limit).await?,
+            Some(_) | None => connect(&self.endpoint, timeout).await?,
         };
         open.sender.ready().await.map_err(|error| not_sent(&error))?;
-        let exchange = tokio::time::timeout(limit, receive(&mut open.sender, signed, bodies)).await;
-        let reply = exchange.map_err(|_| Failure::NoAnswer(format!("after {} ms", limit.as_millis())))??;
+        let exchange = tokio::time::timeout(timeout, receive(&mut open.sender, signed, body_handling)).await;
+        let reply = exchange.map_err(|_| Failure::NoResponse(format!("after {} ms", timeout.as_millis())))??;
         self.open = Some(open);
         Ok(reply)
     }
 }
 
-async fn connect(endpoint: &Endpoint, limit: Duration) -> Result<Open, Failure> {
+async fn connect(endpoint: &Endpoint, timeout: Duration) -> Result<OpenConnection, Failure> {
     let not_sent = |error: &dyn Display| Failure::NotSent(error.to_string());
-    let stream = tokio::time::timeout(limit, TcpStream::connect(&endpoint.0))
+    let stream = tokio::time::timeout(timeout, TcpStream::connect(&endpoint.0))
         .await
         .map_err(|error| not_sent(&error))?;
     let stream = stream.map_err(|error| not_sent(&error))?;
@@ -286,7 +287,7 @@ async fn connect(endpoint: &Endpoint, limit: Duration) -> Result<Open, Failure> 
         // An error here also fails the request.
         let _ = connection.await;
     });
-    Ok(Open {
+    Ok(OpenConnection {
         sender,
         _driver: driver,
     })
@@ -295,22 +296,22 @@ async fn connect(endpoint: &Endpoint, limit: Duration) -> Result<Open, Failure> 
 async fn receive(
     sender: &mut SendRequest<Full<Bytes>>,
     request: hyper::Request<Full<Bytes>>,
-    bodies: Bodies,
+    body_handling: BodyHandling,
 ) -> Result<Reply, Failure> {
     let response = sender
         .try_send_request(request)
         .await
         .map_err(|mut error| match error.take_message() {
             Some(_) => Failure::NotSent(error.into_error().to_string()),
-            None => Failure::NoAnswer(error.into_error().to_string()),
+            None => Failure::NoResponse(error.into_error().to_string()),
         })?;
     let (head, mut body) = response.into_parts();
-    let no_answer = |error: hyper::Error| Failure::NoAnswer(error.to_string());
-    let body = match bodies {
-        Bodies::Kept => body.collect().await.map_err(no_answer)?.to_bytes(),
-        Bodies::Dropped => {
+    let no_response = |error: hyper::Error| Failure::NoResponse(error.to_string());
+    let body = match body_handling {
+        BodyHandling::Collect => body.collect().await.map_err(no_response)?.to_bytes(),
+        BodyHandling::Discard => {
             while let Some(frame) = body.frame().await {
-                frame.map_err(no_answer)?;
+                frame.map_err(no_response)?;
             }
             Bytes::new()
         }
@@ -323,15 +324,15 @@ async fn receive(
 }
 
 /// Requests `/health`, and returns the status and the body.
-pub async fn health(endpoint: &Endpoint, limit: Duration) -> Result<(StatusCode, String), Failure> {
+pub async fn health(endpoint: &Endpoint, timeout: Duration) -> Result<(StatusCode, String), Failure> {
     let request = hyper::Request::get("/health")
         .header("host", &endpoint.0)
         .body(Full::new(Bytes::new()));
     let request = request.map_err(|error| Failure::NotSent(error.to_string()))?;
-    let mut open = connect(endpoint, limit).await?;
-    let response = tokio::time::timeout(limit, receive(&mut open.sender, request, Bodies::Kept)).await;
+    let mut open = connect(endpoint, timeout).await?;
+    let response = tokio::time::timeout(timeout, receive(&mut open.sender, request, BodyHandling::Collect)).await;
     response
-        .map_err(|_| Failure::NoAnswer("the health check timed out".to_owned()))?
+        .map_err(|_| Failure::NoResponse("the health check timed out".to_owned()))?
         .map(|reply| (reply.status, String::from_utf8_lossy(&reply.body).into_owned()))
 }
 
@@ -349,18 +350,18 @@ struct ListBucketResult {
 struct Contents {
     key: String,
     #[serde(rename = "ETag")]
-    tag: String,
+    etag: String,
 }
 
 /// Parses a listing page, and returns it with the token of the next one.
-pub(crate) fn page(reply: &Reply, after: &str) -> (Outcome, Option<String>) {
+pub(crate) fn parse_page(reply: &Reply, after: &str) -> (Outcome, Option<String>) {
     let text = String::from_utf8_lossy(&reply.body);
     let result: ListBucketResult = match quick_xml::de::from_str(&text) {
         Ok(result) => result,
         Err(error) => {
             return (
                 Outcome::Unknown {
-                    why: format!("invalid listing page: {error}"),
+                    reason: format!("invalid listing page: {error}"),
                 },
                 None,
             );
@@ -368,7 +369,7 @@ pub(crate) fn page(reply: &Reply, after: &str) -> (Outcome, Option<String>) {
     };
     let entry = |contents: Contents| Entry {
         key: contents.key,
-        value: contents.tag.trim_matches('"').to_owned(),
+        value: contents.etag.trim_matches('"').to_owned(),
     };
     let entries: Vec<Entry> = result.contents.into_iter().map(entry).collect();
     let last = entries

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use md5::{Digest, Md5};
 
-use super::{Reply, Session, tag_of};
+use super::{Reply, Session, etag_of};
 use crate::history::{Action, Condition, Outcome};
 
 /// The minimum size of every part except the last.
 pub const PART_MIN_BYTES: usize = 5 << 20;
 /// The maximum number of attempts to upload a part.
-const TRIES: usize = 5;
+const PART_ATTEMPTS_MAX: usize = 5;
 
 impl Session {
     /// Copies an object within the bucket. `value` is its known ETag.
@@ -28,39 +28,39 @@ impl Session {
     /// Performs a multipart upload. Only its completion is recorded in the history, because that creates the object.
     /// The value is the multipart ETag: the MD5 of the parts' MD5s, followed by the number of parts.
     pub async fn upload(&mut self, key: &str, parts: [Bytes; 2], condition: Condition) -> Outcome {
-        let not_completed = |what: &str| Outcome::Failed {
-            why: format!("the upload was not completed: {what}"),
+        let not_completed = |cause: &str| Outcome::Failed {
+            reason: format!("the upload was not completed: {cause}"),
         };
-        let begin = self.request(Method::POST, key).with_query("uploads", "");
-        let Some(upload) = self.send(&begin).await.response.ok().as_ref().and_then(upload_id) else {
+        let initiate = self.request(Method::POST, key).with_query("uploads", "");
+        let Some(id) = self.send(&initiate).await.response.ok().as_ref().and_then(upload_id) else {
             return not_completed("it could not be initiated");
         };
-        let (mut digests, mut named) = (Md5::new(), String::new());
+        let (mut digests, mut part_list) = (Md5::new(), String::new());
         for (number, part) in (1..).zip(&parts) {
-            if !self.send_part(key, &upload, number, part).await {
+            if !self.send_part(key, &id, number, part).await {
                 return not_completed("a part was not stored");
             }
             digests.update(Md5::digest(part));
-            let tag = tag_of(part);
-            named += &format!("<Part><PartNumber>{number}</PartNumber><ETag>\"{tag}\"</ETag></Part>");
+            let etag = etag_of(part);
+            part_list += &format!("<Part><PartNumber>{number}</PartNumber><ETag>\"{etag}\"</ETag></Part>");
         }
         let digest: String = digests.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
         let value = format!("{digest}-{}", parts.len());
-        self.recorder.composed_of(&value, tag_of(&parts.concat()));
-        let list = format!("<CompleteMultipartUpload>{named}</CompleteMultipartUpload>");
-        let complete = self.request(Method::POST, key).with_query("uploadId", &upload);
+        self.recorder.record_multipart_md5(&value, etag_of(&parts.concat()));
+        let list = format!("<CompleteMultipartUpload>{part_list}</CompleteMultipartUpload>");
+        let complete = self.request(Method::POST, key).with_query("uploadId", &id);
         let complete = complete.with_condition(&condition).with_body(list.into());
         let key = key.to_owned();
         self.write(Action::Put { key, value, condition }, &complete).await.0
     }
 
     /// Uploads a part with retries, which is safe because that is idempotent.
-    async fn send_part(&mut self, key: &str, upload: &str, number: u32, part: &Bytes) -> bool {
+    async fn send_part(&mut self, key: &str, id: &str, number: u32, part: &Bytes) -> bool {
         let request = self
             .request(Method::PUT, key)
             .with_query("partNumber", &number.to_string());
-        let request = request.with_query("uploadId", upload).with_unsigned_body(part.clone());
-        for _ in 0..TRIES {
+        let request = request.with_query("uploadId", id).with_unsigned_body(part.clone());
+        for _ in 0..PART_ATTEMPTS_MAX {
             if self
                 .send(&request)
                 .await

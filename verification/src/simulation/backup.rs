@@ -1,4 +1,7 @@
 //! A backup of a node's row store, from which its layout records are restored.
+//!
+//! A *layout record* is the stored form of a layout, the table that assigns partitions to nodes. It is in the same
+//! key-value store as the *rows*, the metadata records.
 
 use trellis_node::cluster::{DecodeError, decode};
 use trellis_node::storage::{Batch, Change, MemoryDisk, Rows};
@@ -8,9 +11,9 @@ pub(super) const LAYOUTS: u8 = b'l';
 
 /// A copy of a disk from before it was corrupted.
 ///
-/// Compaction permanently replaces a value that it cannot recover with a marker, so repairing the disk does not bring the
-/// value back. Peers repair other rows, but a node with a corrupt layout record refuses to start. An operator would replace
-/// that node, which only the `decay` workload simulates.
+/// Compaction permanently replaces a value that it cannot recover with a marker, so repairing the disk does not bring
+/// the value back. Peers repair other rows, but a node with a corrupt layout record refuses to start. An operator would
+/// replace that node, which only the `decay` workload simulates.
 pub(super) struct Backup(MemoryDisk);
 
 impl Backup {

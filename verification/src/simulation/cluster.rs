@@ -1,4 +1,7 @@
 //! A cluster of simulated nodes, which crash and restart on disks that outlive them.
+//!
+//! Methods identify a node by its index. Each node has one disk for *rows* (metadata records) and one for *blocks*
+//! (chunks of objects). docs/concepts/glossary.md defines *layout*, *sync*, *coordinator* and *scenario*.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -13,7 +16,7 @@ use trellis_node::link::{Message, PeerId, Service};
 use trellis_node::storage::{
     Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows, OpenError, OpenReport, Rows,
 };
-use trellis_node::store::assembly::{AssembledNode, GcRound, NodeBuilder, NodeParts};
+use trellis_node::store::assembly::{AssembledNode, NodeBuilder, NodeParts};
 use trellis_node::store::{ClusterStore, SecretWrapping};
 use trellis_node::testing::network::{Faults, SimulatedNetwork};
 use trellis_node::testing::simulation::{SimulatedNode, Simulation};
@@ -42,9 +45,6 @@ const FLUSH_MIN: Duration = Duration::from_micros(100);
 /// The minimum duration of a block write.
 const BLOCK_WRITE_TIME: Duration = Duration::from_millis(2);
 
-/// The event that counts the blocks that the garbage collector deleted.
-pub(super) const BLOCK_DELETED: &str = "a block was deleted";
-
 /// The nodes of a run.
 pub(crate) struct SimulatedCluster {
     simulation: Simulation,
@@ -60,7 +60,7 @@ pub(crate) struct SimulatedCluster {
     slots: Vec<Slot>,
     balancers: Balancers,
     /// A node whose clock is always correct.
-    reference: SimulatedNode,
+    reference_clock: SimulatedNode,
     /// Holds messages back in a scenario replay. If it is set, most background workers do not run.
     interceptor: Option<Interceptor>,
 }
@@ -86,43 +86,43 @@ impl SimulatedCluster {
         recording: &Recording,
         counters: &Counters,
     ) -> Self {
-        let first = |members: &[Member]| {
+        let first_layout = |members: &[Member]| {
             initial(members.to_vec(), params.replicas, params.partitions).expect("each node has its own zone")
         };
-        let mut cluster = Self::of(simulation, params, counters, first);
+        let mut cluster = Self::stopped(simulation, params, counters, first_layout);
         (cluster.sabotage, cluster.recording) = (sabotage, recording.clone());
         cluster.message_sabotage = MessageSabotage::new(sabotage);
-        (0..params.nodes).for_each(|at| cluster.start(at));
+        (0..params.nodes).for_each(|index| cluster.start(index));
         cluster
     }
 
-    /// Creates and starts a cluster for a scenario replay. `first` builds the initial layout, and `limits` has one
-    /// entry per node.
+    /// Creates and starts a cluster for a scenario replay. `first_layout` builds the initial layout, and `limits` has
+    /// one entry per node.
     pub(crate) fn for_scenario(
         simulation: &Simulation,
         params: &Params,
-        first: impl FnOnce(&[Member]) -> Layout,
+        first_layout: impl FnOnce(&[Member]) -> Layout,
         limits: Vec<Limits>,
         interceptor: &Interceptor,
     ) -> Self {
-        let mut cluster = Self::of(simulation, params, &Counters::default(), first);
+        let mut cluster = Self::stopped(simulation, params, &Counters::default(), first_layout);
         cluster.interceptor = Some(interceptor.clone());
         for (slot, limits) in cluster.slots.iter_mut().zip(limits) {
             slot.limits = limits;
         }
-        (0..params.nodes).for_each(|at| cluster.start(at));
+        (0..params.nodes).for_each(|index| cluster.start(index));
         cluster
     }
 
     /// Creates a cluster without starting its nodes.
-    fn of(
+    fn stopped(
         simulation: &Simulation,
         params: &Params,
         counters: &Counters,
-        first: impl FnOnce(&[Member]) -> Layout,
+        first_layout: impl FnOnce(&[Member]) -> Layout,
     ) -> Self {
         let members: Vec<Member> = (1..=params.nodes).map(member).collect();
-        let layout = first(&members);
+        let layout = first_layout(&members);
         let slot = |(member, name)| Slot::new(member, simulation.node(name), params.limits.clone());
         SimulatedCluster {
             simulation: simulation.clone(),
@@ -137,7 +137,7 @@ impl SimulatedCluster {
             counters: counters.clone(),
             slots: members.into_iter().zip(NAMES).map(slot).collect(),
             balancers: Balancers::new(params.sharding.is_some()),
-            reference: simulation.node("reference"),
+            reference_clock: simulation.node("reference"),
             interceptor: None,
         }
     }
@@ -154,32 +154,32 @@ impl SimulatedCluster {
         &self.balancers
     }
 
-    pub(crate) fn peer(&self, at: usize) -> PeerId {
-        PeerId(self.slots[at].machine().member.key)
+    pub(crate) fn peer(&self, index: usize) -> PeerId {
+        PeerId(self.slots[index].machine().member.key)
     }
 
-    pub(crate) fn id(&self, at: usize) -> NodeId {
-        self.slots[at].machine().member.id
+    pub(crate) fn id(&self, index: usize) -> NodeId {
+        self.slots[index].machine().member.id
     }
 
-    pub(crate) fn is_up(&self, at: usize) -> bool {
-        self.slots[at].process().node.is_up()
+    pub(crate) fn is_up(&self, index: usize) -> bool {
+        self.slots[index].process().node.is_up()
     }
 
-    pub(crate) fn node(&self, at: usize) -> SimulatedNode {
-        self.slots[at].process().node.clone()
+    pub(crate) fn node(&self, index: usize) -> SimulatedNode {
+        self.slots[index].process().node.clone()
     }
 
-    pub(crate) fn rows(&self, at: usize) -> MemoryDisk {
-        self.slots[at].machine().rows
+    pub(crate) fn row_disk(&self, index: usize) -> MemoryDisk {
+        self.slots[index].machine().rows
     }
 
-    pub(crate) fn block_disk(&self, at: usize) -> MemoryBlockDisk {
-        self.slots[at].machine().blocks
+    pub(crate) fn block_disk(&self, index: usize) -> MemoryBlockDisk {
+        self.slots[index].machine().blocks
     }
 
-    pub(crate) fn blocks(&self, at: usize) -> Option<Arc<MemoryBlocks>> {
-        self.slots[at].process().blocks.clone()
+    pub(crate) fn blocks(&self, index: usize) -> Option<Arc<MemoryBlocks>> {
+        self.slots[index].process().blocks.clone()
     }
 
     /// All nodes that can become members of a layout, sorted by ID.
@@ -190,14 +190,14 @@ impl SimulatedCluster {
     }
 
     /// A node and its coordinator, unless it is down.
-    pub(crate) fn coordinator(&self, at: usize) -> Option<(SimulatedNode, Arc<Coordinator>)> {
-        let process = self.slots[at].process();
+    pub(crate) fn coordinator(&self, index: usize) -> Option<(SimulatedNode, Arc<Coordinator>)> {
+        let process = self.slots[index].process();
         Some((process.node.clone(), process.running()?.coordinator.clone()))
     }
 
     /// A node's knowledge of layouts, unless it is down.
-    pub(crate) fn layouts(&self, at: usize) -> Option<Arc<Layouts>> {
-        let (_, coordinator) = self.coordinator(at)?;
+    pub(crate) fn layouts(&self, index: usize) -> Option<Arc<Layouts>> {
+        let (_, coordinator) = self.coordinator(index)?;
         Some(coordinator.layouts().clone())
     }
 
@@ -207,115 +207,123 @@ impl SimulatedCluster {
     }
 
     /// The workers that sync a node's partitions, unless it is down.
-    pub(crate) fn movers(&self, at: usize) -> Option<Migrator> {
-        let process = self.slots[at].process();
+    pub(crate) fn migrator(&self, index: usize) -> Option<Migrator> {
+        let process = self.slots[index].process();
         let node = process.running()?;
         Some(Migrator::new(node.coordinator.clone(), Arc::new(node.store.clone())))
     }
 
     /// A node's row store, unless it is down.
-    pub(crate) fn table(&self, at: usize) -> Option<Arc<dyn Rows>> {
-        let process = self.slots[at].process();
-        process.table.clone().filter(|_| process.node.is_up())
+    pub(crate) fn row_store(&self, index: usize) -> Option<Arc<dyn Rows>> {
+        let process = self.slots[index].process();
+        process.row_store.clone().filter(|_| process.node.is_up())
     }
 
     /// Whether the row store of a node that is up lists corrupt rows.
-    pub(crate) fn lists_corrupt_rows(&self, at: usize) -> bool {
-        let listed = self.table(at).and_then(|rows| rows.scan(b"!", b"\"", 1).ok());
-        listed.is_some_and(|listed| !listed.value.is_empty())
+    pub(crate) fn lists_corrupt_rows(&self, index: usize) -> bool {
+        let corrupt_rows = self.row_store(index).and_then(|rows| rows.scan(b"!", b"\"", 1).ok());
+        corrupt_rows.is_some_and(|corrupt_rows| !corrupt_rows.value.is_empty())
     }
 
-    /// The reply of a node to a request in the name of the next node, or `None` if it is down or crashes.
-    pub(crate) async fn call_replica(&self, at: usize, envelope: &Envelope) -> Option<CallReply> {
-        let process = self.slots[at].process().clone();
+    /// Sends a request to a node as if it came from the next node. Returns the reply, or `None` if the node is down or
+    /// crashes.
+    pub(crate) async fn call_replica(&self, index: usize, envelope: &Envelope) -> Option<CallReply> {
+        let process = self.slots[index].process().clone();
         let message = Message {
             head: encode(envelope),
             body: Bytes::new(),
         };
-        let serving = process.service?.serve(self.peer((at + 1) % self.len()), message);
+        let serving = process.service?.serve(self.peer((index + 1) % self.len()), message);
         let reply = process.node.run(serving).await.ok()?;
         decode(&reply.head).ok()
     }
 
     /// Starts the sync and gossip workers of a running node, which a scenario replay initially omits.
-    pub(crate) fn start_layout_workers(&self, at: usize) {
-        let process = self.slots[at].process().clone();
+    pub(crate) fn start_layout_workers(&self, index: usize) {
+        let process = self.slots[index].process().clone();
         if let Some(node) = process.running() {
             self.start_workers(node, &process.node.env(), |name| matches!(name, "movers" | "gossip"));
         }
     }
 
     /// Proposes a layout through a node. Returns `None` if the node is down or crashes.
-    pub(crate) async fn elect(&self, at: usize, next: Layout) -> Option<Result<ElectionResult, ElectError>> {
-        let (node, coordinator) = self.coordinator(at)?;
+    pub(crate) async fn elect(&self, index: usize, next: Layout) -> Option<Result<ElectionResult, ElectError>> {
+        let (node, coordinator) = self.coordinator(index)?;
         node.run(async move { coordinator.elect(next).await }).await.ok()
     }
 
     /// Triggers anti-entropy repair and a scrub on a node. Returns `None` if it has never started.
-    pub(crate) fn request_repairs(&self, at: usize) -> Option<()> {
-        let coordinator = self.slots[at].process().assembled.clone()?.coordinator;
+    pub(crate) fn request_repairs(&self, index: usize) -> Option<()> {
+        let coordinator = self.slots[index].process().assembled.clone()?.coordinator;
         coordinator.compare_now();
         coordinator.repairs().scrub_now();
         Some(())
     }
 
     /// A node's assessment of the cluster's redundancy, or `None` if it is down or crashes.
-    pub(crate) async fn redundancy(&self, at: usize) -> Option<Redundancy> {
-        let (node, coordinator) = self.coordinator(at)?;
+    pub(crate) async fn redundancy(&self, index: usize) -> Option<Redundancy> {
+        let (node, coordinator) = self.coordinator(index)?;
         node.run(async move { coordinator.redundancy().await }).await.ok()
     }
 
     /// The index of the node with this ID.
-    pub(crate) fn at(&self, id: NodeId) -> Option<usize> {
+    pub(crate) fn index_of(&self, id: NodeId) -> Option<usize> {
         self.slots.iter().position(|slot| slot.machine().member.id == id)
     }
 
     /// The correct wall time.
     pub(crate) fn correct_time_us(&self) -> u64 {
-        self.reference.env().clock.wall_us()
+        self.reference_clock.env().clock.wall_us()
     }
 
     /// The wall time on a node's clock.
-    pub(crate) fn wall_us(&self, at: usize) -> u64 {
-        self.node(at).env().clock.wall_us()
+    pub(crate) fn wall_us(&self, index: usize) -> u64 {
+        self.node(index).env().clock.wall_us()
     }
 
-    /// Sets a node's clock to an offset of `off_us` from the correct time, and a drift of `drift_ppm`.
-    pub(crate) fn set_clock(&self, at: usize, off_us: i64, drift_ppm: i64) {
-        let node = self.node(at);
-        let current_off_us =
-            node.env().clock.wall_us().cast_signed() - self.reference.env().clock.wall_us().cast_signed();
-        node.jump_clock(off_us - current_off_us);
+    /// Sets a node's clock to an offset of `offset_us` from the correct time, and a drift of `drift_ppm`.
+    pub(crate) fn set_clock(&self, index: usize, offset_us: i64, drift_ppm: i64) {
+        let node = self.node(index);
+        let current_offset_us =
+            node.env().clock.wall_us().cast_signed() - self.reference_clock.env().clock.wall_us().cast_signed();
+        node.jump_clock(offset_us - current_offset_us);
         node.set_clock_drift(drift_ppm);
     }
 
     /// Lets time pass by setting all clocks to `ahead_us`. A single node accepts that only when the date is confirmed.
     pub(crate) fn advance_clocks(&self, ahead_us: i64) {
-        for (at, slot) in self.slots.iter().enumerate() {
-            self.set_clock(at, ahead_us, 0);
+        for (index, slot) in self.slots.iter().enumerate() {
+            self.set_clock(index, ahead_us, 0);
             let running = slot.process().running().cloned();
             if let Some(node) = running {
                 let confirm = async move { _ = node.confirm_date().await };
-                self.node(at).env().spawner.spawn("confirm the date", Box::pin(confirm));
+                self.node(index)
+                    .env()
+                    .spawner
+                    .spawn("confirm the date", Box::pin(confirm));
             }
         }
     }
 
     /// Starts or restarts a node, on the disk state that `kill -9` or a power failure left.
-    pub(crate) fn start(&self, at: usize) {
-        let slot = &self.slots[at];
-        let node = slot.node_restarted();
-        self.rows(at).end(self.simulation.draw(u64::MAX));
+    pub(crate) fn start(&self, index: usize) {
+        let slot = &self.slots[index];
+        let node = slot.restart_node();
+        self.row_disk(index).cut_power_or_kill(self.simulation.draw(u64::MAX));
         let env = node.env();
-        let (rows, opened) = self.open_rows(at, &env);
+        let (rows, open_report) = self.open_rows(index, &env);
         let rows: Arc<dyn Rows> = self.sabotage.wrap_rows(Arc::new(rows), &env);
-        let blocks = Arc::new(MemoryBlocks::open(&self.block_disk(at), env.clone(), BLOCK_WRITE_TIME));
+        let blocks = Arc::new(MemoryBlocks::open(
+            &self.block_disk(index),
+            env.clone(),
+            BLOCK_WRITE_TIME,
+        ));
         let parts = NodeParts {
-            id: self.id(at),
-            key: self.peer(at),
+            id: self.id(index),
+            key: self.peer(index),
             layout: self.layout.clone(),
             rows: rows.clone(),
-            opened,
+            opened: open_report,
             blocks: blocks.clone(),
             peer_logs: slot.machine().peer_logs,
             limits: slot.limits.clone(),
@@ -326,19 +334,20 @@ impl SimulatedCluster {
                 counters: self.counters.clone(),
                 sabotage: self.message_sabotage.clone(),
             });
-            let network = self.network.attach(&node, self.peer(at), service.clone());
+            let network = self.network.attach(&node, self.peer(index), service.clone());
             match &self.interceptor {
-                Some(interceptor) => (interceptor.wrap_network(at, network), service),
+                Some(interceptor) => (interceptor.wrap_network(index, network), service),
                 None => (network, service),
             }
         };
         let (assembled, service) = NodeBuilder::open(&env, parts)
             .expect("layouts can be read and written at a start")
-            .with_recorder(self.recording.begin(self.id(at)))
+            .with_recorder(self.recording.begin(self.id(index)))
             .with_unchecked_clock(self.interceptor.is_some())
             .with_lifecycle_day(self.lifecycle_day_ms)
             .connect(SecretWrapping::new(&[7; 32]), attach)
             .expect("the event queue can be read at a start");
+        // The worker named "standing" checks whether the peers accept this node's data.
         self.start_workers(&assembled, &env, |name| {
             self.interceptor.is_none() || name == "standing"
         });
@@ -346,7 +355,7 @@ impl SimulatedCluster {
             node,
             assembled: Some(assembled),
             service: Some(service),
-            table: Some(rows),
+            row_store: Some(rows),
             blocks: Some(blocks),
         };
         self.introduce_nodes();
@@ -354,8 +363,8 @@ impl SimulatedCluster {
 
     /// Replaces discovery: every running node knows the current machine of every other site.
     fn introduce_nodes(&self) {
-        for (at, slot) in self.slots.iter().enumerate() {
-            let others = (0..self.len()).filter(|other| *other != at);
+        for (index, slot) in self.slots.iter().enumerate() {
+            let others = (0..self.len()).filter(|other| *other != index);
             let others: Vec<_> = others.map(|other| (self.id(other), self.peer(other))).collect();
             if let Some(node) = slot.process().running() {
                 node.meet(&others);
@@ -365,13 +374,13 @@ impl SimulatedCluster {
 
     /// Opens a node's row store. If that fails because the disk is corrupt or full, repairs the disk and retries. If
     /// files are damaged permanently, replaces the machine instead.
-    fn open_rows(&self, at: usize, env: &Env) -> (MemoryRows, OpenReport) {
-        let disk = &self.rows(at);
+    fn open_rows(&self, index: usize, env: &Env) -> (MemoryRows, OpenReport) {
+        let disk = &self.row_disk(index);
         let flush = Flush::After {
             least: FLUSH_MIN,
             most: FLUSH_MIN + self.simulation.draw_duration(self.flush_max),
         };
-        let (rows, opened) = MemoryRows::open(disk, env.clone(), flush).unwrap_or_else(|error| {
+        let (rows, open_report) = MemoryRows::open(disk, env.clone(), flush).unwrap_or_else(|error| {
             self.counters.count(match error {
                 OpenError::Damaged { .. } => "a node did not start on a damaged log",
                 OpenError::Io { .. } => "a node did not start on a full disk",
@@ -380,54 +389,56 @@ impl SimulatedCluster {
                 | OpenError::Older { .. }
                 | OpenError::BlockFolder(_) => "a node did not start",
             });
-            if self.profile == FaultProfile::Decay && at == 0 && matches!(error, OpenError::Damaged { .. }) {
-                self.slots[at].replace_machine();
+            if self.profile == FaultProfile::Decay && index == 0 && matches!(error, OpenError::Damaged { .. }) {
+                self.slots[index].replace_machine();
             }
-            disk.mend();
+            disk.restore_flipped_bits();
             disk.set_full(false);
-            MemoryRows::open(&self.rows(at), env.clone(), flush).expect("the disk has been repaired")
+            MemoryRows::open(&self.row_disk(index), env.clone(), flush).expect("the disk has been repaired")
         });
         // Clear any corruption that did not prevent the store from opening.
-        disk.mend();
-        let backup = self.slots[at].backup().take();
+        disk.restore_flipped_bits();
+        let backup = self.slots[index].backup().take();
         if backup.is_some_and(|backup| backup.restore_layouts(&rows)) {
             self.counters.count("a corrupt layout record was restored");
         }
-        (rows, opened)
+        (rows, open_report)
     }
 
     /// A snapshot of all disks of a node.
-    pub(super) fn snapshot(&self, at: usize) -> Machine {
-        self.slots[at].machine().snapshot()
+    pub(super) fn snapshot(&self, index: usize) -> Machine {
+        self.slots[index].machine().snapshot()
     }
 
     /// Stops a node, and returns its disks to a snapshot.
-    pub(super) fn restore(&self, at: usize, snapshot: Machine) {
-        self.node(at).crash();
-        self.slots[at].install(snapshot);
+    pub(super) fn restore(&self, index: usize, snapshot: Machine) {
+        self.node(index).crash();
+        self.slots[index].install(snapshot);
     }
 
     /// Stops a node, and gives it a new identity and empty disks.
-    pub(super) fn replace_machine(&self, at: usize) {
-        self.node(at).crash();
-        self.slots[at].replace_machine();
+    pub(super) fn replace_machine(&self, index: usize) {
+        self.node(index).crash();
+        self.slots[index].replace_machine();
     }
 
-    /// Whether a node is up, and knows that it must not serve.
-    pub(super) fn is_rejected(&self, at: usize) -> bool {
-        let process = self.slots[at].process();
-        process.running().is_some_and(|node| node.standing.refused().is_some())
+    /// Whether a node is up, and has learned that its peers reject its data as outdated, so that it must not serve.
+    pub(super) fn is_rejected(&self, index: usize) -> bool {
+        let process = self.slots[index].process();
+        process
+            .running()
+            .is_some_and(|node| node.trust.refusal_message().is_some())
     }
 
     /// Backs up the rows of a node for its next start.
-    pub(crate) fn back_up(&self, at: usize) {
-        *self.slots[at].backup() = Some(Backup::of(&self.rows(at)));
+    pub(crate) fn back_up(&self, index: usize) {
+        *self.slots[index].backup() = Some(Backup::of(&self.row_disk(index)));
     }
 
-    fn start_workers(&self, node: &AssembledNode, env: &Env, is_wanted: impl Fn(&str) -> bool) {
+    fn start_workers(&self, node: &AssembledNode, env: &Env, is_selected: impl Fn(&str) -> bool) {
         let counters = self.counters.clone();
-        let workers = node.workers(Arc::new(move |round| count_gc_round(&counters, round)));
-        for (name, worker) in workers.into_iter().filter(|(name, _)| is_wanted(name)) {
+        let workers = node.workers(Arc::new(move |round| counters.count_gc_round(round)));
+        for (name, worker) in workers.into_iter().filter(|(name, _)| is_selected(name)) {
             match name {
                 "sharding" => self.balancers.start(worker, env),
                 _ => env.spawner.spawn(name, worker),
@@ -438,7 +449,7 @@ impl SimulatedCluster {
     /// Runs a client's request on a node. The client abandons it after `timeout`, if one is given.
     pub(crate) async fn send<T, F>(
         &self,
-        at: usize,
+        index: usize,
         timeout: Option<Duration>,
         work: impl FnOnce(ClusterStore) -> F,
     ) -> Response<T>
@@ -447,7 +458,7 @@ impl SimulatedCluster {
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
         let (node, store) = {
-            let process = self.slots[at].process();
+            let process = self.slots[index].process();
             (process.node.clone(), process.running().map(|node| node.store.clone()))
         };
         let Some(store) = store else {
@@ -471,24 +482,6 @@ impl SimulatedCluster {
                 Response::Crashed
             }
         }
-    }
-}
-
-fn count_gc_round(counters: &Counters, round: GcRound) {
-    let counts = match round {
-        GcRound::Blocks(collected) => [
-            ("a part or a page became a tombstone", collected.rows),
-            ("a block reference was dropped", collected.references),
-            (BLOCK_DELETED, collected.blocks),
-        ],
-        GcRound::Tombstones(purged) => [
-            ("a tombstone was purged everywhere", purged.tombstones),
-            ("a tombstone was copied to a replica without it", purged.brought),
-            ("an old promise was settled", purged.settled),
-        ],
-    };
-    for (what, times) in counts {
-        counters.add(what, usize::try_from(times).unwrap_or(usize::MAX));
     }
 }
 

@@ -47,7 +47,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use trellis_model::trace::Part;
+use trellis_model::trace::TraceFile;
 use trellis_node::testing::simulation::Simulation;
 use trellis_s3api::bucket::BucketInfo;
 
@@ -115,7 +115,9 @@ pub(crate) struct World {
     sim: SimHandle,
     params: Params,
     cluster: Arc<SimulatedCluster>,
+    /// The requests, responses, faults and failed checks.
     journal: Journal,
+    /// The acknowledged values that the disks must hold.
     ledger: Ledger,
     counters: Counters,
 }
@@ -130,40 +132,42 @@ struct PartialRun {
 /// Runs one seed. If a node panics or the run stops making progress, the run ends early and reports that as a
 /// violation.
 pub fn run(setup: Setup) -> Run {
-    attempt(setup, scenario)
+    run_catching_panics(setup, run_workload)
 }
 
-fn attempt(setup: Setup, scenario: impl AsyncFnOnce(Setup, Simulation, World) -> Run) -> Run {
-    let (of, partial) = (setup.clone(), Arc::new(OnceLock::new()));
-    let kept = Arc::clone(&partial);
-    let ended = catch_unwind(AssertUnwindSafe(|| {
+fn run_catching_panics(setup: Setup, workload: impl AsyncFnOnce(Setup, Simulation, World) -> Run) -> Run {
+    let (original_setup, partial) = (setup.clone(), Arc::new(OnceLock::new()));
+    let shared_partial = Arc::clone(&partial);
+    let result = catch_unwind(AssertUnwindSafe(|| {
         Simulation::run(setup.seed, async move |simulation| {
             let world = World::begin(&setup, &simulation, &Recording::off());
-            _ = kept.set(PartialRun {
+            _ = shared_partial.set(PartialRun {
                 params: format!("{:?}", world.params),
                 journal: world.journal.clone(),
                 counters: world.counters.clone(),
             });
-            scenario(setup, simulation, world).await
+            workload(setup, simulation, world).await
         })
     }));
-    ended.unwrap_or_else(|panic| Run::aborted(of, partial.get(), panic.as_ref()))
+    result.unwrap_or_else(|panic| Run::aborted(original_setup, partial.get(), panic.as_ref()))
 }
 
 /// Like [`run`], but also returns the traces that the nodes recorded. A panic is not caught.
-pub fn run_recorded(setup: Setup) -> (Run, Vec<Part>) {
+pub fn run_recorded(setup: Setup) -> (Run, Vec<TraceFile>) {
     let (seed, recording) = (setup.seed, Recording::on());
-    let recorded = recording.clone();
+    let shared_recording = recording.clone();
     let run = Simulation::run(seed, async move |simulation| {
-        let world = World::begin(&setup, &simulation, &recorded);
-        scenario(setup, simulation, world).await
+        let world = World::begin(&setup, &simulation, &shared_recording);
+        run_workload(setup, simulation, world).await
     });
     (run, recording.take())
 }
 
-async fn scenario(setup: Setup, simulation: Simulation, world: World) -> Run {
+async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run {
     let is_versioned = match world.params.local_reads {
-        Some(reads) if !reads.is_versioned => return Box::pin(reads::scenario(setup, simulation, world, reads)).await,
+        Some(reads) if !reads.is_versioned => {
+            return Box::pin(reads::run_workload(setup, simulation, world, reads)).await;
+        }
         Some(_) => true,
         None => world.params.sharding.is_some_and(|sharding| sharding.is_versioned),
     };
@@ -172,34 +176,34 @@ async fn scenario(setup: Setup, simulation: Simulation, world: World) -> Run {
     } else {
         setup.profile
     } {
-        FaultProfile::Versions => return versions::scenario(setup, simulation, world).await,
-        FaultProfile::K2v => return items::scenario(setup, simulation, world).await,
-        FaultProfile::Dates => Box::pin(dates::scenario(&world, &simulation)).await,
-        FaultProfile::Uplinks => Box::pin(uplinks::scenario(&world, &simulation)).await,
-        FaultProfile::Snapshots => Box::pin(snapshots::scenario(&world, &simulation)).await,
+        FaultProfile::Versions => return versions::run_workload(setup, simulation, world).await,
+        FaultProfile::K2v => return items::run_workload(setup, simulation, world).await,
+        FaultProfile::Dates => Box::pin(dates::run_workload(&world, &simulation)).await,
+        FaultProfile::Uplinks => Box::pin(uplinks::run_workload(&world, &simulation)).await,
+        FaultProfile::Snapshots => Box::pin(snapshots::run_workload(&world, &simulation)).await,
         FaultProfile::Varied
         | FaultProfile::Storm
         | FaultProfile::Plenty
         | FaultProfile::Decay
         | FaultProfile::Shards
         | FaultProfile::Reads => {
-            Box::pin(ordinary_scenario(&world, &simulation)).await;
+            Box::pin(run_ordinary_workload(&world, &simulation)).await;
         }
     }
     conclude(setup, &simulation, world)
 }
 
-async fn ordinary_scenario(world: &World, simulation: &Simulation) {
+async fn run_ordinary_workload(world: &World, simulation: &Simulation) {
     recovery::set_up(world).await;
     if world.params.profile == FaultProfile::Plenty {
         preload::fill(world).await;
     }
-    let is_over = Cell::new(false);
-    let faulty = async {
+    let faults_ended = Cell::new(false);
+    let faults_and_recovery = async {
         fault_phase(world, simulation).await;
         inject::end(world).await;
-        relayout::settle(world).await;
-        is_over.set(true);
+        relayout::await_transitions(world).await;
+        faults_ended.set(true);
     };
     match world.params.profile {
         FaultProfile::Varied
@@ -211,12 +215,12 @@ async fn ordinary_scenario(world: &World, simulation: &Simulation) {
         | FaultProfile::Reads
         | FaultProfile::Dates
         | FaultProfile::Snapshots
-        | FaultProfile::Uplinks => faulty.await,
+        | FaultProfile::Uplinks => faults_and_recovery.await,
         FaultProfile::Storm => {
             _ = tokio::join!(
-                faulty,
-                inspection::run(world, &is_over),
-                inspection::poll_redundancy(world, &is_over),
+                faults_and_recovery,
+                inspection::run(world, &faults_ended),
+                inspection::poll_redundancy(world, &faults_ended),
             )
         }
     }
@@ -269,8 +273,8 @@ async fn run_clients(world: &World, simulation: &Simulation, first: u32, until: 
     let client_host = simulation.node("clients");
     let clients =
         (first..first + world.params.clients).map(|number| client_host.run(Client::new(number, world).run(until)));
-    let ended = join_all(clients).await;
-    assert!(ended.iter().all(Result::is_ok), "clients do not crash");
+    let results = join_all(clients).await;
+    assert!(results.iter().all(Result::is_ok), "clients do not crash");
 }
 
 impl World {
@@ -290,13 +294,13 @@ impl World {
     }
 
     /// The number of the set of keys that is currently in use.
-    fn epoch(&self) -> u128 {
-        self.sim.now().as_millis() / self.params.epoch.as_millis().max(1)
+    fn key_set(&self) -> u128 {
+        self.sim.now().as_millis() / self.params.key_period.as_millis().max(1)
     }
 
     /// A key from the current set.
     fn key(&self, number: usize) -> String {
-        format!("{:04}/{number:02}", self.epoch())
+        format!("{:04}/{number:02}", self.key_set())
     }
 }
 
@@ -347,13 +351,13 @@ mod tests {
 
     #[test]
     fn aborted_run_reports_the_preceding_faults() {
-        let run = attempt(Setup::new(1, 1), async |_, _, world| {
+        let run = run_catching_panics(Setup::new(1, 1), async |_, _, world| {
             world.journal.log_fault("node 1 is cut off".to_owned());
             world.counters.count("a node was cut off");
             panic!("a node failed")
         });
         assert_eq!((run.ending, run.faults.len()), (Ending::Aborted, 1));
-        assert_eq!(run.counters.of("a node was cut off"), 1);
+        assert_eq!(run.counters.get("a node was cut off"), 1);
         let [violation] = &run.violations[..] else {
             panic!("{:?}", run.violations)
         };

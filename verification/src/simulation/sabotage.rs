@@ -1,4 +1,7 @@
 //! Bugs that are injected between a node and its disk, or between two nodes, to confirm that a run detects them.
+//!
+//! *Rows* are metadata records. A node *pulls* them when it becomes a replica of a partition, and purges a tombstone
+//! only after every replica has *reported* that it holds it.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
@@ -30,13 +33,14 @@ pub enum Sabotage {
     EagerWrites,
     /// Reads report rows as durable when they are only visible; writes wait correctly.
     DirtyReads,
-    /// One percent of batches are dropped, but still reported as durable. Batches with layout records are spared.
+    /// One percent of batches are dropped, but still reported as durable. Batches with layout records are never
+    /// dropped.
     LostBatches,
     /// One in fifty row reads returns the state before the last change.
     OldCopies,
     /// A node that pulls the rows of a newly assigned partition receives empty replies.
     EmptyPulls,
-    /// A node that wants to purge tombstones receives confirmations from replicas that do not have them.
+    /// A node that tries to purge tombstones receives confirmations from replicas that do not have them.
     FalseReports,
 }
 
@@ -46,24 +50,24 @@ impl Sabotage {
         match self {
             Sabotage::None | Sabotage::EmptyPulls | Sabotage::FalseReports => rows,
             Sabotage::EagerWrites | Sabotage::DirtyReads | Sabotage::LostBatches | Sabotage::OldCopies => {
-                Arc::new(Sabotaged {
+                Arc::new(SabotagedRows {
                     rows,
                     env: env.clone(),
                     sabotage: self,
-                    old: Mutex::default(),
+                    previous_values: Mutex::default(),
                 })
             }
         }
     }
 
-    fn distort<T>(self, found: Versioned<T>) -> Versioned<T> {
+    fn report_as_durable<T>(self, result: Versioned<T>) -> Versioned<T> {
         match self {
             Sabotage::DirtyReads => Versioned {
                 written_at: Position::default(),
-                ..found
+                ..result
             },
-            Sabotage::None | Sabotage::EagerWrites | Sabotage::LostBatches => found,
-            Sabotage::OldCopies | Sabotage::EmptyPulls | Sabotage::FalseReports => found,
+            Sabotage::None | Sabotage::EagerWrites | Sabotage::LostBatches => result,
+            Sabotage::OldCopies | Sabotage::EmptyPulls | Sabotage::FalseReports => result,
         }
     }
 }
@@ -132,37 +136,37 @@ impl Display for Sabotage {
     }
 }
 
-struct Sabotaged {
+struct SabotagedRows {
     rows: Arc<dyn Rows>,
     env: Env,
     sabotage: Sabotage,
     /// The value of each row before its last change.
-    old: Mutex<BTreeMap<Bytes, Option<Bytes>>>,
+    previous_values: Mutex<BTreeMap<Bytes, Option<Bytes>>>,
 }
 
-impl Sabotaged {
-    /// Whether this bug is selected and triggers now, which it does once in `times` on average.
-    fn triggers(&self, sabotage: Sabotage, times: u64) -> bool {
-        self.sabotage == sabotage && self.env.random_u64().is_multiple_of(times)
+impl SabotagedRows {
+    /// Whether this bug is selected and triggers now, which it does once in `one_in` on average.
+    fn triggers(&self, sabotage: Sabotage, one_in: u64) -> bool {
+        self.sabotage == sabotage && self.env.random_u64().is_multiple_of(one_in)
     }
 
-    fn old(&self) -> MutexGuard<'_, BTreeMap<Bytes, Option<Bytes>>> {
-        self.old.lock().unwrap_or_else(PoisonError::into_inner)
+    fn previous_values(&self) -> MutexGuard<'_, BTreeMap<Bytes, Option<Bytes>>> {
+        self.previous_values.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Rows for Sabotaged {
+impl Rows for SabotagedRows {
     fn get(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError> {
-        let found = self.sabotage.distort(self.rows.get(key)?);
-        let old = self.old().get(key).cloned();
-        Ok(match old {
-            Some(value) if self.triggers(Sabotage::OldCopies, 50) => Versioned { value, ..found },
-            Some(_) | None => found,
+        let result = self.sabotage.report_as_durable(self.rows.get(key)?);
+        let previous = self.previous_values().get(key).cloned();
+        Ok(match previous {
+            Some(value) if self.triggers(Sabotage::OldCopies, 50) => Versioned { value, ..result },
+            Some(_) | None => result,
         })
     }
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<(Bytes, Bytes)>>, RowsError> {
-        Ok(self.sabotage.distort(self.rows.scan(from, to, limit)?))
+        Ok(self.sabotage.report_as_durable(self.rows.scan(from, to, limit)?))
     }
 
     fn apply(&self, batch: Batch) -> Result<Position, RowsError> {
@@ -174,7 +178,7 @@ impl Rows for Sabotaged {
         if self.sabotage == Sabotage::OldCopies {
             for (key, _) in &batch {
                 let before = self.rows.get(key)?.value;
-                self.old().insert(key.clone(), before);
+                self.previous_values().insert(key.clone(), before);
             }
         }
         self.rows.apply(batch)

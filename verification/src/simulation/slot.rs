@@ -23,18 +23,22 @@ pub(super) struct Slot {
 #[derive(Clone)]
 pub(super) struct Machine {
     pub(super) member: Member,
+    /// The disk of the row store, which holds the metadata.
     pub(super) rows: MemoryDisk,
     pub(super) blocks: MemoryBlockDisk,
+    /// What the node has recorded about its peers' commit logs, by which it detects a peer that was restored from an
+    /// old copy.
     pub(super) peer_logs: Arc<Mutex<PeerLogs>>,
 }
 
+/// One run of a node, from its start until it crashes. The optional parts are `None` before the first start.
 #[derive(Clone)]
 pub(super) struct Process {
     pub(super) node: SimulatedNode,
     pub(super) assembled: Option<AssembledNode>,
     /// The service that handles requests from peers.
     pub(super) service: Option<Arc<dyn Service>>,
-    pub(super) table: Option<Arc<dyn Rows>>,
+    pub(super) row_store: Option<Arc<dyn Rows>>,
     /// The block store, from which fault injectors pick blocks to corrupt.
     pub(super) blocks: Option<Arc<MemoryBlocks>>,
 }
@@ -45,7 +49,7 @@ impl Slot {
             node,
             assembled: None,
             service: None,
-            table: None,
+            row_store: None,
             blocks: None,
         };
         Slot {
@@ -79,7 +83,7 @@ impl Slot {
         self.backup.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn node_restarted(&self) -> SimulatedNode {
+    pub(super) fn restart_node(&self) -> SimulatedNode {
         let node = self.process().node.clone();
         node.restart()
     }

@@ -1,10 +1,11 @@
 //! A node that is restored from an old snapshot must be rejected, and stay rejected.
 //!
-//! Some peers are *unaware*: they are down from before the snapshot until after the restore. The others are *witnesses*,
-//! which have seen the node's newer state. The node restarts many times, while any of its peers are down.
+//! Some peers are *unaware*: they are down from before the snapshot until after the restore. The others are
+//! *witnesses*, which have seen the node's newer state. The node restarts many times, while any of its peers are down.
 //!
-//! While no witness is reachable, the node and the unaware peers may form a majority with stale data. A run that includes
-//! this case checks only that the node is rejected once a witness returns. In all other runs, no client may notice anything.
+//! While no witness is reachable, the node and the unaware peers may form a majority with stale data. A run that
+//! includes this case checks only that the node is rejected once a witness returns. In all other runs, no client may
+//! notice anything.
 
 use std::time::Duration;
 
@@ -18,20 +19,24 @@ use super::faults::{inject, relayout};
 use super::{World, run_clients};
 use crate::history::Condition;
 
-/// The number of the additional client, and of the first ordinary client in each later phase.
+/// The number of the additional client.
 const OPERATOR: u32 = 100;
+/// The number of the first ordinary client in each later phase.
 const CLIENTS_AFTER_SNAPSHOT: u32 = 200;
 const CLIENTS_AFTER_REJECTION: u32 = 300;
-/// Fewer nodes cannot replace one.
+/// The minimum size of the cluster. Fewer nodes cannot replace one.
 const NODES_MIN: usize = 3;
-/// The keys that have one value in the snapshot, and another one later.
+/// The number of keys that have one value in the snapshot, and another one later.
 const KEYS: usize = 3;
-/// The minimum number of commits that are missing from the snapshot, and the most writes that are sent to cause them.
+/// The minimum number of commits that are missing from the snapshot.
 const LOST_COMMITS_MIN: u64 = 3;
+/// The most writes that are sent to cause those commits.
 const WRITES_MAX: usize = 100;
-/// Several greeting intervals, in which connected nodes learn each other's state.
-const GREETING_TIME: Duration = Duration::from_secs(4);
-/// Each start adds to the log, and these are often enough to make up for the lost commits.
+/// The time in which connected nodes learn each other's state. It covers several rounds of their periodic status
+/// messages.
+const STATUS_EXCHANGE_TIME: Duration = Duration::from_secs(4);
+/// The maximum number of restarts. Each start adds to the commit log, and these are often enough to make up for the
+/// lost commits.
 const RESTARTS_MAX: usize = 40;
 const RESTART_PAUSE_MAX: Duration = Duration::from_millis(200);
 
@@ -43,18 +48,18 @@ struct Restore<'a> {
     unaware: Vec<usize>,
 }
 
-pub(super) async fn scenario(world: &World, simulation: &Simulation) {
+pub(super) async fn run_workload(world: &World, simulation: &Simulation) {
     let sim = &world.sim;
     recovery::set_up(world).await;
     run_clients(world, simulation, 1, sim.now() + sim.up_to(world.params.fault_time / 4)).await;
-    if world.cluster.len() >= NODES_MIN && !world.params.spared.contains(&FaultClass::Disks) {
+    if world.cluster.len() >= NODES_MIN && !world.params.disabled_faults.contains(&FaultClass::Disks) {
         let restore = Restore::new(world, simulation);
         Box::pin(restore.restore_snapshot()).await;
         let is_unnoticed = !restore.unaware.is_empty() && sim.percent(30);
         if is_unnoticed || restore.has_crashes() && sim.percent(60) {
             Box::pin(restore.run_without_witnesses(is_unnoticed)).await;
         }
-        if !restore.meet_witness().await || is_unnoticed {
+        if !restore.connect_to_witness().await || is_unnoticed {
             return;
         }
         Box::pin(restore.restart_after_rejection()).await;
@@ -63,7 +68,7 @@ pub(super) async fn scenario(world: &World, simulation: &Simulation) {
     }
     inject::end(world).await;
     decay::finish(world).await;
-    relayout::settle(world).await;
+    relayout::await_transitions(world).await;
     Box::pin(recovery::verify(world)).await;
 }
 
@@ -74,7 +79,7 @@ impl<'a> Restore<'a> {
             world,
             simulation,
             session: Session::new(OPERATOR, world, WaitMode::Forever),
-            witnesses: (0..nodes).filter(|at| *at != VICTIM).collect(),
+            witnesses: (0..nodes).filter(|node| *node != VICTIM).collect(),
             unaware: Vec::new(),
         };
         if restore.has_crashes() && world.sim.percent(70) {
@@ -87,7 +92,7 @@ impl<'a> Restore<'a> {
     }
 
     fn has_crashes(&self) -> bool {
-        !self.world.params.spared.contains(&FaultClass::Processes)
+        !self.world.params.disabled_faults.contains(&FaultClass::Processes)
     }
 
     fn path(&self, prefix: &str, number: usize) -> ObjectPath {
@@ -103,21 +108,21 @@ impl<'a> Restore<'a> {
     }
 
     fn stop(&self, nodes: &[usize]) {
-        for &at in nodes.iter().filter(|at| self.world.cluster.is_up(**at)) {
-            self.world.journal.log_fault(format!("crash of {at}"));
-            self.world.cluster.node(at).crash();
+        for &node in nodes.iter().filter(|node| self.world.cluster.is_up(**node)) {
+            self.world.journal.log_fault(format!("crash of {node}"));
+            self.world.cluster.node(node).crash();
         }
     }
 
     fn start(&self, nodes: &[usize]) {
-        for &at in nodes.iter().filter(|at| !self.world.cluster.is_up(**at)) {
-            self.world.journal.log_fault(format!("node {at} starts again"));
-            self.world.cluster.start(at);
+        for &node in nodes.iter().filter(|node| !self.world.cluster.is_up(**node)) {
+            self.world.journal.log_fault(format!("node {node} starts again"));
+            self.world.cluster.start(node);
         }
     }
 
     fn commits(&self) -> u64 {
-        let rows = self.world.cluster.table(VICTIM);
+        let rows = self.world.cluster.row_store(VICTIM);
         rows.map_or(0, |rows| rows.durable_so_far().0)
     }
 
@@ -128,7 +133,7 @@ impl<'a> Restore<'a> {
             self.put("restored", number, Size::Small).await;
         }
         self.stop(&self.unaware);
-        sim.sleep_up_to(GREETING_TIME).await;
+        sim.sleep_up_to(STATUS_EXCHANGE_TIME).await;
         let (snapshot, commits) = (world.cluster.snapshot(VICTIM), self.commits());
         world.journal.log_fault(format!("snapshot of node {VICTIM}"));
         if self.has_crashes() && sim.percent(30) {
@@ -144,7 +149,7 @@ impl<'a> Restore<'a> {
             let size = if number < KEYS { Size::Small } else { Size::Large };
             self.put("restored", number, size).await;
         }
-        sim.sleep(GREETING_TIME).await;
+        sim.sleep(STATUS_EXCHANGE_TIME).await;
         world.counters.count("snapshots: a node was restored");
         world
             .journal
@@ -178,10 +183,10 @@ impl<'a> Restore<'a> {
     }
 
     /// Connects the node to at least one witness, and returns whether it is then rejected.
-    async fn meet_witness(&self) -> bool {
+    async fn connect_to_witness(&self) -> bool {
         let world = self.world;
         self.start(&[VICTIM, *world.sim.pick(&self.witnesses)]);
-        world.sim.sleep(GREETING_TIME).await;
+        world.sim.sleep(STATUS_EXCHANGE_TIME).await;
         let is_rejected = world.cluster.is_rejected(VICTIM);
         if is_rejected {
             world.counters.count("snapshots: the node was rejected");
@@ -211,7 +216,7 @@ impl<'a> Restore<'a> {
                 self.start(&up);
                 world.journal.log_fault(format!("node {VICTIM} restarts"));
                 world.cluster.start(VICTIM);
-                sim.sleep_up_to(GREETING_TIME / 4).await;
+                sim.sleep_up_to(STATUS_EXCHANGE_TIME / 4).await;
                 if !world.cluster.is_rejected(VICTIM) {
                     let problem = "a restored node serves again after it was rejected";
                     return world.journal.fail(problem.to_owned());

@@ -1,8 +1,8 @@
 //! Slow uplinks: transfers may take any length of time, but must not fail while the network is healthy.
 //!
 //! The seed chooses the uplink of each node, and objects have several blocks that each take a large part of the block
-//! timeout to send. Transfers first run without faults, then with one node down, and then during a layout change. All of
-//! them must succeed, and the repair and the rebalance must finish. The faults of `varied` follow.
+//! timeout to send. Transfers first run without faults, then with one node down, and then during a layout change. All
+//! of them must succeed, and the repair and the rebalance must finish. The faults of the `varied` profile follow.
 
 use std::time::Duration;
 
@@ -26,12 +26,12 @@ use crate::history::{Condition, Outcome};
 /// The seeded bug that this profile must detect.
 pub const SEEDED_TRANSFER_BUG: &str = "fixed-block-deadline";
 
-/// 2, 5, 20 and 1,000 Mbit/s, in bytes per second.
+/// The possible uplinks, in bytes per second: 2, 5, 20 and 1,000 Mbit/s.
 const UPLINKS: [u64; 6] = [250_000, 250_000, 250_000, 625_000, 2_500_000, 125_000_000];
 /// The range of the one-way delay between two nodes.
 const DELAY_MS: (u64, u64) = (2, 40);
-/// The block size and the block timeout are about a third of their defaults, which saves CPU time and keeps their ratio.
-/// Smaller blocks would count as short messages.
+/// The block size and the block timeout are about a third of their defaults, which saves CPU time and keeps their
+/// ratio. Smaller blocks would count as short messages.
 const BLOCK_BYTES: usize = 320 << 10;
 const BLOCK_TIMEOUT_MS: u64 = 3_000;
 /// The range of the number of full blocks in an object.
@@ -39,10 +39,10 @@ const OBJECT_BLOCKS: (u64, u64) = (2, 7);
 /// The number of the first transfer client, above those of the ordinary clients.
 const FIRST_CLIENT: u32 = 100;
 /// The longest pause after a failed transfer.
-const BACK_OFF: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 pub(super) fn params(sim: &SimHandle, setup: &Setup) -> Params {
-    let (base, defaults) = (Params::quiet(sim, setup), Limits::default());
+    let (base, defaults) = (Params::for_custom_faults(sim, setup), Limits::default());
     let limits = Limits {
         // In strict mode, a write can have an unknown outcome without any fault.
         unconditional_writes: WriteMode::Available,
@@ -65,20 +65,20 @@ pub(super) fn params(sim: &SimHandle, setup: &Setup) -> Params {
     }
 }
 
-pub(super) async fn scenario(world: &World, simulation: &Simulation) {
+pub(super) async fn run_workload(world: &World, simulation: &Simulation) {
     limit_links(world);
     recovery::set_up(world).await;
     let clients = (FIRST_CLIENT..).take(world.params.clients as usize);
     let clients: Vec<Session> = clients
         .map(|number| Session::new(number, world, WaitMode::Forever))
         .collect();
-    let is_drawn = |class| !world.params.spared.contains(&class) && world.sim.percent(60);
+    let should_inject = |class| !world.params.disabled_faults.contains(&class) && world.sim.percent(60);
 
     transfer_without_failure(&clients, "first").await;
-    if world.params.replicas >= 3 && is_drawn(FaultClass::Processes) {
+    if world.params.replicas >= 3 && should_inject(FaultClass::Processes) {
         Box::pin(repair(world, &clients)).await;
     }
-    if world.cluster.len() > 1 && is_drawn(FaultClass::Layouts) {
+    if world.cluster.len() > 1 && should_inject(FaultClass::Layouts) {
         Box::pin(rebalance(world, &clients)).await;
     }
     if !world.journal.failures().is_empty() {
@@ -89,22 +89,22 @@ pub(super) async fn scenario(world: &World, simulation: &Simulation) {
     let transfers = join_all(clients.iter().map(|client| transfer_until(client, until)));
     tokio::join!(Box::pin(fault_phase(world, simulation)), transfers);
     inject::end(world).await;
-    relayout::settle(world).await;
+    relayout::await_transitions(world).await;
     Box::pin(recovery::verify(world)).await;
 }
 
 fn limit_links(world: &World) {
     let (cluster, network) = (&world.cluster, world.cluster.network());
-    for (at, bytes_per_second) in world.params.uplinks.iter().enumerate() {
-        network.set_uplink(&[cluster.peer(at)], *bytes_per_second);
-        for other in 0..at {
+    for (node, bytes_per_second) in world.params.uplinks.iter().enumerate() {
+        network.set_uplink(&[cluster.peer(node)], *bytes_per_second);
+        for other in 0..node {
             let delay = Duration::from_millis(world.sim.between(DELAY_MS.0, DELAY_MS.1));
-            network.set_distance(cluster.peer(at), cluster.peer(other), delay);
+            network.set_distance(cluster.peer(node), cluster.peer(other), delay);
         }
     }
 }
 
-/// A node misses some objects, and has to fetch them.
+/// Makes a node miss some objects, and waits until it has fetched them.
 async fn repair(world: &World, clients: &[Session]) {
     let offline = world.sim.below(world.cluster.len());
     world.journal.log_fault(format!("crash of {offline}"));
@@ -116,34 +116,34 @@ async fn repair(world: &World, clients: &[Session]) {
     world.counters.count("uplinks: a node was repaired");
 }
 
-/// The layout changes once, while transfers are in progress.
+/// Changes the layout once, while transfers are in progress.
 async fn rebalance(world: &World, clients: &[Session]) {
     let change = async {
-        world.sim.sleep_up_to(world.params.between_layouts).await;
+        world.sim.sleep_up_to(world.params.layout_gap_max).await;
         relayout::change(world, world.sim.below(world.cluster.len())).await;
     };
     tokio::join!(change, transfer_without_failure(clients, "moved"));
-    relayout::settle(world).await;
+    relayout::await_transitions(world).await;
     world.counters.count("uplinks: a rebalance finished");
 }
 
 /// Runs one transfer of each client concurrently, and reports every failure.
 async fn transfer_without_failure(clients: &[Session], prefix: &str) {
-    let checked = clients.iter().map(|client| async move {
+    let transfers = clients.iter().map(|client| async move {
         let world = &client.world;
         if let Err(problem) = transfer(client, prefix).await {
             let problem = format!("a transfer failed on a slow but healthy network: {problem}");
             world.journal.fail(problem);
         }
     });
-    join_all(checked).await;
+    join_all(transfers).await;
 }
 
 /// Repeats a client's transfer during the faults, in which it may fail.
 async fn transfer_until(client: &Session, until: Duration) {
     let sim = &client.world.sim;
     while sim.now() < until {
-        sim.sleep_up_to(BACK_OFF).await;
+        sim.sleep_up_to(BACKOFF_MAX).await;
         _ = transfer(client, "faulty").await;
     }
 }
@@ -158,38 +158,38 @@ async fn transfer(client: &Session, prefix: &str) -> Result<(), String> {
     };
     let (large, small) = (path("large"), path("small"));
 
-    let (at, start) = (running_node(world), world.sim.now());
-    let outcome = client.put_body(at, &large, body(world), Condition::Always).await;
-    require(outcome == Outcome::Done, "upload", at, &outcome)?;
+    let (node, start) = (running_node(world), world.sim.now());
+    let outcome = client.put_body(node, &large, body(world), Condition::Always).await;
+    require(outcome == Outcome::Done, "upload", node, &outcome)?;
     if world.sim.now() - start > Duration::from_millis(BLOCK_TIMEOUT_MS) {
         world.counters.count("uplinks: an upload outlasted the block timeout");
     }
 
-    let at = running_node(world);
-    let outcome = client.put(at, &small, Size::Small, Condition::Always).await;
-    require(outcome == Outcome::Done, "small write", at, &outcome)?;
+    let node = running_node(world);
+    let outcome = client.put(node, &small, Size::Small, Condition::Always).await;
+    require(outcome == Outcome::Done, "small write", node, &outcome)?;
 
-    let (at, start) = (running_node(world), world.sim.now());
-    let outcome = client.get(at, &large).await;
-    require(matches!(outcome, Outcome::Found { .. }), "download", at, &outcome)?;
+    let (node, start) = (running_node(world), world.sim.now());
+    let outcome = client.get(node, &large).await;
+    require(matches!(outcome, Outcome::Found { .. }), "download", node, &outcome)?;
     if world.sim.now() - start > Duration::from_millis(BLOCK_TIMEOUT_MS) {
         world.counters.count("uplinks: a download outlasted the block timeout");
     }
     Ok(())
 }
 
-fn require(is_expected: bool, request: &str, at: usize, outcome: &Outcome) -> Result<(), String> {
+fn require(is_expected: bool, request: &str, node: usize, outcome: &Outcome) -> Result<(), String> {
     if is_expected {
         Ok(())
     } else {
-        Err(format!("the {request} through node {at} returned {outcome:?}"))
+        Err(format!("the {request} through node {node} returned {outcome:?}"))
     }
 }
 
 /// A random node that is up, or the first node if none is.
 fn running_node(world: &World) -> usize {
     let nodes = 0..world.cluster.len();
-    let running: Vec<usize> = nodes.filter(|at| world.cluster.is_up(*at)).collect();
+    let running: Vec<usize> = nodes.filter(|node| world.cluster.is_up(*node)).collect();
     if running.is_empty() {
         0
     } else {
@@ -206,7 +206,7 @@ fn body(world: &World) -> (Bytes, String) {
     }
     body.truncate(body.len() - world.sim.below(BLOCK_BYTES));
     let body = Bytes::from(body);
-    let tag = Etag::of_md5(Md5::digest(&body).into()).as_str().to_owned();
-    world.journal.add_body(&tag, &body);
-    (body, tag)
+    let etag = Etag::of_md5(Md5::digest(&body).into()).as_str().to_owned();
+    world.journal.add_body(&etag, &body);
+    (body, etag)
 }

@@ -4,6 +4,9 @@
 //! The report is then tested once more. A storage node is stopped, objects are written, and the node is restarted. As
 //! soon as any node reports that all those objects are fully replicated, all processes are paused and their disks are
 //! compared. A premature report is a violation.
+//!
+//! *Full redundancy* means that every replica is confirmed to hold all acknowledged data. A *departed* node is one that
+//! has been replaced.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,15 +30,16 @@ const REDUNDANCY_TIMEOUT: Duration = Duration::from_secs(660);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(30);
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The number of objects that are written while a node is down, and below it their sizes.
+/// The number of objects that are written while a node is down.
 const OBJECTS: usize = 40;
+/// The approximate sizes of those objects.
 const OBJECT_BYTES: [usize; 2] = [1_000, 100_000];
 /// The most writes that are attempted. Those sent to the node that is down fail.
-const TRIES_MAX: usize = 400;
+const ATTEMPTS_MAX: usize = 400;
 /// The time limit for those attempts. With two replicas, the partitions of the stopped node accept no writes.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(60);
 /// Fragments of the error and of the advice that a node prints if it starts with an older copy of its disk.
-const REFUSED: &str = "older copy";
+const REJECTION: &str = "older copy";
 const ADVICE: &str = "as a new node with an empty";
 
 /// The cluster under audit.
@@ -61,7 +65,7 @@ pub(super) async fn run(
     ));
     audit.check_with_one_node_down(outcome).await?;
     if let Some(departed) = replaced.last() {
-        audit.departed_returns(departed, outcome).await?;
+        audit.check_departed_node(departed, outcome).await?;
     }
     Ok(())
 }
@@ -72,7 +76,7 @@ impl Audit<'_> {
     async fn verify_full_redundancy(
         &self,
         since_ms: u64,
-        when: &str,
+        phase: &str,
         outcome: &mut Outcome,
     ) -> Result<bool, ClusterError> {
         let clock = Clock::start();
@@ -84,22 +88,22 @@ impl Audit<'_> {
                 let copies = self.status(1).await["copies"]["lacks"].to_string();
                 outcome
                     .violations
-                    .push(format!("{when}, no node reports full redundancy: {copies}"));
+                    .push(format!("{phase}, no node reports full redundancy: {copies}"));
                 return Ok(false);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        let truth = self.cluster.compare_copies().await?;
+        let comparison = self.cluster.compare_copies().await?;
         outcome.add(&format!(
-            "{when}: {} rows and {} blocks compared",
-            truth.rows, truth.blocks
+            "{phase}: {} rows and {} blocks compared",
+            comparison.rows, comparison.blocks
         ));
-        for missing in &truth.missing {
+        for missing in &comparison.missing {
             outcome.violations.push(format!(
-                "{when}, node {node} reports full redundancy, but this is missing: {missing}"
+                "{phase}, node {node} reports full redundancy, but this is missing: {missing}"
             ));
         }
-        Ok(truth.missing.is_empty())
+        Ok(comparison.missing.is_empty())
     }
 
     /// The first node that reports full redundancy up to at least `since_ms`.
@@ -120,23 +124,25 @@ impl Audit<'_> {
 
     /// Writes objects while a storage node is down, and checks the reports before and after its restart.
     async fn check_with_one_node_down(&mut self, outcome: &mut Outcome) -> Result<(), ExperimentError> {
-        let Some(member) = self.holder().await else {
+        let Some(member) = self.random_storage_node().await else {
             outcome.violations.push("no node has a role".to_owned());
             return Ok(());
         };
         let recorder = Arc::new(Recorder::start());
         let (mut session, _) = prepare(self.cluster.target(), &recorder).await?;
         self.cluster.kill(member).await?;
-        let (mut written, mut tries) = (0, 0);
+        let (mut written, mut attempts) = (0, 0);
         let clock = Clock::start();
-        while written < OBJECTS && tries < TRIES_MAX && clock.elapsed() < WRITE_TIME_MAX {
+        while written < OBJECTS && attempts < ATTEMPTS_MAX && clock.elapsed() < WRITE_TIME_MAX {
             let body = Bytes::from(vec![
-                u8::try_from(tries % 251).unwrap_or(0);
-                OBJECT_BYTES[tries % 2] + tries
+                u8::try_from(attempts % 251).unwrap_or(0);
+                OBJECT_BYTES[attempts % 2] + attempts
             ]);
-            let response = session.put(&format!("audit-{tries:04}"), body, Condition::Always).await;
+            let response = session
+                .put(&format!("audit-{attempts:04}"), body, Condition::Always)
+                .await;
             written += usize::from(response == Response::Done);
-            tries += 1;
+            attempts += 1;
         }
         outcome.add(&format!("{written} objects written while node {} was down", member + 1));
         let since_ms = now_ms();
@@ -146,7 +152,7 @@ impl Audit<'_> {
             let violation = format!("node {node} reports full redundancy while node {} is down", member + 1);
             outcome.violations.push(violation);
         }
-        self.cluster.start_again(member)?;
+        self.cluster.restart_process(member)?;
         self.cluster.wait_until_ready(member).await?;
         self.verify_full_redundancy(since_ms, "after its restart", outcome)
             .await?;
@@ -154,7 +160,7 @@ impl Audit<'_> {
     }
 
     /// A random node with a storage role.
-    async fn holder(&self) -> Option<usize> {
+    async fn random_storage_node(&self) -> Option<usize> {
         let mut members: Vec<usize> = (0..self.cluster.len()).collect();
         Rng::with_seed(self.seed).shuffle(&mut members);
         for member in members {
@@ -172,17 +178,17 @@ impl Audit<'_> {
 
     /// Restarts a replaced node twice. With an older copy of its disk, it must be rejected and print advice. With its
     /// latest disk, it must learn that it has no role, and the reports of full redundancy must remain true.
-    async fn departed_returns(&mut self, departed: &Replaced, outcome: &mut Outcome) -> Result<(), ExperimentError> {
-        self.older_copy_returns(departed, outcome).await?;
-        self.last_disk_returns(departed, outcome).await
+    async fn check_departed_node(&mut self, departed: &Replaced, outcome: &mut Outcome) -> Result<(), ExperimentError> {
+        self.check_older_copy(departed, outcome).await?;
+        self.check_latest_disk(departed, outcome).await
     }
 
-    async fn older_copy_returns(&self, departed: &Replaced, outcome: &mut Outcome) -> Result<(), ExperimentError> {
-        let mut returned = self.cluster.start_departed(departed, true)?;
+    async fn check_older_copy(&self, departed: &Replaced, outcome: &mut Outcome) -> Result<(), ExperimentError> {
+        let mut departed_node = self.cluster.start_departed(departed, true)?;
         let clock = Clock::start();
-        let refused = loop {
-            let health = returned.health().await;
-            if health.is_some_and(|(serves, why)| !serves && why.contains(REFUSED)) {
+        let is_rejected = loop {
+            let health = departed_node.health().await;
+            if health.is_some_and(|(is_serving, reason)| !is_serving && reason.contains(REJECTION)) {
                 break true;
             }
             if clock.elapsed() > STATUS_TIMEOUT {
@@ -190,8 +196,8 @@ impl Audit<'_> {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        let is_advised = returned.log().to_lowercase().contains(ADVICE);
-        let violation = match (refused, is_advised) {
+        let is_advised = departed_node.log().to_lowercase().contains(ADVICE);
+        let violation = match (is_rejected, is_advised) {
             (true, true) => None,
             (true, false) => Some("rejected without advice"),
             (false, _) => Some("not rejected"),
@@ -203,17 +209,17 @@ impl Audit<'_> {
                 departed.old_id
             )),
         }
-        Ok(returned.kill().await?)
+        Ok(departed_node.kill().await?)
     }
 
-    async fn last_disk_returns(&mut self, departed: &Replaced, outcome: &mut Outcome) -> Result<(), ExperimentError> {
-        let mut returned = self.cluster.start_departed(departed, false)?;
+    async fn check_latest_disk(&mut self, departed: &Replaced, outcome: &mut Outcome) -> Result<(), ExperimentError> {
+        let mut departed_node = self.cluster.start_departed(departed, false)?;
         let newest = self.status(1).await["layout"]["version"].clone();
         let clock = Clock::start();
-        let learned = loop {
+        let has_learned = loop {
             let status = self
                 .operator
-                .run_with_config(returned.config(), &["status", "--json"])
+                .run_with_config(departed_node.config(), &["status", "--json"])
                 .await;
             let status: Value = status
                 .and_then(|text| serde_json::from_str(&text).ok())
@@ -230,7 +236,7 @@ impl Audit<'_> {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        match learned {
+        match has_learned {
             true => outcome.add("with its latest disk, it learned that it has no role"),
             false => outcome.violations.push(format!(
                 "{}: a departed node does not learn of its departure",
@@ -239,7 +245,7 @@ impl Audit<'_> {
         }
         self.verify_full_redundancy(now_ms(), "with a departed node running", outcome)
             .await?;
-        Ok(returned.kill().await?)
+        Ok(departed_node.kill().await?)
     }
 }
 

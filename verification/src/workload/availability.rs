@@ -15,12 +15,12 @@ use crate::history::{Action, Condition, Operation, Outcome as Response};
 use crate::s3client::{Endpoint, Session, Target};
 
 /// The time allowed for reading a key, while the nodes detect which peer is down.
-const READ_WITHIN: Duration = Duration::from_secs(20);
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// With fewer processes, stopping one leaves no majority.
 const PROCESSES_MIN: usize = 3;
 
 /// Reads all keys with each process down in turn, and checks the extended history.
-pub(super) async fn read_without_each(
+pub(super) async fn read_with_each_node_down(
     cluster: &mut Cluster,
     outcome: Outcome,
     items: Option<&Items>,
@@ -37,18 +37,21 @@ pub(super) async fn read_without_each(
     let keys = keys(&history);
     recorder.resume(history);
     for offline in 0..cluster.len() {
-        let mut session = Session::new(INSPECTOR, &without(&target, offline), &recorder);
+        let mut session = Session::new(INSPECTOR, &without_endpoint(&target, offline), &recorder);
         cluster.kill(offline).await?;
         for key in &keys {
-            if let Err(last) = read(&mut session, key).await {
-                violations.push(format!("{key} cannot be read without node {}: {last:?}", offline + 1));
+            if let Err(response) = read(&mut session, key).await {
+                violations.push(format!(
+                    "{key} cannot be read without node {}: {response:?}",
+                    offline + 1
+                ));
                 break;
             }
         }
         if let Some(items) = items {
             items.read_without(offline).await;
         }
-        cluster.start_again(offline)?;
+        cluster.restart_process(offline)?;
         cluster.wait_until_ready(offline).await?;
     }
     let mut checked = Outcome::check(&recorder, violations, String::new());
@@ -57,8 +60,12 @@ pub(super) async fn read_without_each(
 }
 
 /// The target without one of its endpoints. Each process has one endpoint.
-fn without(target: &Target, offline: usize) -> Target {
-    let others = target.endpoints.iter().enumerate().filter(|(at, _)| *at != offline);
+fn without_endpoint(target: &Target, offline: usize) -> Target {
+    let others = target
+        .endpoints
+        .iter()
+        .enumerate()
+        .filter(|(index, _)| *index != offline);
     let endpoints: Vec<Endpoint> = others.map(|(_, endpoint)| endpoint.clone()).collect();
     Target {
         endpoints,
@@ -71,7 +78,7 @@ async fn read(session: &mut Session, key: &str) -> Result<(), Response> {
     loop {
         match session.get(key, Condition::Always).await.0 {
             Response::Found { .. } | Response::NotFound => return Ok(()),
-            last if clock.elapsed() > READ_WITHIN => return Err(last),
+            response if clock.elapsed() > READ_TIMEOUT => return Err(response),
             Response::Done
             | Response::Page { .. }
             | Response::Refused
@@ -84,9 +91,9 @@ async fn read(session: &mut Session, key: &str) -> Result<(), Response> {
 }
 
 fn keys(history: &[Operation]) -> Vec<String> {
-    let named = history.iter().filter_map(|operation| match &operation.action {
+    let named_keys = history.iter().filter_map(|operation| match &operation.action {
         Action::Get { key, .. } | Action::Put { key, .. } | Action::Delete { key, .. } => Some(key.clone()),
         Action::List { .. } => None,
     });
-    named.collect::<BTreeSet<String>>().into_iter().collect()
+    named_keys.collect::<BTreeSet<String>>().into_iter().collect()
 }

@@ -25,9 +25,9 @@ const THINK_TIME_MS_MAX: u64 = 60;
 /// The longest time for which a bucket is used before the first attempt to delete it.
 const IN_USE_MS_MAX: u64 = 400;
 /// The most attempts to delete a bucket before the next one is created.
-const TRIES_MAX: u32 = 40;
+const ATTEMPTS_MAX: u32 = 40;
 /// One in this many requests goes to the previous bucket.
-const LATE_ONE_IN: u32 = 3;
+const PREVIOUS_BUCKET_ONE_IN: u32 = 3;
 const BODY_BYTES_MAX: usize = 500;
 
 /// The parameters of the workload.
@@ -71,9 +71,9 @@ pub async fn run(target: &Target, buckets: Buckets) -> Result<Outcome, WorkloadE
     clients.join_all().await;
     let last = shared.current.load(Ordering::Relaxed);
     for number in 1..=last {
-        inspector.use_bucket(&shared.name(number));
+        inspector.use_bucket(&shared.bucket_name(number));
         for key in 0..KEYS {
-            read_with_retries(&mut inspector, &name(number, key)).await?;
+            read_with_retries(&mut inspector, &key_name(number, key)).await?;
         }
     }
     let summary = format!(
@@ -87,7 +87,7 @@ pub async fn run(target: &Target, buckets: Buckets) -> Result<Outcome, WorkloadE
 }
 
 impl Shared {
-    fn name(&self, number: u32) -> String {
+    fn bucket_name(&self, number: u32) -> String {
         format!("{}-{number}", self.target.bucket)
     }
 
@@ -96,8 +96,8 @@ impl Shared {
     }
 }
 
-/// Keys of different buckets differ, so that the history needs no buckets.
-fn name(bucket: u32, key: u32) -> String {
+/// The name of a key. Keys of different buckets differ, so that the history needs no buckets.
+fn key_name(bucket: u32, key: u32) -> String {
     format!("{}key-{key}", scope(bucket))
 }
 
@@ -110,7 +110,7 @@ struct Client {
     session: Session,
     rng: Rng,
     shared: Arc<Shared>,
-    bodies: u64,
+    body_count: u64,
 }
 
 impl Client {
@@ -121,12 +121,12 @@ impl Client {
             session: Session::new(number, &shared.target, recorder),
             rng: Rng::with_seed(seed),
             shared: shared.clone(),
-            bodies: 0,
+            body_count: 0,
         }
     }
 
-    async fn think(&mut self, longest_ms: u64) {
-        tokio::time::sleep(Duration::from_millis(self.rng.u64(0..=longest_ms))).await;
+    async fn think(&mut self, max_ms: u64) {
+        tokio::time::sleep(Duration::from_millis(self.rng.u64(0..=max_ms))).await;
     }
 
     /// Writes, reads and deletes objects in the current or the previous bucket.
@@ -134,13 +134,13 @@ impl Client {
         while self.shared.is_running() {
             self.think(THINK_TIME_MS_MAX).await;
             let current = self.shared.current.load(Ordering::Relaxed);
-            let is_late = current > 1 && self.rng.u32(0..LATE_ONE_IN) == 0;
-            let bucket = current - u32::from(is_late);
+            let uses_previous = current > 1 && self.rng.u32(0..PREVIOUS_BUCKET_ONE_IN) == 0;
+            let bucket = current - u32::from(uses_previous);
             if bucket == 0 {
                 continue;
             }
-            self.session.use_bucket(&self.shared.name(bucket));
-            let key = name(bucket, self.rng.u32(0..KEYS));
+            self.session.use_bucket(&self.shared.bucket_name(bucket));
+            let key = key_name(bucket, self.rng.u32(0..KEYS));
             let body = self.body();
             match self.rng.u32(0..100) {
                 0..35 => self.session.put(&key, body, Condition::Always).await,
@@ -156,14 +156,14 @@ impl Client {
         let mut bucket = 0;
         while self.shared.is_running() {
             bucket += 1;
-            self.session.use_bucket(&self.shared.name(bucket));
+            self.session.use_bucket(&self.shared.bucket_name(bucket));
             while self.session.create_bucket().await.is_err() && self.shared.is_running() {
                 back_off().await;
             }
             self.shared.current.store(bucket, Ordering::Relaxed);
             self.think(IN_USE_MS_MAX).await;
-            for _ in 0..TRIES_MAX {
-                if self.remove(bucket).await == BucketDeletion::Gone || !self.shared.is_running() {
+            for _ in 0..ATTEMPTS_MAX {
+                if self.empty_and_delete(bucket).await == BucketDeletion::Deleted || !self.shared.is_running() {
                     break;
                 }
             }
@@ -171,7 +171,7 @@ impl Client {
     }
 
     /// Deletes the listed objects of a bucket, and tries to delete the bucket.
-    async fn remove(&mut self, bucket: u32) -> BucketDeletion {
+    async fn empty_and_delete(&mut self, bucket: u32) -> BucketDeletion {
         for page in self.session.list(&scope(bucket)).await {
             let Response::Page { entries, .. } = page else { continue };
             for Entry { key, .. } in entries {
@@ -180,7 +180,7 @@ impl Client {
         }
         let deleted = self.session.delete_bucket(&scope(bucket)).await;
         match deleted {
-            BucketDeletion::Gone => _ = self.shared.deleted.fetch_add(1, Ordering::Relaxed),
+            BucketDeletion::Deleted => _ = self.shared.deleted.fetch_add(1, Ordering::Relaxed),
             BucketDeletion::NotEmpty => {}
             BucketDeletion::Unknown => back_off().await,
         }
@@ -189,8 +189,8 @@ impl Client {
 
     /// Generates a body that is unique within the run.
     fn body(&mut self) -> Bytes {
-        self.bodies += 1;
-        let mut body = format!("{} {} {}\n", self.shared.buckets.seed, self.number, self.bodies).into_bytes();
+        self.body_count += 1;
+        let mut body = format!("{} {} {}\n", self.shared.buckets.seed, self.number, self.body_count).into_bytes();
         body.resize(body.len() + self.rng.usize(0..BODY_BYTES_MAX), self.rng.u8(..));
         body.into()
     }

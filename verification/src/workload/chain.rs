@@ -33,7 +33,7 @@ pub struct Chain {
 pub async fn run(target: &Target, chain: Chain) -> Result<Outcome, WorkloadError> {
     let recorder = Arc::new(Recorder::start());
     let (mut inspector, target) = prepare(target, &recorder).await?;
-    begin(&mut inspector).await?;
+    write_first_line(&mut inspector).await?;
     let mut clients = JoinSet::new();
     for client in 1..=chain.clients {
         let session = Session::new(client, &target, &recorder);
@@ -55,7 +55,7 @@ pub async fn run(target: &Target, chain: Chain) -> Result<Outcome, WorkloadError
 }
 
 /// Writes the first line, with retries.
-async fn begin(inspector: &mut Session) -> Result<(), WorkloadError> {
+async fn write_first_line(inspector: &mut Session) -> Result<(), WorkloadError> {
     let clock = Clock::start();
     loop {
         match inspector
@@ -65,8 +65,8 @@ async fn begin(inspector: &mut Session) -> Result<(), WorkloadError> {
             Response::Done => return Ok(()),
             response if clock.elapsed() > Duration::from_millis(RETRY_TIMEOUT_MS) => {
                 return Err(WorkloadError::NotServing {
-                    what: "write an object",
-                    last: format!("{response:?}"),
+                    action: "write an object",
+                    last_response: format!("{response:?}"),
                 });
             }
             Response::Found { .. }
@@ -92,16 +92,16 @@ async fn add_lines(client: u32, mut session: Session, duration: Duration) -> Res
 
 async fn add_line(session: &mut Session, line: &str) -> Result<(), WorkloadError> {
     loop {
-        let (found, body) = read_with_retries(session, KEY).await?;
-        let (Response::Found { value }, Some(body)) = (found, body) else {
+        let (response, body) = read_with_retries(session, KEY).await?;
+        let (Response::Found { value }, Some(body)) = (response, body) else {
             back_off().await; // The history checker reports the missing object.
             return Ok(());
         };
         if contains(&body, line) {
             return Ok(());
         }
-        let longer = Bytes::from([&body[..], line.as_bytes()].concat());
-        match session.put(KEY, longer, Condition::Is(value)).await {
+        let new_body = Bytes::from([&body[..], line.as_bytes()].concat());
+        match session.put(KEY, new_body, Condition::Is(value)).await {
             Response::Done => return Ok(()),
             Response::Refused => {}
             Response::Failed { .. }
@@ -120,21 +120,21 @@ fn contains(body: &[u8], line: &str) -> bool {
 
 /// Checks that each client's lines are numbered 0, 1, 2 and so on, up to its count of acknowledged lines.
 fn check(body: &[u8], acknowledged: &BTreeMap<u32, u64>) -> Vec<String> {
-    let mut found: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
+    let mut lines_by_client: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
     let text = String::from_utf8_lossy(body);
     for (client, number) in text.lines().filter_map(|line| line.split_once(' ')) {
         if let (Ok(client), Ok(number)) = (client.parse(), number.parse()) {
-            found.entry(client).or_default().push(number);
+            lines_by_client.entry(client).or_default().push(number);
         }
     }
     let mut violations = Vec::new();
     for (client, &lines) in acknowledged {
-        let stored = found.remove(client).unwrap_or_default();
+        let stored = lines_by_client.remove(client).unwrap_or_default();
         let expected: Vec<u64> = (0..lines).collect();
         if stored != expected {
-            let (missing, twice) = (missing(&stored, lines), twice(&stored));
+            let (missing, duplicates) = (missing(&stored, lines), duplicates(&stored));
             violations.push(format!(
-                "client {client}: of {lines} lines {missing:?} are missing and {twice:?} are duplicated"
+                "client {client}: of {lines} lines {missing:?} are missing and {duplicates:?} are duplicated"
             ));
         }
     }
@@ -145,7 +145,7 @@ fn missing(stored: &[u64], lines: u64) -> Vec<u64> {
     (0..lines).filter(|number| !stored.contains(number)).collect()
 }
 
-fn twice(stored: &[u64]) -> Vec<u64> {
+fn duplicates(stored: &[u64]) -> Vec<u64> {
     let mut sorted = stored.to_vec();
     sorted.sort_unstable();
     sorted

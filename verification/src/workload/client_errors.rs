@@ -12,31 +12,31 @@ const ERRORS_SHOWN_MAX: usize = 10;
 
 /// Adds the clients' retries to the summary, and reports each of their errors as a violation.
 pub(super) fn check(outcome: &mut Outcome) {
-    let ClientImpact { repeats, mut errors } = std::mem::take(&mut outcome.noticed);
+    let ClientImpact { retries, mut errors } = std::mem::take(&mut outcome.client_impact);
     errors.extend(conflicts_with_own_attempt(&outcome.history));
     outcome.add(&format!(
-        "clients retried {repeats} requests, saw {} errors, and waited {} ms at most",
+        "clients retried {retries} requests, saw {} errors, and waited {} ms at most",
         errors.len(),
-        longest(&outcome.history).as_millis()
+        max_latency(&outcome.history).as_millis()
     ));
-    let left_out = errors.len().saturating_sub(ERRORS_SHOWN_MAX);
+    let omitted = errors.len().saturating_sub(ERRORS_SHOWN_MAX);
     errors.truncate(ERRORS_SHOWN_MAX);
     let errors = errors
         .into_iter()
         .map(|error| format!("a client saw an error: {error}"));
     outcome.violations.extend(errors);
-    if left_out > 0 {
-        outcome.violations.push(format!("clients saw {left_out} more errors"));
+    if omitted > 0 {
+        outcome.violations.push(format!("clients saw {omitted} more errors"));
     }
 }
 
 /// Finds writes whose retry failed its precondition, although a read shows that an earlier attempt had succeeded.
 fn conflicts_with_own_attempt(history: &[Operation]) -> Vec<String> {
-    let mut seen = BTreeSet::new();
+    let mut read_values = BTreeSet::new();
     for operation in history {
         match &operation.outcome {
-            Response::Found { value } => _ = seen.insert(value),
-            Response::Page { entries, .. } => seen.extend(entries.iter().map(|entry| &entry.value)),
+            Response::Found { value } => _ = read_values.insert(value),
+            Response::Page { entries, .. } => read_values.extend(entries.iter().map(|entry| &entry.value)),
             Response::Done
             | Response::NotFound
             | Response::Refused
@@ -44,21 +44,23 @@ fn conflicts_with_own_attempt(history: &[Operation]) -> Vec<String> {
             | Response::Unknown { .. } => {}
         }
     }
-    let refused = history.iter().filter_map(|operation| match &operation.action {
-        Action::Put { key, value, .. } if operation.outcome == Response::Refused && seen.contains(value) => Some(
-            format!("PUT {key}: its precondition failed, although its write took effect"),
-        ),
+    let conflicts = history.iter().filter_map(|operation| match &operation.action {
+        Action::Put { key, value, .. } if operation.outcome == Response::Refused && read_values.contains(value) => {
+            Some(format!(
+                "PUT {key}: its precondition failed, although its write took effect"
+            ))
+        }
         Action::Put { .. } | Action::Get { .. } | Action::Delete { .. } | Action::List { .. } => None,
     });
-    refused.collect()
+    conflicts.collect()
 }
 
 /// The highest latency of any request.
-fn longest(history: &[Operation]) -> Duration {
-    let times = history
+fn max_latency(history: &[Operation]) -> Duration {
+    let latencies = history
         .iter()
-        .filter_map(|operation| Some(operation.answer? - operation.call));
-    Duration::from_nanos(times.max().unwrap_or_default())
+        .filter_map(|operation| Some(operation.response_time? - operation.call));
+    Duration::from_nanos(latencies.max().unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -70,7 +72,7 @@ mod tests {
         Operation {
             client: 1,
             call: 1_000_000,
-            answer: Some(9_000_000),
+            response_time: Some(9_000_000),
             action: Action::Put {
                 key: "key".to_owned(),
                 value: value.to_owned(),
@@ -90,8 +92,8 @@ mod tests {
         ];
         let mut outcome = Outcome {
             history,
-            noticed: ClientImpact {
-                repeats: 3,
+            client_impact: ClientImpact {
+                retries: 3,
                 errors: vec!["GET /bucket/key: 503".to_owned()],
             },
             ..Outcome::default()

@@ -1,4 +1,6 @@
 //! A complete run on real processes: a cluster, a workload, faults, an operator, and the final checks.
+//!
+//! The *operator* is a task that changes the layout, the assignment of partitions to nodes, while the workload runs.
 
 use futures_util::future::OptionFuture;
 use tokio::sync::oneshot;
@@ -6,13 +8,13 @@ use tokio::sync::oneshot;
 use super::audit::{self, Audit};
 use super::items::Items;
 use super::nemesis::{self, Schedule};
-use super::operator::{Changes, Operator, SETTLED_WITHIN};
+use super::operator::{Changes, Operator, TRANSITION_TIMEOUT};
 use super::{Outcome, WorkloadError, availability, buckets, chain, client_errors, mixed, race};
 use crate::cluster::{Cluster, ClusterError, Launch};
 use crate::s3client::Target;
-use crate::s3client::attempts::ATTEMPTS_OF_SDKS;
+use crate::s3client::attempts::SDK_DEFAULT_ATTEMPTS;
 
-/// A failure of the run itself, rather than of the cluster.
+/// The message for a run that changed no layout. That is a failure of the run itself, rather than of the cluster.
 pub(super) const NO_LAYOUT_CHANGED: &str = "no layout was changed, so the run tested no transition";
 
 /// A workload and its parameters.
@@ -91,15 +93,15 @@ impl Experiment {
     async fn run_on(&self, mut cluster: Cluster, items: Option<&Items>) -> Result<Outcome, ExperimentError> {
         let mut target = cluster.target().clone();
         if self.schedule.is_planned() {
-            target.attempts = ATTEMPTS_OF_SDKS;
+            target.attempts = SDK_DEFAULT_ATTEMPTS;
         }
         let operator = self.schedule.operator.as_ref();
         if let Some(operator) = operator {
-            operator.share_zones().await.ok_or(ExperimentError::Zones)?;
+            operator.distribute_over_zones().await.ok_or(ExperimentError::Zones)?;
         }
         let clients = async { tokio::join!(self.work.run(&target), OptionFuture::from(items.map(Items::run))).0 };
         let work = with_operator(operator, clients);
-        let faults = nemesis::during(&mut cluster, &self.schedule, work);
+        let faults = nemesis::run_with_faults(&mut cluster, &self.schedule, work);
         let ((outcome, changes), injected) = match items {
             Some(items) => items.with_waiting_polls(faults).await?,
             None => faults.await?,
@@ -111,7 +113,7 @@ impl Experiment {
             client_errors::check(&mut outcome);
         }
         if operator.is_none() && outcome.is_good() {
-            outcome = availability::read_without_each(&mut cluster, outcome, items).await?;
+            outcome = availability::read_with_each_node_down(&mut cluster, outcome, items).await?;
         }
         if let Some(operator) = operator {
             check_changes(changes, &mut outcome);
@@ -119,7 +121,7 @@ impl Experiment {
             if outcome.is_good() {
                 outcome
                     .violations
-                    .extend(operator.wait_until_settled(SETTLED_WITHIN).await);
+                    .extend(operator.wait_until_settled(TRANSITION_TIMEOUT).await);
             }
             if outcome.is_good() {
                 let audit = Audit {
@@ -146,15 +148,15 @@ fn check_changes(Changes { applied, deferred }: Changes, outcome: &mut Outcome) 
 
 /// Runs `work`, concurrently with the operator if there is one.
 async fn with_operator<T>(operator: Option<&Operator>, work: impl Future<Output = T>) -> (T, Changes) {
-    let (over, is_over) = oneshot::channel();
+    let (done_sender, done_receiver) = oneshot::channel();
     let work = async {
         let result = work.await;
         // Sending fails only if there is no operator to stop.
-        let _ = over.send(());
+        let _ = done_sender.send(());
         result
     };
     match operator {
-        Some(operator) => tokio::join!(work, operator.work(is_over)),
+        Some(operator) => tokio::join!(work, operator.change_repeatedly(done_receiver)),
         None => (work.await, Changes::default()),
     }
 }

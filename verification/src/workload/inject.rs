@@ -1,4 +1,7 @@
 //! The implementation of each fault. After a fault, every process serves again.
+//!
+//! A *layout* assigns partitions to nodes, and a *transition* lasts until the data has moved to a new one
+//! (docs/design/layouts.md).
 
 use std::time::Duration;
 
@@ -10,7 +13,7 @@ use crate::clock::Clock;
 use crate::cluster::{Cluster, ClusterError, Flow};
 
 /// A network fault lasts this many times as long as a process outage, because nodes need two seconds to detect it.
-const LINK_OUTAGES: u32 = 6;
+const LINK_OUTAGE_FACTOR: u32 = 6;
 /// The time in which nodes exchange their log positions, before one restarts with an older log.
 const STATUS_EXCHANGE_TIME: Duration = Duration::from_millis(2_500);
 /// The time allowed for a node to detect a problem with its data or its clock.
@@ -19,16 +22,18 @@ const DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The maximum large clock skew, and below it the maximum skew that nodes need not detect.
+/// The maximum large clock skew.
 const SKEW_MS_MAX: i64 = 60_000;
+/// The maximum small clock skew, which nodes need not detect.
 const SLIGHT_SKEW_MS_MAX: i64 = 6_000;
 /// A node must detect this much skew. The default limit is 10 s.
 const SKEW_DETECTED_MS: i64 = 15_000;
 /// The possible amounts of free space on a full disk.
 const FREE_BYTES: [u64; 3] = [0, 100 << 20, 230 << 20];
-const LATE_MS_MAX: u64 = 300;
-/// The number of layouts that a paused node misses, and below it the longest wait for them.
+const DELAY_MS_MAX: u64 = 300;
+/// The number of layouts that a paused node misses.
 const LAYOUTS_MISSED: u32 = 2;
+/// The longest wait for those layouts.
 const LAYOUT_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// The injection of one fault into one process.
@@ -47,7 +52,7 @@ impl Injection<'_> {
         match fault {
             Fault::Kill => self.kill().await?,
             Fault::Pause => self.pause().await?,
-            Fault::Oversleep => self.oversleep().await?,
+            Fault::Oversleep => self.pause_during_layout_changes().await?,
             Fault::Cut => self.cut(Directions::Both).await,
             Fault::CutOneWay => self.cut(Directions::One).await,
             Fault::Delay => self.delay().await,
@@ -56,7 +61,7 @@ impl Injection<'_> {
             Fault::FullDisk => self.fill_disk().await?,
             Fault::OldCopy => self.restart_with_old_copy().await?,
             Fault::Replace => self.replace().await?,
-            Fault::Exchange => self.cluster.exchange(self.member).await?,
+            Fault::Exchange => self.cluster.switch_binary(self.member).await?,
             Fault::All => {}
         }
         self.cluster.wait_until_ready(self.member).await
@@ -65,12 +70,12 @@ impl Injection<'_> {
     async fn kill(&mut self) -> Result<(), ClusterError> {
         self.cluster.kill(self.member).await?;
         tokio::time::sleep(self.outage).await;
-        self.cluster.start_again(self.member)
+        self.cluster.restart_process(self.member)
     }
 
     async fn restart(&mut self) -> Result<(), ClusterError> {
         self.cluster.kill(self.member).await?;
-        self.cluster.start_again(self.member)
+        self.cluster.restart_process(self.member)
     }
 
     async fn pause(&mut self) -> Result<(), ClusterError> {
@@ -80,14 +85,14 @@ impl Injection<'_> {
     }
 
     /// Pauses the node during several layout changes. When it resumes, it acts on its outdated view.
-    async fn oversleep(&mut self) -> Result<(), ClusterError> {
+    async fn pause_during_layout_changes(&mut self) -> Result<(), ClusterError> {
         let Some(operator) = self.operator else { return Ok(()) };
         let (clock, before) = (Clock::start(), operator.applied());
         self.cluster.pause(self.member)?;
         while operator.applied() < before + LAYOUTS_MISSED && clock.elapsed() < LAYOUT_WAIT_MAX {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        tokio::time::sleep(self.outage * LINK_OUTAGES).await;
+        tokio::time::sleep(self.outage * LINK_OUTAGE_FACTOR).await;
         let missed = operator.applied() - before;
         self.cluster.resume(self.member)?;
         self.injected.count_effect("layouts missed while paused", missed.into());
@@ -114,18 +119,18 @@ impl Injection<'_> {
                 self.cluster.set_flow(other, self.member, Flow::Stalled);
             }
         }
-        tokio::time::sleep(self.outage * LINK_OUTAGES).await;
+        tokio::time::sleep(self.outage * LINK_OUTAGE_FACTOR).await;
         self.cluster.open_links();
     }
 
     async fn delay(&mut self) {
         for other in self.others() {
             for (from, to) in [(self.member, other), (other, self.member)] {
-                let late = Duration::from_millis(self.rng.u64(0..=LATE_MS_MAX));
-                self.cluster.set_flow(from, to, Flow::Late(late));
+                let delay = Duration::from_millis(self.rng.u64(0..=DELAY_MS_MAX));
+                self.cluster.set_flow(from, to, Flow::Delayed(delay));
             }
         }
-        tokio::time::sleep(self.outage * LINK_OUTAGES).await;
+        tokio::time::sleep(self.outage * LINK_OUTAGE_FACTOR).await;
         self.cluster.open_links();
     }
 
@@ -137,15 +142,15 @@ impl Injection<'_> {
     }
 
     async fn skew(&mut self) -> Result<(), ClusterError> {
-        let most = match self.rng.bool() {
+        let max_ms = match self.rng.bool() {
             true => SLIGHT_SKEW_MS_MAX,
             false => SKEW_MS_MAX,
         };
-        let ahead_ms = self.rng.i64(-most..=most);
+        let ahead_ms = self.rng.i64(-max_ms..=max_ms);
         self.cluster.set_clock(self.member, ahead_ms);
         self.restart().await?;
         if ahead_ms.abs() < SKEW_DETECTED_MS {
-            tokio::time::sleep(self.outage * LINK_OUTAGES).await;
+            tokio::time::sleep(self.outage * LINK_OUTAGE_FACTOR).await;
         } else if self.reports_within(DETECTION_TIMEOUT, "clock").await {
             self.injected.count_effect("skewed clocks detected", 1);
         } else {
@@ -162,7 +167,7 @@ impl Injection<'_> {
     async fn fill_disk(&mut self) -> Result<(), ClusterError> {
         let free_bytes = FREE_BYTES[self.rng.usize(0..FREE_BYTES.len())];
         self.cluster.fill_disk(self.member, free_bytes)?;
-        tokio::time::sleep(self.outage * LINK_OUTAGES).await;
+        tokio::time::sleep(self.outage * LINK_OUTAGE_FACTOR).await;
         self.cluster.empty_disk(self.member)?;
         if !self.serves_within(RECOVERY_TIMEOUT).await {
             // A store that could not write its index stays closed until a restart, and reports that.
@@ -179,7 +184,7 @@ impl Injection<'_> {
         }
         self.cluster.kill(self.member).await?;
         self.cluster.swap_in_copy(self.member)?;
-        self.cluster.start_again(self.member)?;
+        self.cluster.restart_process(self.member)?;
         if self.reports_within(DETECTION_TIMEOUT, "older copy").await {
             self.injected.count_effect("old copies rejected", 1);
         } else {
@@ -188,16 +193,16 @@ impl Injection<'_> {
         }
         self.cluster.kill(self.member).await?;
         self.cluster.restore_data(self.member)?;
-        self.cluster.start_again(self.member)
+        self.cluster.restart_process(self.member)
     }
 
     /// Copies the node's data, then runs the node until its peers know of a newer state. Returns false if there was no
     /// space for the copy.
     async fn make_outdated_copy(&mut self) -> Result<bool, ClusterError> {
         self.cluster.kill(self.member).await?;
-        let kept = self.cluster.save_copy(self.member)?;
+        let has_copy = self.cluster.save_copy(self.member)?;
         self.run_briefly().await?;
-        if kept {
+        if has_copy {
             // A node without a role may write only its start record, as the copy will too. Two starts put it ahead of
             // the copy.
             self.cluster.kill(self.member).await?;
@@ -205,12 +210,12 @@ impl Injection<'_> {
         } else {
             self.injected.count_effect("copies skipped for lack of disk space", 1);
         }
-        Ok(kept)
+        Ok(has_copy)
     }
 
     /// Starts the node, and gives it time to write and to report its state to its peers.
     async fn run_briefly(&mut self) -> Result<(), ClusterError> {
-        self.cluster.start_again(self.member)?;
+        self.cluster.restart_process(self.member)?;
         self.cluster.wait_until_ready(self.member).await?;
         tokio::time::sleep(STATUS_EXCHANGE_TIME).await;
         Ok(())
@@ -220,7 +225,7 @@ impl Injection<'_> {
     /// data.
     async fn replace(&mut self) -> Result<(), ClusterError> {
         let Some(operator) = self.operator else { return Ok(()) };
-        if operator.moving().await.is_some() {
+        if operator.unfinished_transitions().await.is_some() {
             self.injected.count_effect("replacements deferred", 1);
             return Ok(());
         }
@@ -240,19 +245,19 @@ impl Injection<'_> {
         Ok(())
     }
 
-    async fn serves_within(&self, limit: Duration) -> bool {
-        self.shows_within(limit, |(serves, _)| *serves).await
+    async fn serves_within(&self, timeout: Duration) -> bool {
+        self.health_matches_within(timeout, |(is_serving, _)| *is_serving).await
     }
 
-    /// Whether the node reports within `limit` that it is not serving, for a reason that contains `word`.
-    async fn reports_within(&self, limit: Duration, word: &str) -> bool {
-        self.shows_within(limit, |(serves, why)| !serves && why.contains(word))
+    /// Whether the node reports within `timeout` that it is not serving, for a reason that contains `word`.
+    async fn reports_within(&self, timeout: Duration, word: &str) -> bool {
+        self.health_matches_within(timeout, |(is_serving, reason)| !is_serving && reason.contains(word))
             .await
     }
 
-    async fn shows_within(&self, limit: Duration, is_match: impl Fn(&(bool, String)) -> bool) -> bool {
+    async fn health_matches_within(&self, timeout: Duration, is_match: impl Fn(&(bool, String)) -> bool) -> bool {
         let clock = Clock::start();
-        while clock.elapsed() < limit {
+        while clock.elapsed() < timeout {
             if self
                 .cluster
                 .health(self.member)

@@ -10,17 +10,17 @@ use super::mixed::Mixed;
 use super::{Outcome, WorkloadError, prepare};
 use crate::clock::Clock;
 use crate::k2v::http::HttpBackend;
-use crate::k2v::{Log, Plan, Session, run_clients};
+use crate::k2v::{ClientPlan, Log, Session, run_clients};
 use crate::s3client::{Endpoint, Recorder, Target};
 
 const CLIENTS: u32 = 8;
-const EPOCH: Duration = Duration::from_secs(5);
+const KEY_PERIOD: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_millis(10);
 
 /// The K2V clients of one run.
 pub(super) struct Items {
     target: Target,
-    plan: Plan,
+    plan: ClientPlan,
     clock: Clock,
     log: Log,
     has_older_nodes: bool,
@@ -36,11 +36,11 @@ impl Items {
     ) -> Result<Self, WorkloadError> {
         let (_, mut target) = prepare(s3, &Arc::new(Recorder::start())).await?;
         target.endpoints = endpoints.to_vec();
-        let plan = Plan {
+        let plan = ClientPlan {
             clients: CLIENTS,
             keys: mixed.keys as usize,
             duration: mixed.duration,
-            epoch: EPOCH,
+            period: KEY_PERIOD,
             pause_max: PAUSE_MAX,
             seed: mixed.seed,
         };
@@ -83,9 +83,9 @@ impl Items {
         outcome.add(&format!("{} operations on K2V items", self.log.operations()));
     }
 
-    fn session(&self, without: Option<usize>) -> Session<'_, HttpBackend> {
+    fn session(&self, offline_node: Option<usize>) -> Session<'_, HttpBackend> {
         let mut target = self.target.clone();
-        if let Some(node) = without {
+        if let Some(node) = offline_node {
             target.endpoints.remove(node);
         }
         Session::new(HttpBackend::new(target, self.clock, self.has_older_nodes), &self.log)

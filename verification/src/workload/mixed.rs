@@ -17,8 +17,9 @@ use crate::history::{Condition, Outcome as Response};
 use crate::s3client::{PART_MIN_BYTES, Recorder, Session, Target};
 
 /// How long one set of keys is in use.
-const EPOCH_MS: u128 = 3_000;
-/// Most bodies are short. The long ones exercise the code for blocks.
+const KEY_PERIOD_MS: u128 = 3_000;
+/// The maximum size of a long body. Most bodies are short, but the long ones exercise the code that splits objects into
+/// blocks.
 const LONG_BODY_BYTES_MAX: usize = 300_000;
 const SHORT_BODY_BYTES_MAX: usize = 2_000;
 /// Multipart uploads are rare, because one costs as much as a few thousand other operations.
@@ -52,8 +53,8 @@ pub async fn run(target: &Target, mixed: Mixed) -> Result<Outcome, WorkloadError
                 rng,
                 mixed,
                 clock,
-                last_seen: None,
-                bodies: 0,
+                last_read: None,
+                body_count: 0,
             }
             .run(),
         );
@@ -64,9 +65,9 @@ pub async fn run(target: &Target, mixed: Mixed) -> Result<Outcome, WorkloadError
     for _ in &target.endpoints {
         violations.extend(inspect_listing(&mut inspector).await);
     }
-    for epoch in 0..=mixed.duration.as_millis() / EPOCH_MS {
+    for key_set in 0..=mixed.duration.as_millis() / KEY_PERIOD_MS {
         for key in 0..mixed.keys {
-            read_with_retries(&mut inspector, &name(epoch, key)).await?;
+            read_with_retries(&mut inspector, &key_name(key_set, key)).await?;
         }
     }
     violations.extend(inspect_listing(&mut inspector).await);
@@ -76,7 +77,7 @@ pub async fn run(target: &Target, mixed: Mixed) -> Result<Outcome, WorkloadError
         mixed.duration.as_secs(),
         mixed.seed
     );
-    Ok(Outcome::check(&recorder, violations, summary).at(&target, &recorder))
+    Ok(Outcome::check(&recorder, violations, summary).with_continuation(&target, &recorder))
 }
 
 /// Retries a listing through the next node until it succeeds. The history checker validates its content.
@@ -96,12 +97,12 @@ async fn inspect_listing(inspector: &mut Session) -> Vec<String> {
     vec!["no listing succeeded after the run".to_owned()]
 }
 
-fn name(epoch: u128, key: u32) -> String {
-    format!("{}{key:03}", prefix(epoch))
+fn key_name(key_set: u128, key: u32) -> String {
+    format!("{}{key:03}", prefix(key_set))
 }
 
-fn prefix(epoch: u128) -> String {
-    format!("mixed-{epoch:04}-")
+fn prefix(key_set: u128) -> String {
+    format!("mixed-{key_set:04}-")
 }
 
 struct Client {
@@ -110,23 +111,23 @@ struct Client {
     rng: Rng,
     mixed: Mixed,
     clock: Clock,
-    last_seen: Option<(String, String)>,
-    bodies: u64,
+    last_read: Option<(String, String)>,
+    body_count: u64,
 }
 
 impl Client {
     async fn run(mut self) {
         while self.clock.elapsed() < self.mixed.duration {
-            let epoch = self.clock.elapsed().as_millis() / EPOCH_MS;
-            let key = name(epoch, self.rng.u32(0..self.mixed.keys));
-            let response = self.act(epoch, &key).await;
+            let key_set = self.clock.elapsed().as_millis() / KEY_PERIOD_MS;
+            let key = key_name(key_set, self.rng.u32(0..self.mixed.keys));
+            let response = self.send_random_request(key_set, &key).await;
             if matches!(response, Response::Failed { .. } | Response::Unknown { .. }) {
                 back_off().await;
             }
         }
     }
 
-    async fn act(&mut self, epoch: u128, key: &str) -> Response {
+    async fn send_random_request(&mut self, key_set: u128, key: &str) -> Response {
         let condition = self.condition(key);
         if self.rng.u32(0..UPLOADS_ONE_IN) == 0 {
             return self.upload(key, condition).await;
@@ -139,22 +140,22 @@ impl Client {
             80..90 => self.session.delete(key, Condition::Always).await,
             90..95 if condition == Condition::Absent => self.session.delete(key, Condition::Present).await,
             90..95 => self.session.delete(key, condition).await,
-            _ => self.list(epoch).await,
+            _ => self.list(key_set).await,
         }
     }
 
     /// Lists the current keys, or earlier ones that are no longer written. Among those, no object may disappear or
     /// reappear.
-    async fn list(&mut self, epoch: u128) -> Response {
-        let before = self.rng.u128(0..=epoch.min(2));
-        let pages = self.session.list(&prefix(epoch - before)).await;
+    async fn list(&mut self, key_set: u128) -> Response {
+        let sets_ago = self.rng.u128(0..=key_set.min(2));
+        let pages = self.session.list(&prefix(key_set - sets_ago)).await;
         pages.into_iter().next_back().unwrap_or(Response::NotFound)
     }
 
     /// `If-Match` with the last ETag read, if that was for this key, and otherwise `If-None-Match: *`.
     fn condition(&self, key: &str) -> Condition {
-        match &self.last_seen {
-            Some((seen, value)) if seen == key => Condition::Is(value.clone()),
+        match &self.last_read {
+            Some((read_key, value)) if read_key == key => Condition::Is(value.clone()),
             Some(_) | None => Condition::Absent,
         }
     }
@@ -162,9 +163,9 @@ impl Client {
     async fn read_and_replace(&mut self, key: &str) -> Response {
         let (response, _) = self.session.get(key, Condition::Always).await;
         if let Response::Found { value } = &response {
-            self.last_seen = Some((key.to_owned(), value.clone()));
-            let again = Condition::Is(value.clone());
-            return self.put(key, again).await;
+            self.last_read = Some((key.to_owned(), value.clone()));
+            let if_unchanged = Condition::Is(value.clone());
+            return self.put(key, if_unchanged).await;
         }
         response
     }
@@ -183,12 +184,12 @@ impl Client {
 
     /// Generates a body that is unique within the run.
     fn body(&mut self) -> Bytes {
-        self.bodies += 1;
+        self.body_count += 1;
         let length = match self.rng.u32(0..20) {
             0 => self.rng.usize(0..LONG_BODY_BYTES_MAX),
             _ => self.rng.usize(0..SHORT_BODY_BYTES_MAX),
         };
-        let mut body = format!("{} {} {}\n", self.mixed.seed, self.number, self.bodies).into_bytes();
+        let mut body = format!("{} {} {}\n", self.mixed.seed, self.number, self.body_count).into_bytes();
         body.resize(body.len() + length, self.rng.u8(..));
         body.into()
     }

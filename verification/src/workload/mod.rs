@@ -50,9 +50,9 @@ pub struct Outcome {
     /// A description of the run.
     pub summary: String,
     /// The kinds of the anomalies in the history.
-    pub found: Vec<Kind>,
+    pub anomalies: Vec<Kind>,
     /// The retries and errors of clients that retry requests on other nodes.
-    pub noticed: ClientImpact,
+    pub client_impact: ClientImpact,
     /// The target and the recorder, if later checks may extend the history.
     continuation: Option<(Target, Arc<Recorder>)>,
 }
@@ -60,8 +60,8 @@ pub struct Outcome {
 impl Outcome {
     /// Takes the recorded history and checks it.
     fn check(recorder: &Recorder, mut violations: Vec<String>, summary: String) -> Self {
-        let (history, complaints) = recorder.take();
-        violations.extend(complaints);
+        let (history, contradictions) = recorder.take();
+        violations.extend(contradictions);
         let verdict = history::check(&history);
         let report = Report {
             verdict: &verdict,
@@ -71,19 +71,19 @@ impl Outcome {
         if !verdict.is_good() {
             violations.push(report.clone());
         }
-        let last = report.lines().last().unwrap_or_default();
+        let last_line = report.lines().last().unwrap_or_default();
         Outcome {
-            summary: format!("{summary}; {last}"),
-            found: verdict.findings.iter().map(|finding| finding.kind).collect(),
+            summary: format!("{summary}; {last_line}"),
+            anomalies: verdict.findings.iter().map(|finding| finding.kind).collect(),
             history,
             violations,
-            noticed: recorder.take_noticed(),
+            client_impact: recorder.take_client_impact(),
             continuation: None,
         }
     }
 
     /// Keeps the target and the recorder, so that later checks can extend the history.
-    fn at(self, target: &Target, recorder: &Arc<Recorder>) -> Self {
+    fn with_continuation(self, target: &Target, recorder: &Arc<Recorder>) -> Self {
         Outcome {
             continuation: Some((target.clone(), recorder.clone())),
             ..self
@@ -91,9 +91,9 @@ impl Outcome {
     }
 
     /// Appends a remark to the summary.
-    pub(crate) fn add(&mut self, what: &str) {
+    pub(crate) fn add(&mut self, remark: &str) {
         self.summary.push_str("; ");
-        self.summary.push_str(what);
+        self.summary.push_str(remark);
     }
 
     /// Whether the run passed.
@@ -115,12 +115,12 @@ impl Display for Outcome {
 #[derive(Debug, thiserror::Error)]
 pub enum WorkloadError {
     /// A request that the workload depends on did not succeed in time.
-    #[error("the cluster did not {what} within {RETRY_TIMEOUT_MS} ms: {last}")]
+    #[error("the cluster did not {action} within {RETRY_TIMEOUT_MS} ms: {last_response}")]
     NotServing {
         /// The action that failed.
-        what: &'static str,
+        action: &'static str,
         /// The last response.
-        last: String,
+        last_response: String,
     },
 }
 
@@ -132,11 +132,11 @@ async fn prepare(target: &Target, recorder: &Arc<Recorder>) -> Result<(Session, 
         ..target.clone()
     };
     let (clock, mut session) = (Clock::start(), Session::new(INSPECTOR, &target, recorder));
-    while let Err(last) = session.create_bucket().await {
+    while let Err(last_response) = session.create_bucket().await {
         if clock.elapsed() > Duration::from_millis(RETRY_TIMEOUT_MS) {
             return Err(WorkloadError::NotServing {
-                what: "create a bucket",
-                last,
+                action: "create a bucket",
+                last_response,
             });
         }
         back_off().await;
@@ -156,8 +156,8 @@ async fn read_with_retries(
             history::Outcome::Found { .. } | history::Outcome::NotFound => return Ok(result),
             other if clock.elapsed() > Duration::from_millis(RETRY_TIMEOUT_MS) => {
                 return Err(WorkloadError::NotServing {
-                    what: "respond to a read",
-                    last: format!("{other:?}"),
+                    action: "respond to a read",
+                    last_response: format!("{other:?}"),
                 });
             }
             history::Outcome::Done

@@ -34,7 +34,7 @@ pub enum Fault {
     Skew,
     /// A node's disk fills up completely or almost, then space is freed. Requires permission to mount a tmpfs.
     FullDisk,
-    /// A node restarts with an older copy of its data, and must refuse to serve and report why. Its data is then
+    /// A node restarts with an older copy of its data, and must stop serving and report why. Its data is then
     /// restored.
     OldCopy,
     /// A node fails permanently, and the operator replaces it with a new one (with `--layouts-every-ms`).
@@ -49,7 +49,7 @@ pub enum Fault {
 
 impl Fault {
     /// All individual faults.
-    pub const EACH: [Fault; 12] = [
+    pub const INDIVIDUAL: [Fault; 12] = [
         Fault::Kill,
         Fault::Pause,
         Fault::Oversleep,
@@ -89,7 +89,7 @@ pub struct Capabilities {
 impl Capabilities {
     /// Why a fault cannot be injected in this run, or `None` if it can.
     pub fn unsupported_reason(&self, fault: Fault) -> Option<&'static str> {
-        let needs = match fault {
+        let requirement = match fault {
             Fault::Kill | Fault::Pause | Fault::All => return None,
             Fault::Cut | Fault::CutOneWay | Fault::Delay | Fault::Reset => (true, ""),
             Fault::Skew => (self.can_skew, "only trellis-seeded supports clock skew"),
@@ -101,21 +101,21 @@ impl Capabilities {
             Fault::Exchange => (self.has_other_binary, "there is no other version (--other-binary)"),
             Fault::Replace | Fault::Oversleep => (self.has_operator, "there is no operator (--layouts-every-ms)"),
         };
-        match (self.shape, needs) {
+        match (self.shape, requirement) {
             (Shape::Dev, _) => Some("all nodes are in one process (--shape servers)"),
             (Shape::Servers, (true, _)) => None,
-            (Shape::Servers, (false, why)) => Some(why),
+            (Shape::Servers, (false, reason)) => Some(reason),
         }
     }
 }
 
 /// Makes anti-entropy repair more frequent than by default, because a run waits for it at the end.
-const COMPARING: &str = "\n[limits]\nrepair_pause_ms = 10_000\n";
+const REPAIR_SETTINGS: &str = "\n[limits]\nrepair_pause_ms = 10_000\n";
 
 /// The links, disks and settings that a cluster needs for these faults.
 pub fn harness(faults: &[Fault]) -> Harness {
-    let of_links = [Fault::Cut, Fault::CutOneWay, Fault::Delay, Fault::Reset];
-    let links = match faults.iter().any(|fault| of_links.contains(fault)) {
+    let link_faults = [Fault::Cut, Fault::CutOneWay, Fault::Delay, Fault::Reset];
+    let links = match faults.iter().any(|fault| link_faults.contains(fault)) {
         true => Wiring::Proxied,
         false => Wiring::Direct,
     };
@@ -126,7 +126,7 @@ pub fn harness(faults: &[Fault]) -> Harness {
     Harness {
         links,
         disks,
-        settings: COMPARING.to_owned(),
+        settings: REPAIR_SETTINGS.to_owned(),
         ..Harness::default()
     }
 }
@@ -157,7 +157,7 @@ impl Schedule {
 #[derive(Debug, Default)]
 pub struct FaultLog {
     /// How often each fault was injected.
-    pub(super) times: BTreeMap<Fault, u32>,
+    pub(super) counts: BTreeMap<Fault, u32>,
     /// How often each effect was observed.
     pub(super) effects: BTreeMap<&'static str, u64>,
     /// Descriptions of incorrect reactions to the faults.
@@ -169,7 +169,7 @@ pub struct FaultLog {
 impl FaultLog {
     /// The total number of faults.
     fn count(&self) -> u32 {
-        self.times.values().sum()
+        self.counts.values().sum()
     }
 
     pub(super) fn count_effect(&mut self, effect: &'static str, count: u64) {
@@ -180,9 +180,9 @@ impl FaultLog {
 impl Display for FaultLog {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "{} faults", self.count())?;
-        for (number, (fault, times)) in self.times.iter().enumerate() {
-            let before = if number == 0 { ": " } else { ", " };
-            write!(f, "{before}{} {times}", fault.name())?;
+        for (number, (fault, count)) in self.counts.iter().enumerate() {
+            let separator = if number == 0 { ": " } else { ", " };
+            write!(f, "{separator}{} {count}", fault.name())?;
         }
         for (effect, count) in self.effects.iter().filter(|(_, count)| **count > 0) {
             write!(f, "; {count} {effect}")?;
@@ -192,31 +192,31 @@ impl Display for FaultLog {
 }
 
 /// Runs a workload while faults are injected. Afterwards every process serves again.
-pub async fn during<T>(
+pub async fn run_with_faults<T>(
     cluster: &mut Cluster,
     schedule: &Schedule,
     workload: impl Future<Output = T>,
 ) -> Result<(T, FaultLog), ClusterError> {
-    let (over, is_over) = oneshot::channel();
-    let watched = async {
+    let (done_sender, done_receiver) = oneshot::channel();
+    let signalling_workload = async {
         let result = workload.await;
         // Stop the injection. Sending fails only if the injection has already ended.
-        let _ = over.send(());
+        let _ = done_sender.send(());
         Ok(result)
     };
-    tokio::try_join!(watched, inject_faults(cluster, schedule, is_over))
+    tokio::try_join!(signalling_workload, inject_faults(cluster, schedule, done_receiver))
 }
 
-/// Injects faults until `is_over` is signalled, and returns a report of them.
+/// Injects faults until `done_receiver` is signalled, and returns a report of them.
 async fn inject_faults(
     cluster: &mut Cluster,
     schedule: &Schedule,
-    mut is_over: Receiver<()>,
+    mut done_receiver: Receiver<()>,
 ) -> Result<FaultLog, ClusterError> {
     let (mut rng, mut injected) = (Rng::with_seed(schedule.seed), FaultLog::default());
     while !schedule.faults.is_empty() {
         let pause = schedule.every.mul_f64(0.5 + rng.f64());
-        if tokio::time::timeout(pause, &mut is_over).await.is_ok() {
+        if tokio::time::timeout(pause, &mut done_receiver).await.is_ok() {
             break;
         }
         let member = match schedule.is_planned() {
@@ -225,7 +225,7 @@ async fn inject_faults(
         };
         let fault = schedule.faults[rng.usize(0..schedule.faults.len())];
         let outage = schedule.outage_max.mul_f64(rng.f64());
-        *injected.times.entry(fault).or_default() += 1;
+        *injected.counts.entry(fault).or_default() += 1;
         let operator = schedule.operator.as_ref();
         let mut injection = Injection {
             cluster,
@@ -236,19 +236,19 @@ async fn inject_faults(
             injected: &mut injected,
         };
         if let Err(source) = injection.run(fault).await {
-            return Err(ClusterError::Harmed {
-                harm: fault.name(),
+            return Err(ClusterError::DuringFaults {
+                last_fault: fault.name(),
                 node: member + 1,
-                done: injected.to_string(),
+                all_faults: injected.to_string(),
                 source: Box::new(source),
             });
         }
-        if !matches!(is_over.try_recv(), Err(TryRecvError::Empty)) {
+        if !matches!(done_receiver.try_recv(), Err(TryRecvError::Empty)) {
             break;
         }
     }
-    let passed = cluster.proxy_stats();
-    injected.count_effect("chunks held between nodes", passed.held);
-    injected.count_effect("connections reset", passed.reset);
+    let stats = cluster.proxy_stats();
+    injected.count_effect("chunks delayed between nodes", stats.delayed);
+    injected.count_effect("connections reset", stats.reset);
     Ok(injected)
 }

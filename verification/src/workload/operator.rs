@@ -1,4 +1,8 @@
 //! A simulated operator that changes the layout with `trellis` commands, through random nodes, while clients run.
+//!
+//! The *layout* assigns partitions to the nodes that have a *role*. Changes are first *staged* at one node and then
+//! applied, which makes the nodes *elect* a new layout. A *transition* lasts until the data has moved
+//! (docs/design/layouts.md). In this module, nodes are numbered from one, and `via` is the node that runs a command.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -16,13 +20,13 @@ use crate::clock::Clock;
 use crate::cluster::Replaced;
 
 /// The time allowed for a transition once the clients and the faults have ended.
-pub(super) const SETTLED_WITHIN: Duration = Duration::from_secs(90);
+pub(super) const TRANSITION_TIMEOUT: Duration = Duration::from_secs(90);
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A command that takes longer is abandoned.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time allowed for a new node to take over from a failed one.
-const REPLACED_WITHIN: Duration = Duration::from_secs(60);
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The minimum number of nodes in a layout.
 const NODES_MIN: usize = 3;
 const CAPACITY: &str = "1TB";
@@ -44,7 +48,7 @@ pub struct Operator {
     /// Determines the operator's choices.
     pub seed: u64,
     /// The number of layouts elected so far.
-    pub count: Arc<AtomicU32>,
+    pub applied_count: Arc<AtomicU32>,
 }
 
 /// The results of the operator's layout changes.
@@ -63,18 +67,18 @@ struct Node {
 }
 
 impl Operator {
-    /// Changes the layout repeatedly until `is_over` is signalled.
-    pub async fn work(&self, mut is_over: Receiver<()>) -> Changes {
+    /// Changes the layout repeatedly until `done_receiver` is signalled.
+    pub async fn change_repeatedly(&self, mut done_receiver: Receiver<()>) -> Changes {
         let (mut rng, mut changes) = (Rng::with_seed(self.seed), Changes::default());
-        while tokio::time::timeout(self.every.mul_f64(0.5 + rng.f64()), &mut is_over)
+        while tokio::time::timeout(self.every.mul_f64(0.5 + rng.f64()), &mut done_receiver)
             .await
             .is_err()
         {
-            let at = rng.u16(1..=self.nodes);
-            match self.change(&mut rng, at).await {
+            let via = rng.u16(1..=self.nodes);
+            match self.change(&mut rng, via).await {
                 Some(()) => {
                     changes.applied += 1;
-                    self.count.fetch_add(1, Ordering::Relaxed);
+                    self.applied_count.fetch_add(1, Ordering::Relaxed);
                 }
                 None => changes.deferred += 1,
             }
@@ -83,7 +87,7 @@ impl Operator {
     }
 
     /// Distributes the nodes, which start in separate zones, over [`ZONES`] zones. Returns `None` if a command fails.
-    pub(super) async fn share_zones(&self) -> Option<()> {
+    pub(super) async fn distribute_over_zones(&self) -> Option<()> {
         for (node, zone) in (1..=self.nodes).zip((1..=ZONES).cycle()) {
             let id = self.status(node).await?["id"].as_str()?.to_owned();
             self.assign(1, &id, &format!("zone-{zone}")).await?;
@@ -92,7 +96,7 @@ impl Operator {
     }
 
     /// An operator for explicit commands only, without random changes.
-    pub(crate) fn of(binary: &Path, directory: &Path, nodes: u16) -> Self {
+    pub(crate) fn manual(binary: &Path, directory: &Path, nodes: u16) -> Self {
         Operator {
             binary: binary.to_owned(),
             directory: directory.to_owned(),
@@ -100,14 +104,14 @@ impl Operator {
             every: Duration::ZERO,
             factors: Vec::new(),
             seed: 0,
-            count: Arc::default(),
+            applied_count: Arc::default(),
         }
     }
 
     /// Removes the roles of node `first` and all later nodes.
     pub(crate) async fn remove_roles_from(&self, first: u16) -> Option<()> {
-        for at in first..=self.nodes {
-            let id = self.status(at).await?["id"].as_str()?.to_owned();
+        for node in first..=self.nodes {
+            let id = self.status(node).await?["id"].as_str()?.to_owned();
             self.run(1, &["layout", "remove", &id]).await?;
         }
         self.run(1, &["layout", "apply"]).await.map(|_| ())
@@ -120,39 +124,39 @@ impl Operator {
         self.run(1, &["layout", "apply"]).await.map(|_| ())
     }
 
-    async fn assign(&self, at: u16, id: &str, zone: &str) -> Option<()> {
+    async fn assign(&self, via: u16, id: &str, zone: &str) -> Option<()> {
         let assign = ["layout", "assign", id, "--zone", zone, "--capacity", CAPACITY];
-        self.run(at, &assign).await.map(|_| ())
+        self.run(via, &assign).await.map(|_| ())
     }
 
-    /// Applies a layout in which exactly the `holders` have roles, and each stores everything.
-    pub(super) async fn place(&self, at: u16, holders: &[u16]) -> Option<()> {
-        self.stage(at, holders).await?;
-        self.run(at, &["layout", "apply"]).await.map(|_| ())
+    /// Applies a layout in which exactly the `storage_nodes` have roles, and each stores everything.
+    pub(super) async fn apply_layout(&self, via: u16, storage_nodes: &[u16]) -> Option<()> {
+        self.stage(via, storage_nodes).await?;
+        self.run(via, &["layout", "apply"]).await.map(|_| ())
     }
 
-    /// Like [`Self::place`], but forces the layout and declares the `lost` nodes lost.
-    pub(super) async fn force(&self, at: u16, holders: &[u16], lost: &[u16]) -> Option<()> {
-        self.stage(at, holders).await?;
+    /// Like [`Self::apply_layout`], but forces the layout and declares the `lost` nodes lost.
+    pub(super) async fn force(&self, via: u16, storage_nodes: &[u16], lost: &[u16]) -> Option<()> {
+        self.stage(via, storage_nodes).await?;
         let mut force = vec!["layout".to_owned(), "force".to_owned()];
         force.extend(["--epoch", "1", "--although-heard", "--json"].map(str::to_owned));
         for node in lost {
             force.extend(["--lost".to_owned(), self.id(*node)?]);
         }
-        let shown: Value = serde_json::from_str(&self.run(at, &texts(&force)).await?).ok()?;
-        let version = shown["preview"]["version"].as_u64()?;
+        let output: Value = serde_json::from_str(&self.run(via, &as_strs(&force)).await?).ok()?;
+        let version = output["preview"]["version"].as_u64()?;
         force.extend([
             "--yes-lose-data".to_owned(),
             "--version".to_owned(),
             version.to_string(),
         ]);
-        self.run(at, &texts(&force)).await.map(|_| ())
+        self.run(via, &as_strs(&force)).await.map(|_| ())
     }
 
     /// Proposes a layout that only sets a tag on the first node. Returns the version under which it was elected.
-    pub(super) async fn propose_tag(&self, at: u16, tag: &str) -> Option<u64> {
-        self.run(at, &["layout", "assign", &self.id(1)?, "--tag", tag]).await?;
-        let applied: Value = serde_json::from_str(&self.run(at, &["layout", "apply", "--json"]).await?).ok()?;
+    pub(super) async fn propose_tag(&self, via: u16, tag: &str) -> Option<u64> {
+        self.run(via, &["layout", "assign", &self.id(1)?, "--tag", tag]).await?;
+        let applied: Value = serde_json::from_str(&self.run(via, &["layout", "apply", "--json"]).await?).ok()?;
         applied["version"].as_u64()
     }
 
@@ -162,25 +166,25 @@ impl Operator {
         Some(name.to_string())
     }
 
-    /// Stages the changes for [`Self::place`] at a node.
-    async fn stage(&self, at: u16, holders: &[u16]) -> Option<()> {
-        self.run(at, &["layout", "revert"]).await?;
-        let nodes = self.nodes_of(&self.show(at).await?);
+    /// Stages the changes for [`Self::apply_layout`] at a node.
+    async fn stage(&self, via: u16, storage_nodes: &[u16]) -> Option<()> {
+        self.run(via, &["layout", "revert"]).await?;
+        let nodes = self.nodes_of(&self.show(via).await?);
         for node in 1..=self.nodes {
             let id = self.id(node)?;
-            let has_role = nodes.iter().any(|known| known.has_role && known.id == id);
+            let has_role = nodes.iter().any(|listed| listed.has_role && listed.id == id);
             let zone = format!("zone-{node}");
-            match (has_role, holders.contains(&node)) {
-                (false, true) => self.assign(at, &id, &zone).await?,
-                (true, false) => self.run(at, &["layout", "remove", &id]).await.map(|_| ())?,
+            match (has_role, storage_nodes.contains(&node)) {
+                (false, true) => self.assign(via, &id, &zone).await?,
+                (true, false) => self.run(via, &["layout", "remove", &id]).await.map(|_| ())?,
                 (true, true) | (false, false) => {}
             }
         }
-        self.replicate(at, holders.len(), "1").await
+        self.stage_replication(via, storage_nodes.len(), "1").await
     }
 
     /// Stages a replication factor and a zone redundancy.
-    async fn replicate(&self, at: u16, factor: usize, zones: &str) -> Option<()> {
+    async fn stage_replication(&self, via: u16, factor: usize, zones: &str) -> Option<()> {
         let factor = factor.to_string();
         let config = [
             "layout",
@@ -190,76 +194,76 @@ impl Operator {
             "--replication-factor",
             &factor,
         ];
-        self.run(at, &config).await.map(|_| ())
+        self.run(via, &config).await.map(|_| ())
     }
 
     /// The number of layouts elected so far.
     pub(super) fn applied(&self) -> u32 {
-        self.count.load(Ordering::Relaxed)
+        self.applied_count.load(Ordering::Relaxed)
     }
 
     /// Stages a few random changes at a node and applies them. Returns `None` if a command fails.
-    async fn change(&self, rng: &mut Rng, at: u16) -> Option<()> {
-        self.run(at, &["layout", "revert"]).await?;
-        let mut nodes = self.nodes_of(&self.show(at).await?);
+    async fn change(&self, rng: &mut Rng, via: u16) -> Option<()> {
+        self.run(via, &["layout", "revert"]).await?;
+        let mut nodes = self.nodes_of(&self.show(via).await?);
         // An unreachable node gets no new role, because two such nodes could be the majority of a partition.
-        let connected = connected(&self.status(at).await?);
+        let connected = connected(&self.status(via).await?);
         nodes.retain(|node| node.has_role || connected.contains(&node.id));
-        let (mut holders, mut idle): (Vec<Node>, Vec<Node>) = nodes.into_iter().partition(|node| node.has_role);
-        rng.shuffle(&mut holders);
+        let (mut storage_nodes, mut idle): (Vec<Node>, Vec<Node>) = nodes.into_iter().partition(|node| node.has_role);
+        rng.shuffle(&mut storage_nodes);
         rng.shuffle(&mut idle);
-        let coming = rng.usize(0..=idle.len());
-        for node in &idle[..coming] {
+        let joining = rng.usize(0..=idle.len());
+        for node in &idle[..joining] {
             let zone = format!("zone-{}", rng.u8(1..=ZONES));
-            self.assign(at, &node.id, &zone).await?;
+            self.assign(via, &node.id, &zone).await?;
         }
         // Keep at least the minimum number of nodes.
-        let spare = (holders.len() + coming).saturating_sub(NODES_MIN);
-        let going = rng.usize(0..=spare.min(holders.len()));
-        for node in &holders[..going] {
-            self.run(at, &["layout", "remove", &node.id]).await?;
+        let removable = (storage_nodes.len() + joining).saturating_sub(NODES_MIN);
+        let leaving = rng.usize(0..=removable.min(storage_nodes.len()));
+        for node in &storage_nodes[..leaving] {
+            self.run(via, &["layout", "remove", &node.id]).await?;
         }
         if rng.u8(0..3) == 0 {
             let factor = self.factors[rng.usize(0..self.factors.len())];
             let zones = if rng.bool() { "maximum" } else { "1" };
-            self.replicate(at, usize::from(factor), zones).await?;
+            self.stage_replication(via, usize::from(factor), zones).await?;
         }
-        self.run(at, &["layout", "apply"]).await.map(|_| ())
+        self.run(via, &["layout", "apply"]).await.map(|_| ())
     }
 
     /// Waits until every node reports that all transitions have finished. Returns a description of the problem on
     /// timeout.
-    pub(crate) async fn wait_until_settled(&self, within: Duration) -> Option<String> {
+    pub(crate) async fn wait_until_settled(&self, timeout: Duration) -> Option<String> {
         let clock = Clock::start();
         loop {
-            let moving = self.moving().await?;
-            if clock.elapsed() > within {
-                return Some(format!("a transition does not finish: {moving}"));
+            let unfinished = self.unfinished_transitions().await?;
+            if clock.elapsed() > timeout {
+                return Some(format!("a transition does not finish: {unfinished}"));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Describes the unfinished transitions that the nodes report, if there are any.
-    pub(super) async fn moving(&self) -> Option<String> {
-        let mut moving = Vec::new();
-        for at in 1..=self.nodes {
-            let shown = self.show(at).await.unwrap_or_default();
-            if shown["state"] != "settled" || shown["shares_synced"] != shown["shares"] {
-                moving.push(format!("node {at}: {}", summary(&shown)));
+    pub(super) async fn unfinished_transitions(&self) -> Option<String> {
+        let mut unfinished = Vec::new();
+        for node in 1..=self.nodes {
+            let layout = self.show(node).await.unwrap_or_default();
+            if layout["state"] != "settled" || layout["shares_synced"] != layout["shares"] {
+                unfinished.push(format!("node {node}: {}", summary(&layout)));
             }
         }
-        (!moving.is_empty()).then(|| moving.join("; "))
+        (!unfinished.is_empty()).then(|| unfinished.join("; "))
     }
 
     /// Replaces a failed node in the layout, and returns whether that succeeded. It retries, because another layout may
     /// be elected first, or a transition may have to finish.
     pub(super) async fn replace(&self, replaced: &Replaced, member: usize, rng: &mut Rng) -> bool {
         let clock = Clock::start();
-        while clock.elapsed() < REPLACED_WITHIN {
+        while clock.elapsed() < REPLACEMENT_TIMEOUT {
             let other = (member + rng.usize(1..usize::from(self.nodes))) % usize::from(self.nodes);
-            let at = u16::try_from(other + 1).unwrap_or(1);
-            if self.try_replace(at, replaced, rng).await.is_some() {
+            let via = u16::try_from(other + 1).unwrap_or(1);
+            if self.try_replace(via, replaced, rng).await.is_some() {
                 return true;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -270,50 +274,50 @@ impl Operator {
     /// Gives one of the other nodes the address of a new node, because all peers in the new node's configuration may
     /// have been replaced.
     pub(super) async fn introduce(&self, Replaced { new_id, address, .. }: &Replaced, member: usize) {
-        let others = (1..=self.nodes).filter(|at| usize::from(*at) != member + 1);
-        for at in others {
+        let others = (1..=self.nodes).filter(|node| usize::from(*node) != member + 1);
+        for node in others {
             let peer = format!("{new_id}@{address}");
-            if self.run(at, &["node", "connect", &peer]).await.is_some() {
+            if self.run(node, &["node", "connect", &peer]).await.is_some() {
                 return;
             }
         }
     }
 
-    async fn try_replace(&self, at: u16, Replaced { old_id, new_id, .. }: &Replaced, rng: &mut Rng) -> Option<()> {
-        self.run(at, &["layout", "revert"]).await?;
+    async fn try_replace(&self, via: u16, Replaced { old_id, new_id, .. }: &Replaced, rng: &mut Rng) -> Option<()> {
+        self.run(via, &["layout", "revert"]).await?;
         let zone = format!("zone-{}", rng.u8(1..=ZONES));
-        self.assign(at, new_id, &zone).await?;
-        let nodes = self.nodes_of(&self.show(at).await?);
+        self.assign(via, new_id, &zone).await?;
+        let nodes = self.nodes_of(&self.show(via).await?);
         if nodes.iter().any(|node| node.has_role && node.id == *old_id) {
-            self.run(at, &["layout", "remove", old_id]).await?;
+            self.run(via, &["layout", "remove", old_id]).await?;
         }
-        self.run(at, &["layout", "apply"]).await.map(|_| ())
+        self.run(via, &["layout", "apply"]).await.map(|_| ())
     }
 
     /// The output of `trellis status --json` at a node.
-    pub(super) async fn status(&self, at: u16) -> Option<Value> {
-        serde_json::from_str(&self.run(at, &["status", "--json"]).await?).ok()
+    pub(super) async fn status(&self, via: u16) -> Option<Value> {
+        serde_json::from_str(&self.run(via, &["status", "--json"]).await?).ok()
     }
 
-    async fn show(&self, at: u16) -> Option<Value> {
-        let shown = self.run(at, &["layout", "show", "--json"]).await?;
-        serde_json::from_str(&shown).ok()
+    async fn show(&self, via: u16) -> Option<Value> {
+        let output = self.run(via, &["layout", "show", "--json"]).await?;
+        serde_json::from_str(&output).ok()
     }
 
-    fn nodes_of(&self, shown: &Value) -> Vec<Node> {
+    fn nodes_of(&self, layout: &Value) -> Vec<Node> {
         let ids = |list: &Value| -> Vec<String> {
             let list = list.as_array().into_iter().flatten();
             list.filter_map(|node| node["id"].as_str().map(str::to_owned)).collect()
         };
-        let roles = ids(&shown["roles"]);
-        let known = ids(&shown["nodes"]).into_iter().filter(|id| !roles.contains(id));
-        let idle: Vec<Node> = known.map(|id| Node { id, has_role: false }).collect();
-        let holders = roles.into_iter().map(|id| Node { id, has_role: true });
-        holders.chain(idle).collect()
+        let roles = ids(&layout["roles"]);
+        let without_role = ids(&layout["nodes"]).into_iter().filter(|id| !roles.contains(id));
+        let idle: Vec<Node> = without_role.map(|id| Node { id, has_role: false }).collect();
+        let storage_nodes = roles.into_iter().map(|id| Node { id, has_role: true });
+        storage_nodes.chain(idle).collect()
     }
 
-    pub(super) async fn run(&self, at: u16, arguments: &[&str]) -> Option<String> {
-        self.run_with_config(&self.directory.join(format!("node-{at}.toml")), arguments)
+    pub(super) async fn run(&self, via: u16, arguments: &[&str]) -> Option<String> {
+        self.run_with_config(&self.directory.join(format!("node-{via}.toml")), arguments)
             .await
     }
 
@@ -333,7 +337,7 @@ impl Operator {
     }
 }
 
-fn texts(arguments: &[String]) -> Vec<&str> {
+fn as_strs(arguments: &[String]) -> Vec<&str> {
     arguments.iter().map(String::as_str).collect()
 }
 
@@ -346,11 +350,11 @@ fn connected(status: &Value) -> Vec<String> {
         .collect()
 }
 
-fn summary(shown: &Value) -> String {
-    match shown["version"].as_u64() {
+fn summary(layout: &Value) -> String {
+    match layout["version"].as_u64() {
         Some(version) => format!(
             "layout {version}, {} of {} synced",
-            shown["shares_synced"], shown["shares"]
+            layout["shares_synced"], layout["shares"]
         ),
         None => "no response".to_owned(),
     }

@@ -27,9 +27,9 @@ pub async fn run(target: &Target, race: Race) -> Result<Outcome, WorkloadError> 
     let responses = run_clients(&target, race, &recorder).await;
     let mut violations = Vec::new();
     for key in 0..race.keys {
-        let (responses, name) = (&responses[key as usize], name(key));
-        let (found, _) = read_with_retries(&mut inspector, &name).await?;
-        violations.extend(check(responses, &found).map(|violation| format!("{name}: {violation}")));
+        let (responses, name) = (&responses[key as usize], key_name(key));
+        let (final_read, _) = read_with_retries(&mut inspector, &name).await?;
+        violations.extend(check(responses, &final_read).map(|violation| format!("{name}: {violation}")));
     }
     let summary = format!("race: {} keys, {} creators each", race.keys, race.clients);
     Ok(Outcome::check(&recorder, violations, summary))
@@ -45,7 +45,7 @@ async fn run_clients(target: &Target, race: Race, recorder: &Arc<Recorder>) -> V
             let mut responses = Vec::new();
             for key in 0..race.keys {
                 start.wait().await;
-                responses.push(session.put(&name(key), body(client, key), Condition::Absent).await);
+                responses.push(session.put(&key_name(key), body(client, key), Condition::Absent).await);
             }
             (client, responses)
         });
@@ -59,7 +59,7 @@ async fn run_clients(target: &Target, race: Race, recorder: &Arc<Recorder>) -> V
     by_key
 }
 
-fn name(key: u32) -> String {
+fn key_name(key: u32) -> String {
     format!("race-{key:05}")
 }
 
@@ -69,20 +69,20 @@ fn body(client: u32, key: u32) -> Bytes {
 
 /// Checks that at most one client won. All may lose only if some outcome is unknown, and the object must exist if any
 /// client won or failed its precondition.
-fn check(responses: &[(u32, Response)], found: &Response) -> Option<String> {
-    let those = |wanted: fn(&Response) -> bool| -> Vec<u32> {
+fn check(responses: &[(u32, Response)], final_read: &Response) -> Option<String> {
+    let clients_where = |predicate: fn(&Response) -> bool| -> Vec<u32> {
         responses
             .iter()
-            .filter(|(_, response)| wanted(response))
+            .filter(|(_, response)| predicate(response))
             .map(|(client, _)| *client)
             .collect()
     };
-    let winners = those(|response| *response == Response::Done);
-    let unknown = those(|response| matches!(response, Response::Unknown { .. }));
-    let refused = those(|response| *response == Response::Refused);
+    let winners = clients_where(|response| *response == Response::Done);
+    let unknown = clients_where(|response| matches!(response, Response::Unknown { .. }));
+    let refused = clients_where(|response| *response == Response::Refused);
     match winners.len() {
         0 if unknown.is_empty() && !refused.is_empty() => Some("all preconditions failed".to_owned()),
-        0 | 1 if *found == Response::NotFound && !(winners.is_empty() && refused.is_empty()) => {
+        0 | 1 if *final_read == Response::NotFound && !(winners.is_empty() && refused.is_empty()) => {
             Some("the object is missing".to_owned())
         }
         0 | 1 => None,
@@ -96,24 +96,24 @@ mod tests {
 
     #[test]
     fn race_needs_one_winner_or_an_unknown_outcome() {
-        let (done, refused, lost) = (
+        let (done, refused, unknown) = (
             Response::Done,
             Response::Refused,
-            Response::Unknown { why: String::new() },
+            Response::Unknown { reason: String::new() },
         );
         let stored = Response::Found { value: "x".to_owned() };
-        let check = |responses: &[&Response], found: &Response| {
+        let check = |responses: &[&Response], final_read: &Response| {
             let responses: Vec<(u32, Response)> = (1..)
                 .zip(responses.iter().map(|response| (*response).clone()))
                 .collect();
-            check(&responses, found).is_none()
+            check(&responses, final_read).is_none()
         };
-        assert!(check(&[&done, &refused, &lost], &stored));
-        assert!(check(&[&refused, &lost], &stored));
-        assert!(check(&[&lost, &lost], &Response::NotFound));
+        assert!(check(&[&done, &refused, &unknown], &stored));
+        assert!(check(&[&refused, &unknown], &stored));
+        assert!(check(&[&unknown, &unknown], &Response::NotFound));
         assert!(!check(&[&done, &done], &stored));
         assert!(!check(&[&refused, &refused], &stored));
         assert!(!check(&[&done, &refused], &Response::NotFound));
-        assert!(!check(&[&refused, &lost], &Response::NotFound));
+        assert!(!check(&[&refused, &unknown], &Response::NotFound));
     }
 }

@@ -21,12 +21,12 @@ use crate::cluster::{Launch, Shape};
 /// The environment variable that selects the bug in a test build.
 pub const BUG_VARIABLE: &str = "TRELLIS_SEEDED_BUG";
 /// How long the clients of one run are active.
-const RUN: Duration = Duration::from_secs(10);
+const RUN_TIME: Duration = Duration::from_secs(10);
 /// The duration of runs with layout changes, long cuts or clock skew.
-const LONG_RUN: Duration = Duration::from_secs(20);
+const LONG_RUN_TIME: Duration = Duration::from_secs(20);
 /// The average pause between two layouts, in ordinary runs and in runs with rapid changes.
-const OFTEN: Duration = Duration::from_secs(2);
-const SOON: Duration = Duration::from_millis(500);
+const LAYOUT_INTERVAL: Duration = Duration::from_secs(2);
+const RAPID_LAYOUT_INTERVAL: Duration = Duration::from_millis(500);
 /// The most characters of a violation that the table shows.
 const DESCRIPTION_CHARS_MAX: usize = 90;
 
@@ -63,7 +63,7 @@ pub struct Bug {
     /// The guard that the bug removes.
     pub guard: &'static str,
     run_kinds: &'static [RunKind],
-    by: Detector,
+    detector: Detector,
 }
 
 /// The tool that is known to detect a bug.
@@ -87,20 +87,20 @@ const fn bug(name: &'static str, run_kinds: &'static [RunKind], guard: &'static 
         name,
         guard,
         run_kinds,
-        by: Detector::Processes,
+        detector: Detector::Processes,
     }
 }
 
 const fn scenario_bug(name: &'static str, guard: &'static str) -> Bug {
     Bug {
-        by: Detector::Scenario,
+        detector: Detector::Scenario,
         ..bug(name, &[], guard)
     }
 }
 
 const fn rare_bug(name: &'static str, run_kinds: &'static [RunKind], guard: &'static str) -> Bug {
     Bug {
-        by: Detector::Others,
+        detector: Detector::Others,
         ..bug(name, run_kinds, guard)
     }
 }
@@ -231,8 +231,8 @@ pub const BUGS: [Bug; 33] = [
 pub struct BugResult {
     bug: Bug,
     /// The kind of run that first reported a violation, and that violation.
-    caught: Option<(String, String)>,
-    took: Duration,
+    detection: Option<(String, String)>,
+    elapsed: Duration,
     runs: u32,
 }
 
@@ -253,10 +253,10 @@ pub const TABLE_HEADER: &str = "| guard left out | name | reported by | seconds 
 impl BugSearch {
     /// Searches for one bug.
     pub async fn run_for(&self, bug: Bug) -> std::io::Result<BugResult> {
-        let (clock, mut runs, mut caught) = (Clock::start(), 0, None);
-        while caught.is_none() && (runs == 0 || clock.elapsed() < self.limit) {
+        let (clock, mut runs, mut detection) = (Clock::start(), 0, None);
+        while detection.is_none() && (runs == 0 || clock.elapsed() < self.limit) {
             let environment = vec![(BUG_VARIABLE.to_owned(), bug.name.to_owned())];
-            let (kind, found) = match bug.by {
+            let (kind, violation) = match bug.detector {
                 Detector::Scenario => ("scenario".to_owned(), self.replay(bug.name, environment).await?),
                 Detector::Processes | Detector::Others => {
                     let run_kind = bug.run_kinds[runs as usize % bug.run_kinds.len()];
@@ -264,27 +264,27 @@ impl BugSearch {
                     (kind, self.run(run_kind, environment, runs).await?)
                 }
             };
-            caught = found.map(|what| (kind, what));
+            detection = violation.map(|description| (kind, description));
             runs += 1;
         }
         Ok(BugResult {
             bug,
-            caught,
-            took: clock.elapsed(),
+            detection,
+            elapsed: clock.elapsed(),
             runs,
         })
     }
 
     /// Runs every kind of run once without a seeded bug, and returns the violations, which no seeded bug can explain.
-    pub async fn control(&self) -> std::io::Result<Vec<(RunKind, String)>> {
-        let mut reported = Vec::new();
+    pub async fn run_without_bugs(&self) -> std::io::Result<Vec<(RunKind, String)>> {
+        let mut violations = Vec::new();
         for run_kind in [
             Race, Chain, Mixed, Cuts, Clocks, Buckets, Crashes, Layouts, Sleepers, Copies,
         ] {
-            let found = self.run(run_kind, Vec::new(), 0).await?;
-            reported.extend(found.map(|what| (run_kind, what)));
+            let violation = self.run(run_kind, Vec::new(), 0).await?;
+            violations.extend(violation.map(|description| (run_kind, description)));
         }
-        Ok(reported)
+        Ok(violations)
     }
 
     async fn run(
@@ -300,7 +300,7 @@ impl BugSearch {
             self.seed.wrapping_add(run.into()),
         );
         experiment.launch.harness.environment = environment;
-        Ok(reported(experiment.run().await))
+        Ok(first_violation(experiment.run().await))
     }
 
     /// Replays the counterexample with this name on real processes.
@@ -313,27 +313,31 @@ impl BugSearch {
             directory: directory.path().to_owned(),
             environment,
         };
-        Ok(reported(replay.run(&plan).await))
+        Ok(first_violation(replay.run(&plan).await))
     }
 
     fn experiment(&self, run_kind: RunKind, directory: PathBuf, seed: u64) -> Experiment {
         let faults = run_kind.faults();
-        let moves = matches!(run_kind, Layouts | Sleepers);
-        let nodes = if moves { 5 } else { 3 };
+        let changes_layouts = matches!(run_kind, Layouts | Sleepers);
+        let nodes = if changes_layouts { 5 } else { 3 };
         let operator = Operator {
             binary: self.binary.clone(),
             directory: directory.clone(),
             nodes,
-            every: if run_kind == Sleepers { SOON } else { OFTEN },
+            every: if run_kind == Sleepers {
+                RAPID_LAYOUT_INTERVAL
+            } else {
+                LAYOUT_INTERVAL
+            },
             factors: vec![3],
             seed,
-            count: Arc::default(),
+            applied_count: Arc::default(),
         };
         Experiment {
             work: run_kind.work(seed),
             launch: Launch {
                 binary: self.binary.clone(),
-                folder: directory,
+                directory,
                 nodes,
                 shape: if run_kind == Crashes {
                     Shape::Dev
@@ -348,7 +352,7 @@ impl BugSearch {
                 every: Duration::from_millis(700),
                 outage_max: run_kind.outage_max(),
                 seed,
-                operator: moves.then_some(operator),
+                operator: changes_layouts.then_some(operator),
             },
         }
     }
@@ -397,25 +401,25 @@ impl RunKind {
             Race => WorkloadSpec::Race(race::Race { clients: 32, keys: 100 }),
             Chain => WorkloadSpec::Chain(chain::Chain {
                 clients: 16,
-                duration: RUN,
+                duration: RUN_TIME,
             }),
             Buckets => WorkloadSpec::Buckets(buckets::Buckets {
                 clients: 8,
-                duration: RUN,
+                duration: RUN_TIME,
                 seed,
             }),
-            Mixed | Crashes | Copies => mixed(6, RUN),
-            Clocks => mixed(1, LONG_RUN),
-            Cuts | Layouts | Sleepers => mixed(6, LONG_RUN),
+            Mixed | Crashes | Copies => mixed(6, RUN_TIME),
+            Clocks => mixed(1, LONG_RUN_TIME),
+            Cuts | Layouts | Sleepers => mixed(6, LONG_RUN_TIME),
         }
     }
 }
 
 /// A short description of the first violation or error of a run, if any.
-fn reported(result: Result<Outcome, ExperimentError>) -> Option<String> {
+fn first_violation(result: Result<Outcome, ExperimentError>) -> Option<String> {
     match result {
-        Ok(outcome) => match outcome.found.first() {
-            Some(kind) => Some(kind.sentence().to_owned()),
+        Ok(outcome) => match outcome.anomalies.first() {
+            Some(kind) => Some(kind.description().to_owned()),
             None => outcome
                 .violations
                 .iter()
@@ -437,33 +441,33 @@ fn abbreviate(text: &str) -> String {
 impl Bug {
     /// Whether runs on real processes are known to detect the bug.
     pub fn is_expected(&self) -> bool {
-        self.by != Detector::Others
+        self.detector != Detector::Others
     }
 }
 
 impl BugResult {
     /// Whether the bug was detected.
-    pub fn is_caught(&self) -> bool {
-        self.caught.is_some()
+    pub fn is_detected(&self) -> bool {
+        self.detection.is_some()
     }
 
     /// Whether the bug was not detected, although runs on real processes are known to detect it.
     pub fn is_missed(&self) -> bool {
-        self.bug.is_expected() && !self.is_caught()
+        self.bug.is_expected() && !self.is_detected()
     }
 }
 
 impl Display for BugResult {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Bug { name, guard, .. } = self.bug;
-        let by = match &self.caught {
-            Some((kind, what)) => format!("{kind}: {what}"),
+        let reported_by = match &self.detection {
+            Some((kind, description)) => format!("{kind}: {description}"),
             None => "**not detected**".to_owned(),
         };
         write!(
             f,
-            "| {guard} | `{name}` | {by} | {} | {} |",
-            self.took.as_secs(),
+            "| {guard} | `{name}` | {reported_by} | {} | {} |",
+            self.elapsed.as_secs(),
             self.runs
         )
     }
@@ -480,9 +484,9 @@ mod tests {
             ..Outcome::default()
         };
         assert_eq!(
-            reported(Ok(violation)),
+            first_violation(Ok(violation)),
             Some(format!("{}…", "x".repeat(DESCRIPTION_CHARS_MAX)))
         );
-        assert_eq!(reported(Ok(Outcome::default())), None);
+        assert_eq!(first_violation(Ok(Outcome::default())), None);
     }
 }

@@ -25,76 +25,76 @@ struct Dependency {
 
 /// The allowed dependencies of one crate.
 struct Rule {
-    from: &'static str,
+    package: &'static str,
     /// The workspace crates that it may depend on.
-    own: &'static [&'static str],
+    internal: &'static [&'static str],
     /// Further crates of the workspace that only its tests may depend on.
-    for_tests: &'static [&'static str],
+    test_only: &'static [&'static str],
     /// If set, the only external crates that it may depend on outside tests.
-    only: Option<&'static [&'static str]>,
+    external_only: Option<&'static [&'static str]>,
     /// The crates that it must not depend on, even in tests.
-    never: &'static [&'static str],
+    forbidden: &'static [&'static str],
 }
 
 const RULES: [Rule; 14] = [
     Rule {
-        from: "trellis-spec",
-        own: &[],
-        for_tests: &[],
-        only: Some(&["serde", "blake2"]),
-        never: &["tokio", "stateright", "tracing", "rand", "fastrand", "sled"],
+        package: "trellis-spec",
+        internal: &[],
+        test_only: &[],
+        external_only: Some(&["serde", "blake2"]),
+        forbidden: &["tokio", "stateright", "tracing", "rand", "fastrand", "sled"],
     },
     Rule {
-        from: "trellis-model",
-        own: &["trellis-spec"],
-        for_tests: &[],
-        only: None,
-        never: &["tokio", "sled", "hyper", "rustls"],
+        package: "trellis-model",
+        internal: &["trellis-spec"],
+        test_only: &[],
+        external_only: None,
+        forbidden: &["tokio", "sled", "hyper", "rustls"],
     },
     Rule {
-        from: "trellis-s3api",
-        own: &[],
-        for_tests: &[],
-        only: None,
-        never: &["sled", "stateright"],
+        package: "trellis-s3api",
+        internal: &[],
+        test_only: &[],
+        external_only: None,
+        forbidden: &["sled", "stateright"],
     },
     Rule {
-        from: "trellis-env",
-        own: &["trellis-spec"],
-        for_tests: &[],
-        only: None,
-        never: &["stateright"],
+        package: "trellis-env",
+        internal: &["trellis-spec"],
+        test_only: &[],
+        external_only: None,
+        forbidden: &["stateright"],
     },
     Rule {
-        from: "trellis-storage",
-        own: &["trellis-spec", "trellis-env"],
-        for_tests: &["trellis-strategies"],
-        only: None,
-        never: &["stateright"],
+        package: "trellis-storage",
+        internal: &["trellis-spec", "trellis-env"],
+        test_only: &["trellis-strategies"],
+        external_only: None,
+        forbidden: &["stateright"],
     },
     Rule {
-        from: "trellis-link",
-        own: &["trellis-spec", "trellis-env"],
-        for_tests: &["trellis-strategies"],
-        only: None,
-        never: &["stateright"],
+        package: "trellis-link",
+        internal: &["trellis-spec", "trellis-env"],
+        test_only: &["trellis-strategies"],
+        external_only: None,
+        forbidden: &["stateright"],
     },
     Rule {
-        from: "trellis-cluster",
-        own: &[
+        package: "trellis-cluster",
+        internal: &[
             "trellis-spec",
             "trellis-s3api",
             "trellis-env",
             "trellis-storage",
             "trellis-link",
         ],
-        for_tests: &["trellis-strategies"],
-        only: None,
-        never: &["stateright"],
+        test_only: &["trellis-strategies"],
+        external_only: None,
+        forbidden: &["stateright"],
     },
     Rule {
-        from: "trellis-store",
-        own: &[
+        package: "trellis-store",
+        internal: &[
             "trellis-spec",
             "trellis-s3api",
             "trellis-env",
@@ -102,13 +102,13 @@ const RULES: [Rule; 14] = [
             "trellis-link",
             "trellis-cluster",
         ],
-        for_tests: &["trellis-strategies", "trellis-admin"],
-        only: None,
-        never: &["stateright"],
+        test_only: &["trellis-strategies", "trellis-admin"],
+        external_only: None,
+        forbidden: &["stateright"],
     },
     Rule {
-        from: "trellis-config",
-        own: &[
+        package: "trellis-config",
+        internal: &[
             "trellis-spec",
             "trellis-s3api",
             "trellis-env",
@@ -117,13 +117,13 @@ const RULES: [Rule; 14] = [
             "trellis-cluster",
             "trellis-store",
         ],
-        for_tests: &["trellis-strategies"],
-        only: None,
-        never: &["stateright"],
+        test_only: &["trellis-strategies"],
+        external_only: None,
+        forbidden: &["stateright"],
     },
     Rule {
-        from: "trellis-admin",
-        own: &[
+        package: "trellis-admin",
+        internal: &[
             "trellis-spec",
             "trellis-s3api",
             "trellis-env",
@@ -133,27 +133,27 @@ const RULES: [Rule; 14] = [
             "trellis-store",
             "trellis-config",
         ],
-        for_tests: &["trellis-strategies"],
-        only: None,
-        never: &["stateright"],
+        test_only: &["trellis-strategies"],
+        external_only: None,
+        forbidden: &["stateright"],
     },
     Rule {
-        from: "trellis-strategies",
-        own: &["trellis-env"],
-        for_tests: &[],
-        only: None,
-        never: &["stateright"],
+        package: "trellis-strategies",
+        internal: &["trellis-env"],
+        test_only: &[],
+        external_only: None,
+        forbidden: &["stateright"],
     },
     Rule {
-        from: "trellis-commit",
-        own: &[],
-        for_tests: &[],
-        only: Some(&[]),
-        never: &[],
+        package: "trellis-commit",
+        internal: &[],
+        test_only: &[],
+        external_only: Some(&[]),
+        forbidden: &[],
     },
     Rule {
-        from: "trellis-node",
-        own: &[
+        package: "trellis-node",
+        internal: &[
             "trellis-commit",
             "trellis-spec",
             "trellis-s3api",
@@ -165,35 +165,37 @@ const RULES: [Rule; 14] = [
             "trellis-config",
             "trellis-admin",
         ],
-        for_tests: &[],
-        only: None,
-        never: &["stateright"],
+        test_only: &[],
+        external_only: None,
+        forbidden: &["stateright"],
     },
     Rule {
-        from: "trellis-verification",
-        own: &["trellis-spec", "trellis-model", "trellis-s3api", "trellis-node"],
-        for_tests: &["trellis-env", "trellis-link", "trellis-strategies"],
-        only: None,
-        never: &[],
+        package: "trellis-verification",
+        internal: &["trellis-spec", "trellis-model", "trellis-s3api", "trellis-node"],
+        test_only: &["trellis-env", "trellis-link", "trellis-strategies"],
+        external_only: None,
+        forbidden: &[],
     },
 ];
 
 /// A message for each forbidden dependency of a crate.
 fn forbidden_dependencies(package: &Package) -> Vec<String> {
-    let Some(rule) = RULES.iter().find(|rule| rule.from == package.name) else {
+    let Some(rule) = RULES.iter().find(|rule| rule.package == package.name) else {
         return vec![format!("{} has no dependency rule", package.name)];
     };
-    let is_wrong = |dependency: &&Dependency| {
+    let is_forbidden = |dependency: &&Dependency| {
         let name = dependency.name.as_str();
-        let is_own = name.starts_with("trellis-");
-        let is_beyond = rule.only.is_some_and(|only| !only.contains(&name));
-        let is_for_tests = dependency.kind.as_deref() == Some("dev") && rule.for_tests.contains(&name);
-        rule.never.contains(&name)
-            || (is_own && !rule.own.contains(&name) && !is_for_tests)
-            || (!is_own && is_beyond && dependency.kind.as_deref() != Some("dev"))
+        let is_internal = name.starts_with("trellis-");
+        let is_unlisted = rule
+            .external_only
+            .is_some_and(|external_only| !external_only.contains(&name));
+        let is_test_only = dependency.kind.as_deref() == Some("dev") && rule.test_only.contains(&name);
+        rule.forbidden.contains(&name)
+            || (is_internal && !rule.internal.contains(&name) && !is_test_only)
+            || (!is_internal && is_unlisted && dependency.kind.as_deref() != Some("dev"))
     };
-    let wrong = package.dependencies.iter().filter(is_wrong);
-    wrong
+    let violations = package.dependencies.iter().filter(is_forbidden);
+    violations
         .map(|dependency| format!("{} must not depend on {}", package.name, dependency.name))
         .collect()
 }
@@ -230,8 +232,8 @@ fn crates_have_only_allowed_dependencies() {
         RULES.len(),
         "the rules and the workspace list different crates"
     );
-    let wrong: Vec<String> = packages.iter().flat_map(forbidden_dependencies).collect();
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    let violations: Vec<String> = packages.iter().flat_map(forbidden_dependencies).collect();
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
 #[test]
@@ -242,13 +244,13 @@ fn spec_needs_no_operating_system() {
 
 #[test]
 fn forbidden_dependencies_are_detected() {
-    let is_forbidden = |from: &str, to: &str, kind: Option<&str>| {
+    let is_forbidden = |package: &str, dependency_name: &str, kind: Option<&str>| {
         let dependency = Dependency {
-            name: to.to_owned(),
+            name: dependency_name.to_owned(),
             kind: kind.map(str::to_owned),
         };
         !forbidden_dependencies(&Package {
-            name: from.to_owned(),
+            name: package.to_owned(),
             dependencies: vec![dependency],
         })
         .is_empty()

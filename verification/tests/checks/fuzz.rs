@@ -11,7 +11,7 @@ use trellis_verification::fuzz::mutate::mutated;
 use trellis_verification::fuzz::{TARGETS, Target, corpus};
 
 /// The number of mutated inputs for each target.
-const MUTATED: usize = 2_000;
+const MUTATED_INPUTS: usize = 2_000;
 /// The additional address space that the process gets, so that an allocation sized by an untrusted length fails.
 const MEMORY_MAX_BYTES: u64 = 512 << 20;
 /// Set in the process that runs only the test with the memory limit.
@@ -42,20 +42,21 @@ fn parsers_survive_mutated_inputs() {
     for (target, seeds) in targets {
         assert!(!seeds.is_empty(), "{} has no seed inputs", target.name);
         let mut rng = Rng::with_seed(1);
-        let made = (0..MUTATED).map(|_| mutated(&seeds, &mut rng));
-        let inputs: Vec<Vec<u8>> = seeds.iter().cloned().chain(made).collect();
+        let mutations = (0..MUTATED_INPUTS).map(|_| mutated(&seeds, &mut rng));
+        let inputs: Vec<Vec<u8>> = seeds.iter().cloned().chain(mutations).collect();
         for input in &inputs {
-            survives(target, input);
+            assert_survives(target, input);
         }
     }
 }
 
-/// Saves the input first, so that it remains if the process aborts, for example on an excessive allocation.
-fn survives(target: Target, input: &[u8]) {
-    let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("fuzz-{}", target.name));
-    fs::write(&kept, input).unwrap();
-    let fed = catch_unwind(AssertUnwindSafe(|| (target.feed)(input)));
-    assert!(fed.is_ok(), "{} fails on {}", target.name, kept.display());
+/// Runs one input. It saves the input first, so that the file remains if the process aborts, for example on an
+/// excessive allocation.
+fn assert_survives(target: Target, input: &[u8]) {
+    let saved_input = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("fuzz-{}", target.name));
+    fs::write(&saved_input, input).unwrap();
+    let result = catch_unwind(AssertUnwindSafe(|| (target.feed)(input)));
+    assert!(result.is_ok(), "{} fails on {}", target.name, saved_input.display());
 }
 
 fn address_space_bytes() -> u64 {
@@ -73,8 +74,8 @@ fn corpus_is_small_and_every_directory_has_a_target() {
         }
     }
     assert!(bytes <= CORPUS_MAX_BYTES, "{bytes} bytes");
-    for folder in fs::read_dir(corpus()).unwrap() {
-        let name = folder.unwrap().file_name();
+    for directory in fs::read_dir(corpus()).unwrap() {
+        let name = directory.unwrap().file_name();
         assert!(
             Target::find(name.to_str().unwrap()).is_some(),
             "no target is called {name:?}"
@@ -86,7 +87,7 @@ fn corpus_is_small_and_every_directory_has_a_target() {
 fn mutation_finds_a_panicking_parser() {
     let fragile: fn(&[u8]) = |data| assert!(!data.windows(2).any(|pair| pair == [0xff, 0xff]));
     let (seeds, mut rng) = (vec![b"a message".to_vec()], Rng::with_seed(1));
-    let fails = (0..MUTATED).any(|_| {
+    let fails = (0..MUTATED_INPUTS).any(|_| {
         let input = mutated(&seeds, &mut rng);
         catch_unwind(AssertUnwindSafe(|| fragile(&input))).is_err()
     });

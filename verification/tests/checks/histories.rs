@@ -8,24 +8,24 @@ use trellis_verification::history::{
     Action, Condition, Entry, Operation, Outcome, brute, check, conflict, file, key, linear,
 };
 
-fn at(call: u64, answer: u64, action: Action, outcome: Outcome) -> Operation {
+fn recorded(call: u64, response_time: u64, action: Action, outcome: Outcome) -> Operation {
     Operation {
         client: 1,
         call,
-        answer: Some(answer),
+        response_time: Some(response_time),
         action,
         outcome,
     }
 }
 
-fn put(call: u64, answer: u64, value: &str) -> Operation {
-    put_if(call, answer, value, Condition::Always, Outcome::Done)
+fn put(call: u64, response_time: u64, value: &str) -> Operation {
+    put_if(call, response_time, value, Condition::Always, Outcome::Done)
 }
 
-fn put_if(call: u64, answer: u64, value: &str, condition: Condition, outcome: Outcome) -> Operation {
-    at(
+fn put_if(call: u64, response_time: u64, value: &str, condition: Condition, outcome: Outcome) -> Operation {
+    recorded(
         call,
-        answer,
+        response_time,
         Action::Put {
             key: "k".to_owned(),
             value: value.to_owned(),
@@ -35,14 +35,14 @@ fn put_if(call: u64, answer: u64, value: &str, condition: Condition, outcome: Ou
     )
 }
 
-fn delete(call: u64, answer: u64) -> Operation {
-    delete_if(call, answer, Condition::Always, Outcome::Done)
+fn delete(call: u64, response_time: u64) -> Operation {
+    delete_if(call, response_time, Condition::Always, Outcome::Done)
 }
 
-fn delete_if(call: u64, answer: u64, condition: Condition, outcome: Outcome) -> Operation {
-    at(
+fn delete_if(call: u64, response_time: u64, condition: Condition, outcome: Outcome) -> Operation {
+    recorded(
         call,
-        answer,
+        response_time,
         Action::Delete {
             key: "k".to_owned(),
             condition,
@@ -51,13 +51,13 @@ fn delete_if(call: u64, answer: u64, condition: Condition, outcome: Outcome) -> 
     )
 }
 
-fn get(call: u64, answer: u64, value: Option<&str>) -> Operation {
+fn get(call: u64, response_time: u64, value: Option<&str>) -> Operation {
     let outcome = value.map_or(Outcome::NotFound, |value| Outcome::Found {
         value: value.to_owned(),
     });
-    at(
+    recorded(
         call,
-        answer,
+        response_time,
         Action::Get {
             key: "k".to_owned(),
             condition: Condition::Always,
@@ -66,7 +66,7 @@ fn get(call: u64, answer: u64, value: Option<&str>) -> Operation {
     )
 }
 
-fn page(call: u64, answer: u64, entries: &[(&str, &str)], until: Option<&str>) -> Operation {
+fn page(call: u64, response_time: u64, entries: &[(&str, &str)], until: Option<&str>) -> Operation {
     let entry = |(key, value): &(&str, &str)| Entry {
         key: (*key).to_owned(),
         value: (*value).to_owned(),
@@ -79,19 +79,21 @@ fn page(call: u64, answer: u64, entries: &[(&str, &str)], until: Option<&str>) -
         entries: entries.iter().map(entry).collect(),
         until: until.map(str::to_owned),
     };
-    at(call, answer, action, outcome)
+    recorded(call, response_time, action, outcome)
 }
 
 fn unknown() -> Outcome {
-    Outcome::Unknown { why: "503".to_owned() }
+    Outcome::Unknown {
+        reason: "503".to_owned(),
+    }
 }
 
-fn is(value: &str) -> Condition {
+fn if_match(value: &str) -> Condition {
     Condition::Is(value.to_owned())
 }
 
 #[track_caller]
-fn assert_bad(kind: Kind, history: &[Operation]) {
+fn assert_violation(kind: Kind, history: &[Operation]) {
     let verdict = check(history);
     let kinds: Vec<Kind> = verdict.findings.iter().map(|finding| finding.kind).collect();
     let report = Report {
@@ -100,7 +102,7 @@ fn assert_bad(kind: Kind, history: &[Operation]) {
     }
     .to_string();
     assert!(kinds.contains(&kind), "expected {kind:?} of\n{report}");
-    assert!(report.contains(kind.sentence()), "{report}");
+    assert!(report.contains(kind.description()), "{report}");
     let steps = &key::split(history)["k"].steps;
     let is_page_rule = matches!(
         kind,
@@ -114,7 +116,7 @@ fn assert_bad(kind: Kind, history: &[Operation]) {
 }
 
 #[track_caller]
-fn assert_good(history: &[Operation]) {
+fn assert_valid(history: &[Operation]) {
     let verdict = check(history);
     assert!(
         verdict.is_good(),
@@ -128,16 +130,16 @@ fn assert_good(history: &[Operation]) {
 
 #[test]
 fn lost_writes_are_detected() {
-    assert_bad(
+    assert_violation(
         Kind::LostWrite,
         &[put(0, 10, "a"), put(20, 30, "b"), get(40, 50, Some("a"))],
     );
-    assert_bad(Kind::LostWrite, &[put(0, 10, "a"), get(20, 30, None)]);
-    assert_bad(
+    assert_violation(Kind::LostWrite, &[put(0, 10, "a"), get(20, 30, None)]);
+    assert_violation(
         Kind::WentBack,
         &[
             put(0, 10, "a"),
-            put_if(20, 90, "b", is("a"), Outcome::Done),
+            put_if(20, 90, "b", if_match("a"), Outcome::Done),
             get(30, 40, Some("b")),
             get(50, 60, Some("a")),
         ],
@@ -146,11 +148,11 @@ fn lost_writes_are_detected() {
 
 #[test]
 fn reappearing_deleted_values_are_detected() {
-    assert_bad(
+    assert_violation(
         Kind::DeletedReturned,
         &[put(0, 10, "a"), delete(20, 30), get(40, 50, Some("a"))],
     );
-    assert_bad(
+    assert_violation(
         Kind::WentBack,
         &[
             put(0, 10, "a"),
@@ -163,12 +165,12 @@ fn reappearing_deleted_values_are_detected() {
 
 #[test]
 fn reads_of_unwritten_values_are_detected() {
-    assert_bad(Kind::UnwrittenValue, &[put(0, 10, "a"), get(20, 30, Some("x"))]);
-    assert_bad(Kind::FutureValue, &[get(0, 10, Some("a")), put(20, 30, "a")]);
+    assert_violation(Kind::UnwrittenValue, &[put(0, 10, "a"), get(20, 30, Some("x"))]);
+    assert_violation(Kind::FutureValue, &[get(0, 10, Some("a")), put(20, 30, "a")]);
     let failed = Outcome::Failed {
-        why: "400 InvalidDigest".to_owned(),
+        reason: "400 InvalidDigest".to_owned(),
     };
-    assert_bad(
+    assert_violation(
         Kind::FailedWriteSeen,
         &[put_if(0, 10, "a", Condition::Always, failed), get(20, 30, Some("a"))],
     );
@@ -177,43 +179,46 @@ fn reads_of_unwritten_values_are_detected() {
 #[test]
 fn violated_conditions_are_detected() {
     let create = |call, value| put_if(call, call + 10, value, Condition::Absent, Outcome::Done);
-    assert_bad(Kind::TwoWinners, &[create(0, "a"), create(5, "b")]);
-    let from_a = |call, value| put_if(call, call + 10, value, is("a"), Outcome::Done);
-    assert_bad(Kind::TwoWinners, &[put(0, 3, "a"), from_a(5, "b"), from_a(6, "c")]);
-    assert_bad(
+    assert_violation(Kind::TwoWinners, &[create(0, "a"), create(5, "b")]);
+    let from_a = |call, value| put_if(call, call + 10, value, if_match("a"), Outcome::Done);
+    assert_violation(Kind::TwoWinners, &[put(0, 3, "a"), from_a(5, "b"), from_a(6, "c")]);
+    assert_violation(
         Kind::WroteOnOldState,
         &[put(0, 3, "a"), put(5, 8, "b"), from_a(20, "c")],
     );
-    assert_bad(Kind::ImpossibleSuccess, &[from_a(20, "c")]);
+    assert_violation(Kind::ImpossibleSuccess, &[from_a(20, "c")]);
     let refused = |call, condition| put_if(call, call + 10, "z", condition, Outcome::Refused);
-    assert_bad(Kind::ImpossibleRefusal, &[refused(0, Condition::Absent)]);
-    assert_bad(Kind::ImpossibleRefusal, &[put(0, 3, "a"), refused(5, is("a"))]);
-    assert_bad(
+    assert_violation(Kind::ImpossibleRefusal, &[refused(0, Condition::Absent)]);
+    assert_violation(Kind::ImpossibleRefusal, &[put(0, 3, "a"), refused(5, if_match("a"))]);
+    assert_violation(
         Kind::ImpossibleRefusal,
-        &[put(0, 3, "a"), delete_if(5, 9, is("a"), Outcome::Refused)],
+        &[put(0, 3, "a"), delete_if(5, 9, if_match("a"), Outcome::Refused)],
     );
     let read = Action::Get {
         key: "k".to_owned(),
-        condition: is("b"),
+        condition: if_match("b"),
     };
     let found = Outcome::Found { value: "a".to_owned() };
-    assert_bad(Kind::AnsweredAgainstCondition, &[put(0, 3, "a"), at(5, 9, read, found)]);
+    assert_violation(
+        Kind::AnsweredAgainstCondition,
+        &[put(0, 3, "a"), recorded(5, 9, read, found)],
+    );
 }
 
 /// A conditional write with an unknown outcome takes effect at most once. Detecting a second effect needs all five
 /// operations.
 #[test]
 fn violation_across_several_operations_is_shrunk_to_its_conflict() {
-    let once = put_if(10, 20, "a", Condition::Absent, unknown());
+    let create = put_if(10, 20, "a", Condition::Absent, unknown());
     let mut history = vec![
-        once,
+        create,
         get(30, 40, Some("a")),
         delete(50, 60),
         get(70, 80, None),
         get(90, 95, Some("a")),
     ];
-    assert_good(&history[..4]);
-    assert_bad(Kind::NotLinearizable, &history);
+    assert_valid(&history[..4]);
+    assert_violation(Kind::NotLinearizable, &history);
     for time in (1000..9000).step_by(100) {
         history.push(put(time, time + 10, &format!("noise {time}")));
         history.push(get(time + 20, time + 30, Some(&format!("noise {time}"))));
@@ -222,31 +227,31 @@ fn violation_across_several_operations_is_shrunk_to_its_conflict() {
     history.insert(1, delete(6, 8));
     let verdict = check(&history);
     assert_eq!(verdict.findings.len(), 1);
-    let blamed = &verdict.findings[0].operations;
+    let conflicting = &verdict.findings[0].operations;
     assert!(
-        blamed.iter().all(|index| (2..7).contains(index)) && blamed.len() >= 4,
-        "{blamed:?}"
+        conflicting.iter().all(|index| (2..7).contains(index)) && conflicting.len() >= 4,
+        "{conflicting:?}"
     );
 }
 
 #[test]
 fn pages_are_reads_of_every_key_in_their_range() {
     let mut history = vec![put(0, 10, "a"), page(20, 30, &[], None)];
-    assert_bad(Kind::MissingFromPage, &history);
+    assert_violation(Kind::MissingFromPage, &history);
     history[1] = page(20, 30, &[], Some("j"));
-    assert_good(&history);
+    assert_valid(&history);
     history[1] = page(20, 30, &[("k", "a")], Some("k"));
-    assert_good(&history);
+    assert_valid(&history);
     history.extend([delete(40, 50), page(60, 70, &[("k", "a")], None)]);
-    assert_bad(Kind::DeletedInPage, &history);
+    assert_violation(Kind::DeletedInPage, &history);
     history[3] = page(45, 70, &[("k", "a")], None);
-    assert_good(&history);
+    assert_valid(&history);
     history.push(page(80, 90, &[("k", "a")], Some("j")));
-    assert_bad(
+    assert_violation(
         Kind::PageOutsideRange,
         &[put(0, 10, "a"), page(20, 30, &[("k", "a")], Some("j"))],
     );
-    assert_bad(
+    assert_violation(
         Kind::PageOutOfOrder,
         &[put(0, 10, "a"), page(20, 30, &[("k", "a"), ("k", "a")], None)],
     );
@@ -255,27 +260,27 @@ fn pages_are_reads_of_every_key_in_their_range() {
 #[test]
 fn histories_that_the_specification_allows_are_accepted() {
     // An unconditional write may take effect several times inside its interval, even around a conditional one.
-    assert_good(&[
+    assert_valid(&[
         put(0, 100, "a"),
         get(10, 20, Some("a")),
-        put_if(30, 40, "b", is("a"), Outcome::Done),
+        put_if(30, 40, "b", if_match("a"), Outcome::Done),
         get(50, 60, Some("b")),
         get(70, 80, Some("a")),
         get(110, 120, Some("a")),
     ]);
     // A write of unknown outcome may take effect at any later time, or never.
-    let lost = put_if(0, 10, "a", Condition::Always, unknown());
-    assert_good(&[
-        lost.clone(),
+    let uncertain = put_if(0, 10, "a", Condition::Always, unknown());
+    assert_valid(&[
+        uncertain.clone(),
         get(20, 30, None),
         get(40, 50, Some("a")),
         put(60, 70, "b"),
         get(80, 90, Some("a")),
     ]);
-    assert_good(&[lost, get(20, 30, None)]);
+    assert_valid(&[uncertain, get(20, 30, None)]);
     // The one winner of a race to create an object gets 200, or its outcome is unknown.
     let create = |value, outcome| put_if(0, 10, value, Condition::Absent, outcome);
-    assert_good(&[
+    assert_valid(&[
         create("a", Outcome::Refused),
         create("b", unknown()),
         get(20, 30, Some("b")),
@@ -292,12 +297,12 @@ fn history_files_round_trip_and_invalid_ones_are_rejected() {
     let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
     file::write(&path, &history).unwrap();
     assert_eq!(file::read(&path).unwrap(), history);
-    for bad in [
+    for invalid in [
         put(5, 4, "a"),
         put_if(1, 2, "a", Condition::Always, Outcome::Refused),
         put_if(1, 2, "a", Condition::Always, Outcome::NotFound),
     ] {
-        file::write(&path, &[bad]).unwrap();
+        file::write(&path, &[invalid]).unwrap();
         assert!(matches!(
             file::read(&path),
             Err(file::ReadError::Invalid { line: 1, .. })
@@ -316,7 +321,7 @@ fn the_example_of_the_documentation_is_a_history() {
     let lines: Vec<&str> = page.lines().filter(|line| line.starts_with("{\"client\"")).collect();
     let history = file::parse(lines.join("\n").as_bytes()).unwrap();
     assert_eq!(history.len(), 5);
-    assert_good(&history);
+    assert_valid(&history);
 }
 
 /// The same conflict after a long chain of conditional writes is found quickly, and still attributed to few operations.
@@ -324,7 +329,7 @@ fn the_example_of_the_documentation_is_a_history() {
 fn conflict_in_a_long_history_is_shrunk() {
     let mut history = vec![put(0, 1, "step 0")];
     for step in 1..4000 {
-        let condition = is(&format!("step {}", step - 1));
+        let condition = if_match(&format!("step {}", step - 1));
         history.push(put_if(
             step * 10,
             step * 10 + 5,
@@ -346,10 +351,10 @@ fn conflict_in_a_long_history_is_shrunk() {
     ]);
     history.push(get(end + 10, end + 11, Some("a")));
     let verdict = check(&history);
-    let blamed = &verdict.findings[0].operations;
+    let conflicting = &verdict.findings[0].operations;
     assert!(
-        blamed.iter().all(|index| *index >= length) && blamed.len() >= 4,
-        "{blamed:?}"
+        conflicting.iter().all(|index| *index >= length) && conflicting.len() >= 4,
+        "{conflicting:?}"
     );
 }
 
@@ -359,23 +364,25 @@ fn operation() -> impl Strategy<Value = Operation> {
     let condition = prop_oneof![
         4 => Just(Condition::Always),
         2 => Just(Condition::Absent),
-        3 => value.clone().prop_map(is),
+        3 => value.clone().prop_map(if_match),
         1 => Just(Condition::Present),
     ];
-    (0_u64..30, 0_u64..10, 0..8, value, condition, 0..6).prop_map(|(call, length, kind, value, condition, fate)| {
-        let outcome = match (fate, condition.is_always()) {
-            (0, _) => unknown(),
-            (1, false) => Outcome::Refused,
-            (1.., _) | (_, _) => Outcome::Done,
-        };
-        match kind {
-            0..=2 => put_if(call, call + length, value, condition, outcome),
-            3 => delete_if(call, call + length, condition, outcome),
-            4 => get(call, call + length, None),
-            5 => page(call, call + length, &[("k", value)], None),
-            _ => get(call, call + length, Some(value)),
-        }
-    })
+    (0_u64..30, 0_u64..10, 0..8, value, condition, 0..6).prop_map(
+        |(call, length, kind, value, condition, outcome_roll)| {
+            let outcome = match (outcome_roll, condition.is_always()) {
+                (0, _) => unknown(),
+                (1, false) => Outcome::Refused,
+                (1.., _) | (_, _) => Outcome::Done,
+            };
+            match kind {
+                0..=2 => put_if(call, call + length, value, condition, outcome),
+                3 => delete_if(call, call + length, condition, outcome),
+                4 => get(call, call + length, None),
+                5 => page(call, call + length, &[("k", value)], None),
+                _ => get(call, call + length, Some(value)),
+            }
+        },
+    )
 }
 
 proptest! {
@@ -392,9 +399,9 @@ proptest! {
             && let linear::Linearizability::Violated { step } = linear::check(&key.steps)
         {
             let conflict = conflict::shrink(&key.steps, step);
-            let blamed: Vec<usize> = conflict.steps.iter().map(|&index| key.steps[index].operation).collect();
+            let conflicting: Vec<usize> = conflict.steps.iter().map(|&index| key.steps[index].operation).collect();
             let is_kept = |index, operation: &Operation| {
-                blamed.contains(&index) || operation.answer.is_some_and(|answer| answer < conflict.since)
+                conflicting.contains(&index) || operation.response_time.is_some_and(|response_time| response_time < conflict.since)
             };
             let relaxed = history.iter().enumerate().map(|(index, operation)| relax(operation, is_kept(index, operation)));
             let relaxed: Vec<Operation> = relaxed.collect();

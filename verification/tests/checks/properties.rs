@@ -1,9 +1,12 @@
 //! Property tests: address books converge regardless of the order of updates, and scenarios and histories survive a
 //! JSON round trip.
+//!
+//! An *address book* holds the addresses of a node's peers. A *scenario* is a sequence of steps from the model checker,
+//! and a *history* is a record of client requests.
 
 use std::fmt::Debug;
 
-use proptest::collection::vec as vectors;
+use proptest::collection::vec as vec_of;
 use proptest::prelude::{Just, Strategy, any, prop_assert, prop_assert_eq, proptest};
 use serde::de::DeserializeOwned;
 use trellis_model::claim::transcript::Scenario;
@@ -12,7 +15,7 @@ use trellis_model::worlds::blocks;
 use trellis_node::folder::NodeName;
 use trellis_node::link::PeerId;
 use trellis_node::membership::{AddressBook, Contact, StoredContacts};
-use trellis_node::testing::fuzzing::{Choices, is_kept_as_json};
+use trellis_node::testing::fuzzing::{Choices, assert_json_round_trip};
 use trellis_verification::history::Operation;
 
 fn name(node: u8) -> NodeName {
@@ -33,7 +36,8 @@ fn book(node: u8) -> AddressBook {
     )
 }
 
-/// The node and the number determine an entry, because a node never reuses a number.
+/// Updates of address book entries. The node and the update's number determine an entry, because a node never reuses a
+/// number.
 fn contacts() -> impl Strategy<Value = Vec<Contact>> {
     let contact = (1..6_u8, 1..5_u64).prop_map(|(node, number)| Contact {
         name: name(node),
@@ -41,11 +45,11 @@ fn contacts() -> impl Strategy<Value = Vec<Contact>> {
         addresses: vec![format!("192.0.2.{node}:{number}")],
         host: format!("host-{number}"),
     });
-    vectors(contact, 0..12)
+    vec_of(contact, 0..12)
 }
 
 fn any_value<T: DeserializeOwned + Debug>() -> impl Strategy<Value = T> {
-    vectors(any::<u8>(), 0..200).prop_map(|choices| Choices::of(choices).any())
+    vec_of(any::<u8>(), 0..200).prop_map(|choices| Choices::from_bytes(choices).any())
 }
 
 proptest! {
@@ -56,43 +60,43 @@ proptest! {
         bench in any_value::<Scenario<workbench::world::Action>>(),
         cut in any::<usize>(),
     ) {
-        is_kept_as_json(&rows, cut);
-        is_kept_as_json(&blocks, cut);
-        is_kept_as_json(&bench, cut);
+        assert_json_round_trip(&rows, cut);
+        assert_json_round_trip(&blocks, cut);
+        assert_json_round_trip(&bench, cut);
     }
 
     #[test]
     fn history_operations_survive_a_round_trip(operation in any_value::<Operation>(), cut in any::<usize>()) {
-        is_kept_as_json(&operation, cut);
+        assert_json_round_trip(&operation, cut);
     }
 
     #[test]
     fn address_book_is_independent_of_the_order_of_updates(
         (updates, shuffled) in contacts().prop_flat_map(|updates| (Just(updates.clone()), Just(updates).prop_shuffle())),
     ) {
-        let (mut one, mut other) = (book(9), book(9));
+        let (mut first, mut second) = (book(9), book(9));
         for contact in &updates {
-            let before = one.contact(contact.name.key).map_or(0, |held| held.number);
-            one.hear(contact.clone());
-            let after = one.contact(contact.name.key).map_or(0, |held| held.number);
+            let before = first.contact(contact.name.key).map_or(0, |entry| entry.number);
+            first.merge(contact.clone());
+            let after = first.contact(contact.name.key).map_or(0, |entry| entry.number);
             prop_assert!(after >= before && after >= contact.number);
         }
-        shuffled.iter().chain(&shuffled).for_each(|contact| other.hear(contact.clone()));
-        prop_assert_eq!(one.contacts(), other.contacts());
-        prop_assert_eq!(one.digest(), other.digest());
+        shuffled.iter().chain(&shuffled).for_each(|contact| second.merge(contact.clone()));
+        prop_assert_eq!(first.contacts(), second.contacts());
+        prop_assert_eq!(first.digest(), second.digest());
     }
 
     #[test]
-    fn address_books_converge_after_an_exchange(mine in contacts(), theirs in contacts()) {
-        let (mut one, mut other) = (book(8), book(9));
-        mine.into_iter().for_each(|contact| one.hear(contact));
-        theirs.into_iter().for_each(|contact| other.hear(contact));
-        for contact in one.contacts() {
-            other.hear(contact);
+    fn address_books_converge_after_an_exchange(first_updates in contacts(), second_updates in contacts()) {
+        let (mut first, mut second) = (book(8), book(9));
+        first_updates.into_iter().for_each(|contact| first.merge(contact));
+        second_updates.into_iter().for_each(|contact| second.merge(contact));
+        for contact in first.contacts() {
+            second.merge(contact);
         }
-        other.contacts().into_iter().for_each(|contact| one.hear(contact));
-        prop_assert_eq!(one.digest(), other.digest());
-        let kept = AddressBook::open(one.written(), name(8), one.mine().addresses.clone(), "host".to_owned(), Vec::new());
-        prop_assert_eq!(kept.contacts(), one.contacts(), "the saved entries are restored");
+        second.contacts().into_iter().for_each(|contact| first.merge(contact));
+        prop_assert_eq!(first.digest(), second.digest());
+        let reopened = AddressBook::open(first.to_stored(), name(8), first.own_contact().addresses.clone(), "host".to_owned(), Vec::new());
+        prop_assert_eq!(reopened.contacts(), first.contacts(), "the saved entries are restored");
     }
 }

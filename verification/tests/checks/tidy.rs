@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-/// A longer file probably has more than one responsibility.
+/// The maximum length of a Rust file. A longer file probably has more than one responsibility.
 const LINES_MAX: usize = 500;
 
 /// Files that are longer, each with the reason.
@@ -44,25 +44,28 @@ const SKIPPED_FIELD: (&str, &str) = ("#[serde(sk", "ip");
 const MACHINE_PATHS: [(&str, &str); 3] = [("/ro", "ot/"), ("/ho", "me/"), ("/wo", "rk/")];
 
 /// All problems of one file. `path` is relative to the root of the repository.
-fn untidy(path: &str, text: &str, root: &Path) -> Vec<String> {
-    let mut found = Vec::new();
+fn problems_of(path: &str, text: &str, root: &Path) -> Vec<String> {
+    let mut problems = Vec::new();
     if path.ends_with(".rs") {
-        found.extend(containing(text, &FORBIDDEN_IN_CODE));
-        found.extend(too_long(path, text));
+        problems.extend(forbidden_words(text, &FORBIDDEN_IN_CODE));
+        problems.extend(too_long(path, text));
         if !SKIPPED_FIELD_FILES.iter().any(|(name, _)| *name == path) {
-            found.extend(containing(text, &[SKIPPED_FIELD]));
+            problems.extend(forbidden_words(text, &[SKIPPED_FIELD]));
         }
-        found.extend(glob_imports(path, text));
-        found.extend(ignored_tests(path, text));
+        problems.extend(glob_imports(path, text));
+        problems.extend(ignored_tests(path, text));
     }
-    found.extend(containing(text, &MACHINE_PATHS));
+    problems.extend(forbidden_words(text, &MACHINE_PATHS));
     if path.ends_with(".md") {
-        found.extend(dead_links(path, text, root));
+        problems.extend(dead_links(path, text, root));
     }
-    found.into_iter().map(|what| format!("{path}: {what}")).collect()
+    problems
+        .into_iter()
+        .map(|problem| format!("{path}: {problem}"))
+        .collect()
 }
 
-fn containing(text: &str, words: &[(&str, &str)]) -> Vec<String> {
+fn forbidden_words(text: &str, words: &[(&str, &str)]) -> Vec<String> {
     let words = words.iter().map(|(start, end)| format!("{start}{end}"));
     words
         .filter(|word| text.contains(word))
@@ -81,7 +84,7 @@ fn too_long(path: &str, text: &str) -> Option<String> {
     }
 }
 
-/// These libraries are not compiled for tests, so a test in them would silently never run.
+/// Reports tests in the libraries that are not compiled for tests, where they would silently never run.
 fn ignored_tests(path: &str, text: &str) -> Option<String> {
     let is_in_library = ["node/cluster/src/", "node/store/src/"]
         .iter()
@@ -93,7 +96,7 @@ fn ignored_tests(path: &str, text: &str) -> Option<String> {
         .then(|| "has tests that never run; move them to the crate's `tests` directory".to_owned())
 }
 
-/// Glob imports are allowed only in tests, for their parent module or a prelude.
+/// Reports a glob import. They are allowed only in tests, for their parent module or a prelude.
 fn glob_imports(path: &str, text: &str) -> Option<String> {
     let is_test_file = path.contains("/tests/") || path.ends_with("/tests.rs");
     let before_tests = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
@@ -104,19 +107,19 @@ fn glob_imports(path: &str, text: &str) -> Option<String> {
 
 /// Relative links of a Markdown document whose file, or whose heading in a Markdown file, does not exist.
 fn dead_links(path: &str, text: &str, root: &Path) -> Vec<String> {
-    let folder = root.join(path).parent().map(Path::to_owned).unwrap_or_default();
+    let directory = root.join(path).parent().map(Path::to_owned).unwrap_or_default();
     let problem = |target: &str| {
         let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
-        if !file.is_empty() && !folder.join(file).exists() {
+        if !file.is_empty() && !directory.join(file).exists() {
             return Some(format!("links to {file}, which does not exist"));
         }
         let page = match file {
             _ if anchor.is_empty() => return None,
             "" => text.to_owned(),
-            _ if file.ends_with(".md") => std::fs::read_to_string(folder.join(file)).unwrap(),
+            _ if file.ends_with(".md") => std::fs::read_to_string(directory.join(file)).unwrap(),
             _ => return None,
         };
-        let is_found = anchors(&page).iter().any(|found| found == anchor);
+        let is_found = anchors(&page).iter().any(|heading| heading == anchor);
         (!is_found).then(|| format!("links to {target}, but there is no such heading"))
     };
     text.split("](")
@@ -140,7 +143,7 @@ fn anchors(page: &str) -> Vec<String> {
         slug.retain(|c| c.is_alphanumeric() || c == '-' || c == '_');
         anchors.push(match slugs.iter().filter(|earlier| **earlier == slug).count() {
             0 => slug.clone(),
-            repeats => format!("{slug}-{repeats}"),
+            retries => format!("{slug}-{retries}"),
         });
         slugs.push(slug);
     }
@@ -152,31 +155,36 @@ fn root() -> PathBuf {
 }
 
 /// Collects every text file below a directory, with its path relative to the root.
-fn files(folder: &Path, root: &Path, found: &mut Vec<(String, String)>) {
-    for entry in std::fs::read_dir(folder).unwrap() {
+fn collect_text_files(directory: &Path, root: &Path, text_files: &mut Vec<(String, String)>) {
+    for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         if path.is_symlink() || SKIPPED.contains(&name.as_str()) {
             continue;
         }
         if path.is_dir() {
-            files(&path, root, found);
+            collect_text_files(&path, root, text_files);
         } else if let Ok(text) = std::fs::read_to_string(&path) {
-            found.push((path.strip_prefix(root).unwrap().to_string_lossy().into_owned(), text));
+            text_files.push((path.strip_prefix(root).unwrap().to_string_lossy().into_owned(), text));
         }
     }
 }
 
 #[test]
 fn the_repository_is_tidy() {
-    let (root, mut all) = (root(), Vec::new());
-    files(&root, &root, &mut all);
+    let (root, mut text_files) = (root(), Vec::new());
+    collect_text_files(&root, &root, &mut text_files);
     assert!(
-        all.iter().any(|(path, _)| path == "verification/tests/checks/tidy.rs"),
+        text_files
+            .iter()
+            .any(|(path, _)| path == "verification/tests/checks/tidy.rs"),
         "the walk misses files"
     );
-    let untidy: Vec<String> = all.iter().flat_map(|(path, text)| untidy(path, text, &root)).collect();
-    assert!(untidy.is_empty(), "{}", untidy.join("\n"));
+    let problems: Vec<String> = text_files
+        .iter()
+        .flat_map(|(path, text)| problems_of(path, text, &root))
+        .collect();
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
     for (path, reason) in LONG_FILES.into_iter().chain(SKIPPED_FIELD_FILES) {
         assert!(
             root.join(path).exists() && !reason.is_empty(),
@@ -186,28 +194,31 @@ fn the_repository_is_tidy() {
 }
 
 #[test]
-fn untidiness_is_found() {
+fn each_kind_of_problem_is_detected() {
     let (root, word) = (root(), |(start, end): (&str, &str)| format!("{start}{end}"));
     for forbidden in FORBIDDEN_IN_CODE.map(word) {
-        assert_eq!(untidy("x/src/a.rs", &forbidden, &root).len(), 1);
+        assert_eq!(problems_of("x/src/a.rs", &forbidden, &root).len(), 1);
     }
-    assert_eq!(untidy("x/src/a.rs", &word(SKIPPED_FIELD), &root).len(), 1);
+    assert_eq!(problems_of("x/src/a.rs", &word(SKIPPED_FIELD), &root).len(), 1);
     for path in MACHINE_PATHS.map(word) {
-        assert_eq!(untidy("README.md", &path, &root).len(), 1);
+        assert_eq!(problems_of("README.md", &path, &root).len(), 1);
     }
-    assert_eq!(untidy("x/src/a.rs", &"\n".repeat(LINES_MAX + 1), &root).len(), 1);
-    assert_eq!(untidy("x/src/a.rs", "use crate::b::*;\n", &root).len(), 1);
+    assert_eq!(problems_of("x/src/a.rs", &"\n".repeat(LINES_MAX + 1), &root).len(), 1);
+    assert_eq!(problems_of("x/src/a.rs", "use crate::b::*;\n", &root).len(), 1);
     assert_eq!(
-        untidy("x/src/a.rs", "#[cfg(test)]\nmod tests {\n    use super::*;\n}", &root).len(),
+        problems_of("x/src/a.rs", "#[cfg(test)]\nmod tests {\n    use super::*;\n}", &root).len(),
         0
     );
     assert_eq!(
-        untidy("README.md", "[a](deny.toml) [b](https://example.org/x)", &root).len(),
+        problems_of("README.md", "[a](deny.toml) [b](https://example.org/x)", &root).len(),
         0
     );
-    assert_eq!(untidy("verification/x.md", "[a](deny.toml#licences)", &root).len(), 1);
     assert_eq!(
-        untidy("verification/x.md", "[a](../deny.toml#licences)", &root).len(),
+        problems_of("verification/x.md", "[a](deny.toml#licences)", &root).len(),
+        1
+    );
+    assert_eq!(
+        problems_of("verification/x.md", "[a](../deny.toml#licences)", &root).len(),
         0
     );
 }
@@ -216,7 +227,7 @@ fn untidiness_is_found() {
 fn links_to_missing_headings_are_found() {
     let page = "# Title\n## The `/health` endpoint?\n## Title\n```sh\n# comment\n```\n";
     assert_eq!(anchors(page), ["title", "the-health-endpoint", "title-1"]);
-    let problems = |link: &str| untidy("x.md", &format!("{page}[a]({link})"), &root()).len();
+    let problems = |link: &str| problems_of("x.md", &format!("{page}[a]({link})"), &root()).len();
     for valid in ["#title-1", "README.md#trellis", "deny.toml#L3"] {
         assert_eq!(problems(valid), 0, "{valid}");
     }

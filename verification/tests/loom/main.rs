@@ -36,7 +36,8 @@ mod storage;
 mod sync;
 mod trace;
 
-// The included files import from the roots of their own crates, and from each other's crates. All of those paths lead here.
+// The included files import from the roots of their own crates, and from each other's crates. All of those paths lead
+// here.
 extern crate self as trellis_cluster;
 extern crate self as trellis_storage;
 use cluster::{Coordinator, Redundancy, changes, survey_redundancy, wire};
@@ -44,7 +45,7 @@ use link::{Lane, LinkError, Message, connection, frame, limits};
 use storage::{Batch, CORRUPT_VALUE, Change, Position, Rows, RowsError, SpaceClass};
 use storage::{data_dir, direct, dirty, fault, files, index, log, progress, rows};
 
-/// In machine words. The node needs more stack than loom's default.
+/// The stack size of each thread, in machine words. The node needs more than loom's default.
 const STACK_SIZE: usize = 1 << 16;
 
 /// Runs the scenario under all interleavings with at most `preemptions` preemptions.

@@ -45,9 +45,9 @@ impl Condvar {
         &self,
         mut guard: MutexGuard<'a, T>,
         time: Duration,
-        mut waits: impl FnMut(&mut T) -> bool,
+        mut should_wait: impl FnMut(&mut T) -> bool,
     ) -> LockResult<(MutexGuard<'a, T>, ())> {
-        while !time.is_zero() && waits(&mut guard) {
+        while !time.is_zero() && should_wait(&mut guard) {
             guard = self.0.wait(guard).unwrap_or_else(PoisonError::into_inner);
         }
         Ok((guard, ()))
@@ -56,15 +56,15 @@ impl Condvar {
 
 /// A model of tokio's `Notify`. A [`Notified`] observes every call of `notify_waiters` after its creation.
 #[derive(Debug, Default)]
-pub(crate) struct Notify(Mutex<Calls>);
+pub(crate) struct Notify(Mutex<NotifyState>);
 
 #[derive(Debug, Default)]
-struct Calls {
+struct NotifyState {
     /// The number of calls of `notify_waiters`.
     count: u64,
     /// Whether a call of `notify_one` has not been consumed yet.
     has_permit: bool,
-    waiting: Vec<Waker>,
+    wakers: Vec<Waker>,
 }
 
 pub(crate) struct Notified<'a> {
@@ -78,12 +78,12 @@ impl Notify {
     }
 
     pub(crate) fn notify_waiters(&self) {
-        self.call(|calls| calls.count += 1);
+        self.update_and_wake(|state| state.count += 1);
     }
 
-    /// Only correct if there is at most one waiter at a time.
+    /// Stores a permit and wakes the waiter. This model is correct only if there is at most one waiter at a time.
     pub(crate) fn notify_one(&self) {
-        self.call(|calls| calls.has_permit = true);
+        self.update_and_wake(|state| state.has_permit = true);
     }
 
     pub(crate) fn notified(&self) -> Notified<'_> {
@@ -94,13 +94,13 @@ impl Notify {
         }
     }
 
-    fn call(&self, update: impl FnOnce(&mut Calls)) {
-        let waiting = {
-            let mut calls = self.0.lock().unwrap();
-            update(&mut calls);
-            std::mem::take(&mut calls.waiting)
+    fn update_and_wake(&self, update: impl FnOnce(&mut NotifyState)) {
+        let wakers = {
+            let mut state = self.0.lock().unwrap();
+            update(&mut state);
+            std::mem::take(&mut state.wakers)
         };
-        waiting.into_iter().for_each(Waker::wake);
+        wakers.into_iter().for_each(Waker::wake);
     }
 }
 
@@ -114,11 +114,11 @@ impl Future for Notified<'_> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let mut calls = self.notify.0.lock().unwrap();
-        if calls.count != self.created_at || std::mem::take(&mut calls.has_permit) {
+        let mut state = self.notify.0.lock().unwrap();
+        if state.count != self.created_at || std::mem::take(&mut state.has_permit) {
             return Poll::Ready(());
         }
-        calls.waiting.push(context.waker().clone());
+        state.wakers.push(context.waker().clone());
         Poll::Pending
     }
 }
@@ -134,9 +134,9 @@ pub(crate) mod oneshot {
     use super::Mutex;
 
     enum Slot<T> {
-        Awaited(Option<Waker>),
-        Here(T),
-        Never,
+        Empty(Option<Waker>),
+        Filled(T),
+        Closed,
     }
 
     pub(crate) struct Sender<T>(Arc<Mutex<Slot<T>>>);
@@ -144,29 +144,29 @@ pub(crate) mod oneshot {
     pub(crate) struct Receiver<T>(Arc<Mutex<Slot<T>>>);
 
     pub(crate) fn channel<T>() -> (Sender<T>, Receiver<T>) {
-        let value = Arc::new(Mutex::new(Slot::Awaited(None)));
+        let value = Arc::new(Mutex::new(Slot::Empty(None)));
         (Sender(value.clone()), Receiver(value))
     }
 
     impl<T> Sender<T> {
         pub(crate) fn send(self, value: T) -> Result<(), T> {
-            self.resolve(Slot::Here(value));
+            self.resolve(Slot::Filled(value));
             Ok(())
         }
 
         fn resolve(&self, value: Slot<T>) {
-            let mut held = self.0.lock().unwrap();
-            let Slot::Awaited(waiting) = &mut *held else { return };
-            let waiting = waiting.take();
-            *held = value;
-            drop(held);
-            waiting.into_iter().for_each(Waker::wake);
+            let mut slot = self.0.lock().unwrap();
+            let Slot::Empty(waker) = &mut *slot else { return };
+            let waker = waker.take();
+            *slot = value;
+            drop(slot);
+            waker.into_iter().for_each(Waker::wake);
         }
     }
 
     impl<T> Drop for Sender<T> {
         fn drop(&mut self) {
-            self.resolve(Slot::Never);
+            self.resolve(Slot::Closed);
         }
     }
 
@@ -174,14 +174,14 @@ pub(crate) mod oneshot {
         type Output = Result<T, ()>;
 
         fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-            let mut held = self.0.lock().unwrap();
-            match std::mem::replace(&mut *held, Slot::Never) {
-                Slot::Awaited(_) => {
-                    *held = Slot::Awaited(Some(context.waker().clone()));
+            let mut slot = self.0.lock().unwrap();
+            match std::mem::replace(&mut *slot, Slot::Closed) {
+                Slot::Empty(_) => {
+                    *slot = Slot::Empty(Some(context.waker().clone()));
                     Poll::Pending
                 }
-                Slot::Here(value) => Poll::Ready(Ok(value)),
-                Slot::Never => Poll::Ready(Err(())),
+                Slot::Filled(value) => Poll::Ready(Ok(value)),
+                Slot::Closed => Poll::Ready(Err(())),
             }
         }
     }

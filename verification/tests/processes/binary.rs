@@ -5,9 +5,9 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 pub(crate) fn trellis() -> PathBuf {
-    static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
-    let named = std::env::var_os("TRELLIS").map(PathBuf::from);
-    named.unwrap_or_else(|| PROGRAM.get_or_init(build).clone())
+    static BINARY: OnceLock<PathBuf> = OnceLock::new();
+    let configured = std::env::var_os("TRELLIS").map(PathBuf::from);
+    configured.unwrap_or_else(|| BINARY.get_or_init(build).clone())
 }
 
 fn build() -> PathBuf {
@@ -27,6 +27,6 @@ fn build() -> PathBuf {
         cargo.env_remove(name);
     }
     assert!(cargo.status().unwrap().success());
-    let tests = std::env::current_exe().unwrap();
-    tests.ancestors().nth(2).unwrap().join("trellis")
+    let test_binary = std::env::current_exe().unwrap();
+    test_binary.ancestors().nth(2).unwrap().join("trellis")
 }

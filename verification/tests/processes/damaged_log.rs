@@ -1,4 +1,4 @@
-//! Nodes whose commit log is damaged: what they report, when they refuse to start, and what `trellis salvage` recovers.
+//! Nodes whose commit log is damaged: what they report, when they fail to start, and what `trellis salvage` recovers.
 
 use std::fs;
 use std::path::PathBuf;
@@ -14,12 +14,12 @@ use trellis_verification::s3client::{Recorder, Session};
 
 use super::binary::trellis;
 
-/// Objects that fill more than one segment of `trellis dev`.
+/// The number of objects, which together fill more than one log segment of `trellis dev`.
 const OBJECTS: usize = 160;
 const OBJECT_BYTES: usize = 60_000;
 
 struct Fixture {
-    home: TempDir,
+    directory: TempDir,
     cluster: Cluster,
     session: Session,
 }
@@ -35,10 +35,10 @@ fn body(number: usize) -> Bytes {
 impl Fixture {
     /// Starts `trellis dev` with this number of nodes, and stores this number of objects.
     async fn start(nodes: u16, objects: usize) -> Self {
-        let home = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let launch = Launch {
             binary: trellis(),
-            folder: home.path().to_owned(),
+            directory: directory.path().to_owned(),
             nodes,
             shape: Shape::Dev,
             trace: None,
@@ -53,11 +53,15 @@ impl Fixture {
                 Outcome::Done
             );
         }
-        Fixture { home, cluster, session }
+        Fixture {
+            directory,
+            cluster,
+            session,
+        }
     }
 
     fn data(&self) -> PathBuf {
-        self.home.path().join("node-1")
+        self.directory.path().join("node-1")
     }
 
     fn segments(&self) -> Vec<PathBuf> {
@@ -81,15 +85,15 @@ impl Fixture {
         )
     }
 
-    fn salvage(&self, more: &[&str]) -> Value {
-        let (is_success, output) = self.run(&[&["salvage", "--json"], more].concat());
+    fn salvage(&self, extra_arguments: &[&str]) -> Value {
+        let (is_success, output) = self.run(&[&["salvage", "--json"], extra_arguments].concat());
         assert!(is_success, "{output}");
         serde_json::from_str(&output).unwrap()
     }
 
     async fn restart(&mut self) -> Result<(), String> {
         self.cluster.kill(0).await.unwrap();
-        self.cluster.start_again(0).unwrap();
+        self.cluster.restart_process(0).unwrap();
         self.cluster
             .wait_until_ready(0)
             .await
@@ -101,7 +105,7 @@ impl Fixture {
         let mut keys = Vec::new();
         for number in 0..objects {
             match self.session.get(&key(number), Condition::Always).await {
-                (_, Some(found)) => assert!(found == body(number), "{}", key(number)),
+                (_, Some(content)) => assert!(content == body(number), "{}", key(number)),
                 (_, None) => keys.push(key(number)),
             }
         }
@@ -116,10 +120,10 @@ async fn salvage_names_the_objects_of_a_lost_segment_and_recovers_the_others() {
     node.cluster.stop(0).await.unwrap();
     assert_eq!(node.salvage(&["--yes"])["damaged_store"], Value::Null);
     fs::remove_file(&node.segments()[0]).unwrap();
-    let refusal = node.restart().await.unwrap_err();
+    let start_error = node.restart().await.unwrap_err();
     assert!(
-        refusal.contains("00000001.log is missing") && refusal.contains("trellis salvage"),
-        "{refusal}"
+        start_error.contains("00000001.log is missing") && start_error.contains("trellis salvage"),
+        "{start_error}"
     );
     let report = node.salvage(&[]);
     assert!(node.restart().await.is_err(), "a report changes nothing");
@@ -152,8 +156,8 @@ async fn salvage_of_a_truncated_log_reports_that_unknown_changes_are_lost() {
     node.cluster.kill(0).await.unwrap();
     let segment = fs::File::options().write(true).open(&node.segments()[0]).unwrap();
     segment.set_len(OBJECT_BYTES as u64 * 13 / 2).unwrap();
-    let refusal = node.restart().await.unwrap_err();
-    assert!(refusal.contains("00000001.log was truncated"), "{refusal}");
+    let start_error = node.restart().await.unwrap_err();
+    assert!(start_error.contains("00000001.log was truncated"), "{start_error}");
     let report = node.salvage(&["--yes"]);
     assert_eq!(
         (&report["has_unknown_changes"], &report["intact_objects"]),
@@ -165,13 +169,13 @@ async fn salvage_of_a_truncated_log_reports_that_unknown_changes_are_lost() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_of_a_cluster_is_not_salvaged_by_default() {
-    let mut three = Fixture::start(3, 1).await;
-    assert!(three.run(&["wait", "--timeout", "60s"]).0);
-    three.cluster.kill(0).await.unwrap();
-    fs::remove_file(&three.segments()[0]).unwrap();
-    let (is_success, output) = three.run(&["salvage", "--yes"]);
+    let mut fixture = Fixture::start(3, 1).await;
+    assert!(fixture.run(&["wait", "--timeout", "60s"]).0);
+    fixture.cluster.kill(0).await.unwrap();
+    fs::remove_file(&fixture.segments()[0]).unwrap();
+    let (is_success, output) = fixture.run(&["salvage", "--yes"]);
     assert!(!is_success && output.contains("--replace NODE"), "{output}");
-    assert!(three.segments().is_empty());
+    assert!(fixture.segments().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -180,8 +184,8 @@ async fn status_names_a_corrupt_object_of_a_single_node_until_it_is_deleted() {
     node.cluster.kill(0).await.unwrap();
     let segment = &node.segments()[0];
     let mut data = fs::read(segment).unwrap();
-    let at = data.windows(10).position(|window| window == b"[001][001]").unwrap();
-    data[at] ^= 1;
+    let offset = data.windows(10).position(|window| window == b"[001][001]").unwrap();
+    data[offset] ^= 1;
     fs::write(segment, data).unwrap();
     node.restart().await.unwrap();
     assert_eq!(node.unreadable(3).await, [key(1)]);
@@ -201,9 +205,9 @@ async fn the_process_exits_with_a_failure_when_its_row_store_fails() {
         node.session.put(&key(1), body(1), Condition::Always).await,
         Outcome::Done
     );
-    let ended = node.cluster.wait_until_ready(0).await.unwrap_err().to_string();
+    let error = node.cluster.wait_until_ready(0).await.unwrap_err().to_string();
     assert!(
-        ended.contains("exit status: 1") && ended.contains("the row store is closed"),
-        "{ended}"
+        error.contains("exit status: 1") && error.contains("the row store is closed"),
+        "{error}"
     );
 }

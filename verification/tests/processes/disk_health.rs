@@ -12,7 +12,7 @@ use super::binary::trellis;
 use super::namespace::{in_a_namespace, run_checked};
 
 const POLLS_MAX: u32 = 600;
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A single node on the file system at `disk`.
 struct Node {
@@ -38,19 +38,19 @@ impl Node {
         node
     }
 
-    /// The first status with this verdict.
-    fn wait_for(&self, verdict: &str) -> Value {
+    /// Waits until the node's overall state is `state`, and returns that status.
+    fn wait_for(&self, state: &str) -> Value {
         let mut status = Value::Null;
         for _ in 0..POLLS_MAX {
             let mut command = Command::new(trellis());
             command.args(["status", "--json", "--config"]).arg(&self.config);
             status = serde_json::from_slice(&command.output().unwrap().stdout).unwrap_or_default();
-            if status["overall"]["state"] == verdict {
+            if status["overall"]["state"] == state {
                 return status;
             }
-            std::thread::sleep(POLL);
+            std::thread::sleep(POLL_INTERVAL);
         }
-        panic!("the node does not become {verdict}: {:#}", status["overall"]);
+        panic!("the node does not become {state}: {:#}", status["overall"]);
     }
 }
 

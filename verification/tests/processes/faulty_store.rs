@@ -13,7 +13,7 @@ use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use trellis_verification::s3client::tag_of;
+use trellis_verification::s3client::etag_of;
 
 /// The bug of the store. Most bugs affect only some requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(crate) enum Bug {
 }
 
 /// An intermittent bug affects one in this many requests.
-const EVERY: u64 = 10;
+const BUG_ONE_IN: u64 = 10;
 
 /// A running store, which stops when it is dropped.
 pub(crate) struct FaultyStore {
@@ -111,7 +111,7 @@ async fn respond(request: Request<Incoming>, store: Arc<Mutex<Store>>) -> Result
 
 impl Store {
     fn triggers(&self, bug: Bug) -> bool {
-        self.bug == bug && self.requests.is_multiple_of(EVERY)
+        self.bug == bug && self.requests.is_multiple_of(BUG_ONE_IN)
     }
 
     fn get(&self, key: &str) -> Response<Full<Bytes>> {
@@ -120,22 +120,22 @@ impl Store {
         let mut value = values
             .len()
             .checked_sub(1 + age)
-            .and_then(|place| values[place].clone());
+            .and_then(|index| values[index].clone());
         if self.triggers(Bug::ResurrectsDeleted) && value.is_none() {
             value = values.iter().rev().flatten().next().cloned();
         }
         if self.triggers(Bug::SwapsBodies) && value.is_some() {
-            value = Some(Bytes::from_static(b"somebody else's"));
+            value = Some(Bytes::from_static(b"another object's body"));
         }
         match value {
-            Some(body) => reply(StatusCode::OK, Some(tag_of(&body)), body),
+            Some(body) => reply(StatusCode::OK, Some(etag_of(&body)), body),
             None => reply(StatusCode::NOT_FOUND, None, Bytes::new()),
         }
     }
 
     fn write(&mut self, key: &str, body: Option<Bytes>, headers: &HeaderMap) -> Response<Full<Bytes>> {
-        let tag = body.as_deref().map(tag_of);
-        if !self.holds(key, headers) {
+        let etag = body.as_deref().map(etag_of);
+        if !self.preconditions_hold(key, headers) {
             if self.triggers(Bug::AppliesRejectedWrites) {
                 self.objects.entry(key.to_owned()).or_default().push(body);
             }
@@ -144,34 +144,37 @@ impl Store {
         if !self.triggers(Bug::LosesWrites) {
             self.objects.entry(key.to_owned()).or_default().push(body);
         }
-        reply(StatusCode::OK, tag, Bytes::new())
+        reply(StatusCode::OK, etag, Bytes::new())
     }
 
     fn delete_bucket(&mut self, bucket: &str) -> Response<Full<Bytes>> {
-        let is_there = |(key, values): (&String, &Vec<Option<Bytes>>)| {
-            self.bucket_of_key.get(key).is_some_and(|home| home == bucket) && values.last().is_some_and(Option::is_some)
+        let exists_in_bucket = |(key, values): (&String, &Vec<Option<Bytes>>)| {
+            self.bucket_of_key
+                .get(key)
+                .is_some_and(|key_bucket| key_bucket == bucket)
+                && values.last().is_some_and(Option::is_some)
         };
-        if self.objects.iter().any(is_there) {
+        if self.objects.iter().any(exists_in_bucket) {
             return error_response(StatusCode::CONFLICT, "BucketNotEmpty");
         }
         self.deleted.insert(bucket.to_owned());
         reply(StatusCode::NO_CONTENT, None, Bytes::new())
     }
 
-    fn holds(&self, key: &str, headers: &HeaderMap) -> bool {
+    fn preconditions_hold(&self, key: &str, headers: &HeaderMap) -> bool {
         let current = self
             .objects
             .get(key)
-            .and_then(|values| values.last()?.as_deref().map(tag_of));
-        let wanted = headers
+            .and_then(|values| values.last()?.as_deref().map(etag_of));
+        let if_match = headers
             .get("if-match")
-            .map(|tag| tag.to_str().unwrap().trim_matches('"').to_owned());
-        let must_match = wanted.is_some() && self.bug != Bug::IgnoresIfMatch;
+            .map(|etag| etag.to_str().unwrap().trim_matches('"').to_owned());
+        let must_match = if_match.is_some() && self.bug != Bug::IgnoresIfMatch;
         let must_be_new = headers.contains_key("if-none-match") && self.bug != Bug::IgnoresIfNoneMatch;
-        let matches = if wanted.as_deref() == Some("*") {
+        let matches = if if_match.as_deref() == Some("*") {
             current.is_some()
         } else {
-            wanted == current
+            if_match == current
         };
         !(must_match && !matches || must_be_new && current.is_some())
     }
@@ -187,7 +190,7 @@ impl Store {
             if let Some(Some(body)) = values.last().filter(|_| !is_hidden) {
                 lines += &format!(
                     "<Contents><Key>{key}</Key><ETag>&quot;{}&quot;</ETag></Contents>",
-                    tag_of(body)
+                    etag_of(body)
                 );
             }
         }
@@ -200,10 +203,10 @@ fn error_response(status: StatusCode, code: &str) -> Response<Full<Bytes>> {
     reply(status, None, format!("<Error><Code>{code}</Code></Error>").into())
 }
 
-fn reply(status: StatusCode, tag: Option<String>, body: Bytes) -> Response<Full<Bytes>> {
+fn reply(status: StatusCode, etag: Option<String>, body: Bytes) -> Response<Full<Bytes>> {
     let mut response = Response::builder().status(status);
-    if let Some(tag) = tag {
-        response = response.header("etag", format!("\"{tag}\""));
+    if let Some(etag) = etag {
+        response = response.header("etag", format!("\"{etag}\""));
     }
     response.body(Full::new(body)).unwrap()
 }

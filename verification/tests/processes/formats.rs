@@ -26,7 +26,7 @@ const FORMATS: [&str; 9] = [
     "format-10",
     "format-11",
 ];
-/// The keys and sizes of the objects in the bucket `kept`. `parts` was uploaded in two parts; `deleted` was deleted. From
+/// The keys and sizes of the objects in the bucket `kept`. `parts` was uploaded in two parts; `gone` was deleted. From
 /// format 5 on `small` is encrypted, and in formats 6 to 9 it has an annotation. In format 7 `empty` is encrypted too.
 const OBJECTS: [(&str, usize); 4] = [
     ("small", 5),
@@ -35,10 +35,10 @@ const OBJECTS: [(&str, usize); 4] = [
     ("parts", (5 << 20) + 17),
 ];
 /// Only in format 7: an encrypted multipart object with two chunks.
-const AUTHENTICATED: (&str, usize) = ("encrypted-part", 66_000);
+const ENCRYPTED_MULTIPART: (&str, usize) = ("encrypted-part", 66_000);
 
-/// In format 8, the bucket has versioning. `small` and `deleted` have a noncurrent null version, that of `deleted` is under a
-/// legal hold, and `blocks` is retained until 2100.
+/// Checks format 8, in which the bucket has versioning. `small` and `gone` have a noncurrent null version, that of
+/// `gone` is under a legal hold, and `blocks` is retained until 2100.
 async fn assert_versions_and_locks(target: &Target) {
     let mut connection = Connection::new(target.endpoints[0].clone());
     let get = |key| Request::new(Method::GET, "kept", key);
@@ -61,9 +61,10 @@ async fn assert_versions_and_locks(target: &Target) {
     }
 }
 
-/// In format 9, the partition key `inbox` has an item with two concurrent values, and one that was replaced.
-async fn assert_items(target: &Target, folder: &Path) {
-    let urls = std::fs::read_to_string(folder.join("k2v-endpoints.txt")).unwrap();
+/// Checks format 9, in which the partition key `inbox` has a K2V item with two concurrent values, and one that was
+/// replaced.
+async fn assert_items(target: &Target, directory: &Path) {
+    let urls = std::fs::read_to_string(directory.join("k2v-endpoints.txt")).unwrap();
     let mut connection = Connection::new(Endpoint::from_url(&urls).unwrap());
     let get = |partition| Request::k2v(Method::GET, "kept", partition);
     for (request, text) in [
@@ -77,7 +78,8 @@ async fn assert_items(target: &Target, folder: &Path) {
     }
 }
 
-/// In format 10, the bucket has three shards, which start at the empty key, at `deleted` and at `small`.
+/// Checks format 10, in which the bucket has three shards (key ranges), which start at the empty key, at `gone` and at
+/// `small`.
 async fn assert_listing_spans_shards(session: &mut Session) {
     let pages = session.list("").await;
     let [Outcome::Page { entries, until: None }] = &pages[..] else {
@@ -87,7 +89,7 @@ async fn assert_listing_spans_shards(session: &mut Session) {
     assert_eq!(keys, ["blocks", "empty", "parts", "small"]);
 }
 
-/// In format 11, the bucket `blobs` is content-addressed, does not allow deletion, and contains `hello`.
+/// Checks format 11, in which the bucket `blobs` is content-addressed, does not allow deletion, and contains `hello`.
 async fn assert_content_addressing(target: &Target) {
     const HELLO: &str = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
     let mut connection = Connection::new(target.endpoints[0].clone());
@@ -105,19 +107,19 @@ async fn assert_content_addressing(target: &Target) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_directories_of_all_formats_open_intact_and_survive_a_crash() {
-    let program = trellis();
+    let binary = trellis();
     for format in FORMATS {
-        let home = tempfile::tempdir().unwrap();
-        let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/{format}.tar.gz"));
-        let unpacked = Command::new("tar")
+        let temporary = tempfile::tempdir().unwrap();
+        let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/{format}.tar.gz"));
+        let tar_status = Command::new("tar")
             .arg("xzf")
-            .arg(packed)
-            .current_dir(home.path())
+            .arg(archive)
+            .current_dir(temporary.path())
             .status();
-        assert!(unpacked.unwrap().success());
+        assert!(tar_status.unwrap().success());
         let launch = Launch {
-            binary: program.clone(),
-            folder: home.path().join("node"),
+            binary: binary.clone(),
+            directory: temporary.path().join("node"),
             // A bucket is split only if there are more nodes than replicas.
             nodes: if format == "format-10" { 4 } else { 1 },
             shape: Shape::Dev,
@@ -130,17 +132,17 @@ async fn data_directories_of_all_formats_open_intact_and_survive_a_crash() {
         for start in ["the first start", "a start after a kill"] {
             for (key, length) in OBJECTS
                 .into_iter()
-                .chain((format == "format-7").then_some(AUTHENTICATED))
+                .chain((format == "format-7").then_some(ENCRYPTED_MULTIPART))
             {
                 let (outcome, body) = session.get(key, Condition::Always).await;
                 let body = body.unwrap_or_else(|| panic!("{format}, {start}, {key}: {outcome:?}"));
-                let wanted = b"trellis ".iter().copied().cycle();
-                let wanted: Vec<u8> = match key {
+                let pattern = b"trellis ".iter().copied().cycle();
+                let expected: Vec<u8> = match key {
                     "small" => b"hello".to_vec(),
-                    "parts" => wanted.clone().take(5 << 20).chain(wanted.take(17)).collect(),
-                    _ => wanted.take(length).collect(),
+                    "parts" => pattern.clone().take(5 << 20).chain(pattern.take(17)).collect(),
+                    _ => pattern.take(length).collect(),
                 };
-                assert!(body == wanted && body.len() == length, "{format}, {start}, {key}");
+                assert!(body == expected && body.len() == length, "{format}, {start}, {key}");
             }
             assert_eq!(
                 session.get("gone", Condition::Always).await.1,
@@ -151,7 +153,7 @@ async fn data_directories_of_all_formats_open_intact_and_survive_a_crash() {
                 assert_versions_and_locks(cluster.target()).await;
             }
             if format == "format-9" {
-                assert_items(cluster.target(), &launch.folder).await;
+                assert_items(cluster.target(), &launch.directory).await;
             }
             if format == "format-10" {
                 assert_listing_spans_shards(&mut session).await;
@@ -160,7 +162,7 @@ async fn data_directories_of_all_formats_open_intact_and_survive_a_crash() {
                 assert_content_addressing(cluster.target()).await;
             }
             cluster.kill(0).await.unwrap();
-            cluster.start_again(0).unwrap();
+            cluster.restart_process(0).unwrap();
             cluster.wait_until_ready(0).await.unwrap();
         }
     }

@@ -15,32 +15,32 @@ use trellis_verification::s3client::{Recorder, Session};
 use super::binary::trellis;
 use super::namespace::{in_a_namespace, run_checked};
 
-const DISK_BYTES: &str = "size=128m";
+const DISK_SIZE_OPTION: &str = "size=128m";
 /// Limits that the test reaches quickly.
-const STORAGE: &str = "
+const STORAGE_SETTINGS: &str = "
 [storage]
 min_free_bytes = 50_331_648
 reserve_bytes = 25_165_824
 segment_bytes = 4_194_304
 waste_bytes = 4_194_304
 ";
-const REFUSED: &str = "503 ServiceUnavailable";
+const REJECTION: &str = "503 ServiceUnavailable";
 const SMALL_BYTES: usize = 48 << 10;
 const LARGE_BYTES: usize = 300 << 10;
 /// Bounds for loops that should finish much earlier.
 const OBJECTS_MAX: usize = 5_000;
-const TRIES_MAX: u32 = 300;
-const PAUSE: Duration = Duration::from_millis(100);
+const ATTEMPTS_MAX: u32 = 300;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[test]
 fn full_disk_loses_no_acknowledged_write() {
-    in_a_namespace("full_disk::full_disk_loses_no_acknowledged_write", inside);
+    in_a_namespace("full_disk::full_disk_loses_no_acknowledged_write", run_in_namespace);
 }
 
-fn inside(folder: &Path) {
-    run_checked("mount", &["-t", "tmpfs", "-o", DISK_BYTES, "tmpfs"], folder);
+fn run_in_namespace(directory: &Path) {
+    run_checked("mount", &["-t", "tmpfs", "-o", DISK_SIZE_OPTION, "tmpfs"], directory);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    runtime.unwrap().block_on(fill_up(folder));
+    runtime.unwrap().block_on(exercise_full_disk(directory));
 }
 
 /// A node on the disk, a client, and the acknowledged state.
@@ -52,14 +52,14 @@ struct Fixture {
     stored: Vec<(String, Bytes)>,
     /// The keys whose delete was acknowledged.
     deleted: Vec<String>,
-    numbers: usize,
+    object_count: usize,
 }
 
 impl Fixture {
-    async fn start(folder: &Path) -> Self {
+    async fn start(directory: &Path) -> Self {
         let launch = Launch {
             binary: trellis(),
-            folder: folder.join("node"),
+            directory: directory.join("node"),
             nodes: 1,
             shape: Shape::Servers,
             trace: None,
@@ -76,12 +76,12 @@ impl Fixture {
             &format!("127.0.0.1:{port}"),
             "--folder",
         ]);
-        assert!(generate.arg(&launch.folder).output().unwrap().status.success());
+        assert!(generate.arg(&launch.directory).output().unwrap().status.success());
         let mut config = OpenOptions::new()
             .append(true)
-            .open(launch.folder.join("node-1.toml"))
+            .open(launch.directory.join("node-1.toml"))
             .unwrap();
-        config.write_all(STORAGE.as_bytes()).unwrap();
+        config.write_all(STORAGE_SETTINGS.as_bytes()).unwrap();
         let cluster = Cluster::start(&launch).await.unwrap();
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));
         session.create_bucket().await.unwrap();
@@ -91,14 +91,14 @@ impl Fixture {
             session,
             stored: Vec::new(),
             deleted: Vec::new(),
-            numbers: 0,
+            object_count: 0,
         }
     }
 
     /// Writes a new object with random content.
     async fn put(&mut self, bytes: usize) -> Outcome {
-        self.numbers += 1;
-        let (key, mut body) = (format!("object-{:05}", self.numbers), vec![0; bytes]);
+        self.object_count += 1;
+        let (key, mut body) = (format!("object-{:05}", self.object_count), vec![0; bytes]);
         fastrand::fill(&mut body);
         let body = Bytes::from(body);
         let outcome = self.session.put(&key, body.clone(), Condition::Always).await;
@@ -112,8 +112,8 @@ impl Fixture {
     async fn fill(&mut self, bytes: usize) -> String {
         for _ in 0..OBJECTS_MAX {
             let outcome = self.put(bytes).await;
-            if let Outcome::Unknown { why } = outcome {
-                return why;
+            if let Outcome::Unknown { reason } = outcome {
+                return reason;
             }
             assert_eq!(outcome, Outcome::Done);
         }
@@ -133,8 +133,8 @@ impl Fixture {
 
     async fn check(&mut self) {
         for (key, body) in &self.stored {
-            let (_, found) = self.session.get(key, Condition::Always).await;
-            assert_eq!(found.as_ref(), Some(body), "{key}");
+            let (_, content) = self.session.get(key, Condition::Always).await;
+            assert_eq!(content.as_ref(), Some(body), "{key}");
         }
         for key in &self.deleted {
             assert_eq!(
@@ -146,96 +146,97 @@ impl Fixture {
     }
 
     /// The kinds of writes that the node accepts, according to its status.
-    fn taking(&self) -> String {
+    fn accepted_writes(&self) -> String {
         let mut status = Command::new(&self.launch.binary);
         status
             .args(["status", "--json", "--config"])
-            .arg(self.launch.folder.join("node-1.toml"));
+            .arg(self.launch.directory.join("node-1.toml"));
         let status: serde_json::Value = serde_json::from_slice(&status.output().unwrap().stdout).unwrap();
         assert_eq!(status["health"]["state"], "well", "{status}");
         status["storage"]["taking"].as_str().unwrap().to_owned()
     }
 
     async fn wait_until_writable(&mut self) {
-        for _ in 0..TRIES_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             if self.put(SMALL_BYTES).await == Outcome::Done {
                 return;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         panic!("writes do not resume");
     }
 
     async fn kill_and_start(&mut self) {
         self.cluster.kill(0).await.unwrap();
-        self.start_again().await;
+        self.start_node().await;
     }
 
-    async fn start_again(&mut self) {
-        self.cluster.start_again(0).unwrap();
+    async fn start_node(&mut self) {
+        self.cluster.restart_process(0).unwrap();
         self.cluster.wait_until_ready(0).await.unwrap();
     }
 
     /// Rewrites the configuration for the next start.
     fn reconfigure(&self, from: &str, to: &str) {
-        let path = self.launch.folder.join("node-1.toml");
+        let path = self.launch.directory.join("node-1.toml");
         let text = std::fs::read_to_string(&path).unwrap();
         assert!(text.contains(from), "{text}");
         std::fs::write(&path, text.replace(from, to)).unwrap();
     }
 }
 
-/// Fills a disk until `left` bytes remain, and returns the file that occupies it.
-fn fill_disk(folder: &Path, left: u64) -> PathBuf {
-    let path = folder.join("hog");
-    let mut hog = File::create(&path).unwrap();
-    while hog.write_all(&[1; 64 << 10]).is_ok() {}
-    let taken = hog.metadata().unwrap().len();
-    hog.set_len(taken.saturating_sub(left)).unwrap();
+/// Fills a disk until `free_bytes` bytes remain, and returns the file that occupies it.
+fn fill_disk(directory: &Path, free_bytes: u64) -> PathBuf {
+    let path = directory.join("filler");
+    let mut filler = File::create(&path).unwrap();
+    while filler.write_all(&[1; 64 << 10]).is_ok() {}
+    let filler_bytes = filler.metadata().unwrap().len();
+    filler.set_len(filler_bytes.saturating_sub(free_bytes)).unwrap();
     path
 }
 
-async fn fill_up(folder: &Path) {
-    let mut fixture = Fixture::start(folder).await;
+async fn exercise_full_disk(directory: &Path) {
+    let mut fixture = Fixture::start(directory).await;
 
     // Without space for new data, inline or in blocks, reads, deletes and restarts still work.
     fixture.put(LARGE_BYTES).await;
-    let why = fixture.fill(SMALL_BYTES).await;
-    assert_eq!(why, REFUSED);
+    let reason = fixture.fill(SMALL_BYTES).await;
+    assert_eq!(reason, REJECTION);
     assert_ne!(fixture.put(LARGE_BYTES).await, Outcome::Done);
-    assert_eq!(fixture.taking(), "upkeep");
+    // "upkeep" means that the node accepts deletes and its own maintenance, but no new data.
+    assert_eq!(fixture.accepted_writes(), "upkeep");
     fixture.check().await;
     fixture.delete_some(20).await;
     fixture.kill_and_start().await;
     fixture.check().await;
 
     // Deletes free up space.
-    let most = fixture.stored.len() * 3 / 4;
-    fixture.delete_some(most).await;
+    let count = fixture.stored.len() * 3 / 4;
+    fixture.delete_some(count).await;
     fixture.wait_until_writable().await;
     fixture.check().await;
 
     // Another process fills the disk completely during writes, and later releases the space.
-    let hogged = folder.to_owned();
-    let hogging = tokio::task::spawn_blocking(move || fill_disk(&hogged, 0));
-    assert_eq!(fixture.fill(SMALL_BYTES).await, REFUSED);
-    let hog = hogging.await.unwrap();
+    let disk = directory.to_owned();
+    let filling = tokio::task::spawn_blocking(move || fill_disk(&disk, 0));
+    assert_eq!(fixture.fill(SMALL_BYTES).await, REJECTION);
+    let filler = filling.await.unwrap();
     assert_ne!(fixture.put(LARGE_BYTES).await, Outcome::Done);
-    assert_eq!(fixture.taking(), "nothing");
+    assert_eq!(fixture.accepted_writes(), "nothing");
     fixture.check().await;
-    std::fs::remove_file(hog).unwrap();
+    std::fs::remove_file(filler).unwrap();
     fixture.wait_until_writable().await;
-    assert_eq!(fixture.taking(), "everything");
+    assert_eq!(fixture.accepted_writes(), "everything");
 
     // The node starts on a nearly full disk without a reserve, and then fills it completely itself.
     fixture.cluster.kill(0).await.unwrap();
     fixture.reconfigure("min_free_bytes = 50_331_648", "min_free_bytes = 0");
-    let hog = fill_disk(folder, 12 << 20);
-    fixture.start_again().await;
+    let filler = fill_disk(directory, 12 << 20);
+    fixture.start_node().await;
     fixture.check().await;
-    assert_eq!(fixture.fill(SMALL_BYTES).await, REFUSED);
+    assert_eq!(fixture.fill(SMALL_BYTES).await, REJECTION);
     let stored = fixture.stored.len();
-    std::fs::remove_file(hog).unwrap();
+    std::fs::remove_file(filler).unwrap();
     fixture.wait_until_writable().await;
     assert!(fixture.stored.len() > stored);
     fixture.check().await;

@@ -10,23 +10,23 @@ use super::binary::trellis;
 /// Set to the test's directory in the process that runs inside the namespace.
 const IN_NAMESPACE: &str = "TRELLIS_NAMESPACE_FOLDER";
 
-/// Re-runs the test `name` in a namespace, where it calls `inside` with an empty directory. If no namespace can be
+/// Re-runs the test `name` in a namespace, where it calls `test` with an empty directory. If no namespace can be
 /// created, it prints that the test was skipped.
 #[expect(clippy::print_stderr, reason = "a skipped test must report that")]
-pub(crate) fn in_a_namespace(name: &str, inside: impl FnOnce(&Path)) {
-    if let Some(folder) = std::env::var_os(IN_NAMESPACE) {
-        return inside(Path::new(&folder));
+pub(crate) fn in_a_namespace(name: &str, test: impl FnOnce(&Path)) {
+    if let Some(directory) = std::env::var_os(IN_NAMESPACE) {
+        return test(Path::new(&directory));
     }
     let Some(flags) = namespace() else {
         eprintln!("SKIPPED: neither root nor a user namespace can mount anything here, so there is no disk to try");
         return;
     };
-    let folder = tempfile::tempdir().unwrap();
-    let mut again = Command::new("unshare");
-    again.args(flags).arg(std::env::current_exe().unwrap());
-    again.args(["--exact", name, "--nocapture"]);
-    again.env(IN_NAMESPACE, folder.path()).env("TRELLIS", trellis());
-    assert!(again.status().unwrap().success());
+    let directory = tempfile::tempdir().unwrap();
+    let mut unshare = Command::new("unshare");
+    unshare.args(flags).arg(std::env::current_exe().unwrap());
+    unshare.args(["--exact", name, "--nocapture"]);
+    unshare.env(IN_NAMESPACE, directory.path()).env("TRELLIS", trellis());
+    assert!(unshare.status().unwrap().success());
 }
 
 /// Runs a system command, and asserts that it succeeds.

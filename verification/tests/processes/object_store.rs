@@ -13,17 +13,17 @@ use super::binary::trellis;
 
 struct Fixture {
     cluster: Cluster,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 impl Fixture {
     async fn start() -> Self {
         // The HTTP client needs a TLS cryptography provider. Another test may have installed it already.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let launch = Launch {
             binary: trellis(),
-            folder: folder.path().to_owned(),
+            directory: directory.path().to_owned(),
             nodes: 3,
             shape: Shape::Dev,
             trace: None,
@@ -34,7 +34,7 @@ impl Fixture {
         session.create_bucket().await.unwrap();
         Fixture {
             cluster,
-            _folder: folder,
+            _directory: directory,
         }
     }
 
@@ -81,11 +81,11 @@ async fn object_store_integration_suite_passes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_objects_and_buckets_return_not_found() {
     let fixture = Fixture::start().await;
-    let (store, nowhere) = (fixture.client().build().unwrap(), Path::from("not/there"));
-    assert!(matches!(store.get(&nowhere).await, Err(Error::NotFound { .. })));
-    store.delete(&nowhere).await.unwrap();
+    let (store, missing) = (fixture.client().build().unwrap(), Path::from("not/there"));
+    assert!(matches!(store.get(&missing).await, Err(Error::NotFound { .. })));
+    store.delete(&missing).await.unwrap();
     let store = fixture.client().with_bucket_name("not-there").build().unwrap();
-    assert!(matches!(store.get(&nowhere).await, Err(Error::NotFound { .. })));
-    let put = store.put(&nowhere, PutPayload::from("body")).await;
+    assert!(matches!(store.get(&missing).await, Err(Error::NotFound { .. })));
+    let put = store.put(&missing, PutPayload::from("body")).await;
     assert!(matches!(put, Err(Error::NotFound { .. })), "{put:?}");
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use trellis_verification::s3client::attempts::ATTEMPTS_OF_SDKS;
+use trellis_verification::s3client::attempts::SDK_DEFAULT_ATTEMPTS;
 use trellis_verification::s3client::{Credentials, Endpoint, Target};
 use trellis_verification::workload::{Outcome, buckets, chain, mixed, race};
 
@@ -20,7 +20,7 @@ fn target(store: &FaultyStore) -> Target {
     Target {
         endpoints: vec![endpoint.clone(), endpoint],
         credentials,
-        bucket: "lies".to_owned(),
+        bucket: "faulty".to_owned(),
         attempts: 1,
     }
 }
@@ -82,20 +82,20 @@ async fn correct_store_passes_every_workload() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retrying_clients_see_no_error_from_a_node_that_disconnects() {
-    let (store, closing) = (
+    let (store, closing_listener) = (
         FaultyStore::start(Bug::None).await,
         TcpListener::bind("127.0.0.1:0").await.unwrap(),
     );
     let mut target = target(&store);
-    target.endpoints[0] = Endpoint(closing.local_addr().unwrap().to_string());
-    target.attempts = ATTEMPTS_OF_SDKS;
-    let mut hanging_up = JoinSet::new();
-    hanging_up.spawn(async move { while closing.accept().await.is_ok() {} });
+    target.endpoints[0] = Endpoint(closing_listener.local_addr().unwrap().to_string());
+    target.attempts = SDK_DEFAULT_ATTEMPTS;
+    let mut disconnector = JoinSet::new();
+    disconnector.spawn(async move { while closing_listener.accept().await.is_ok() {} });
     let race = race::Race { clients: 4, keys: 10 };
     let outcome = race::run(&target, race).await.unwrap();
     assert!(outcome.is_good(), "{outcome}");
-    assert!(outcome.noticed.repeats >= 20, "{:?}", outcome.noticed);
-    assert_eq!(outcome.noticed.errors, [""; 0]);
+    assert!(outcome.client_impact.retries >= 20, "{:?}", outcome.client_impact);
+    assert_eq!(outcome.client_impact.errors, [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -105,7 +105,7 @@ async fn race_workload_detects_ignored_conditions() {
         outcome
             .violations
             .iter()
-            .any(|fault| fault.contains("all succeeded in creating it")),
+            .any(|violation| violation.contains("all succeeded in creating it")),
         "{outcome}"
     );
     assert!(outcome.to_string().contains("TwoWinners"), "{outcome}");
@@ -115,7 +115,10 @@ async fn race_workload_detects_ignored_conditions() {
 async fn chain_workload_detects_ignored_conditions() {
     let outcome = chain(Bug::IgnoresIfMatch).await;
     assert!(
-        outcome.violations.iter().any(|fault| fault.contains("are missing")),
+        outcome
+            .violations
+            .iter()
+            .any(|violation| violation.contains("are missing")),
         "{outcome}"
     );
 }

@@ -1,5 +1,8 @@
 //! The ordinary workload on simulated nodes: runs that must pass, regression seeds, and injected bugs that must be
 //! detected.
+//!
+//! `trellis_verification::simulation` describes the runs and their profiles, and docs/concepts/glossary.md defines the
+//! terms in the events.
 
 use std::collections::BTreeSet;
 
@@ -83,7 +86,7 @@ const UNNEEDED: [FaultClass; 2] = [FaultClass::Clocks, FaultClass::Disks];
 fn only_crashes() -> Scale {
     Scale {
         keys_max: 2,
-        spared: [
+        disabled_faults: [
             FaultClass::Clocks,
             FaultClass::Disks,
             FaultClass::Layouts,
@@ -120,7 +123,7 @@ fn clusters_satisfy_their_claims_under_faults_and_recover() {
             counters.add_all(&run.counters);
         }
     }
-    let missing = || EVENTS.iter().find(|event| counters.of(event) == 0);
+    let missing = || EVENTS.iter().find(|event| counters.get(event) == 0);
     for seed in seeds + 1..=SEEDS_MAX {
         if missing().is_none() {
             break;
@@ -130,17 +133,20 @@ fn clusters_satisfy_their_claims_under_faults_and_recover() {
         counters.add_all(&run.counters);
     }
     assert_eq!(missing(), None, "an event never occurred\n{counters}");
-    let (decided, not) = (
-        counters.of("keys whose history was decided"),
-        counters.of("keys whose history was undecided"),
+    let (decided, undecided) = (
+        counters.get("keys whose history was decided"),
+        counters.get("keys whose history was undecided"),
     );
-    assert!(not * 100 <= decided, "the checker gave up on too many keys\n{counters}");
+    assert!(
+        undecided * 100 <= decided,
+        "the checker gave up on too many keys\n{counters}"
+    );
 }
 
 #[test]
 fn damaged_files_of_one_node_lose_nothing_and_full_redundancy_returns() {
     let counters = Counters::default();
-    let missing = || DECAY_EVENTS.iter().find(|event| counters.of(event) == 0);
+    let missing = || DECAY_EVENTS.iter().find(|event| counters.get(event) == 0);
     for seed in (1..=SEEDS_MAX).take_while(|seed| *seed <= 6 || missing().is_some()) {
         let run = run(Setup::decay(seed, if seed % 6 == 0 { 5 } else { 3 }));
         assert_good(&run);
@@ -152,15 +158,15 @@ fn damaged_files_of_one_node_lose_nothing_and_full_redundancy_returns() {
 #[test]
 fn thousands_of_keys_are_listed_while_layouts_move_them() {
     let counters = Counters::default();
-    let is_covered = || counters.of("a listing had another page") > 100 && counters.of("a layout was elected") > 1;
+    let is_covered = || counters.get("a listing had another page") > 100 && counters.get("a layout was elected") > 1;
     for seed in (1..=SEEDS_MAX).take_while(|seed| *seed <= 5 || !is_covered()) {
         let run = run(Setup::plenty(seed, 3));
         assert_good(&run);
-        let done = run
+        let acknowledged = run
             .history
             .iter()
             .filter(|operation| operation.outcome == Outcome::Done);
-        let written = done.filter_map(|operation| match &operation.action {
+        let written = acknowledged.filter_map(|operation| match &operation.action {
             Action::Put { key, .. } => Some(key),
             Action::Get { .. } | Action::Delete { .. } | Action::List { .. } => None,
         });
@@ -173,10 +179,10 @@ fn thousands_of_keys_are_listed_while_layouts_move_them() {
 #[test]
 fn shards_are_split_and_merged_under_faults_without_losing_a_write() {
     let counters = Counters::default();
-    let missing = || SHARD_EVENTS.iter().find(|event| counters.of(event) == 0);
+    let missing = || SHARD_EVENTS.iter().find(|event| counters.get(event) == 0);
     for seed in (1..=SEEDS_MAX).take_while(|seed| *seed <= 4 || missing().is_some()) {
         let mut setup = Setup::shards(seed, 4);
-        (setup.scale.safety_max_s, setup.scale.clients_max) = (8, 4);
+        (setup.scale.fault_time_max_s, setup.scale.clients_max) = (8, 4);
         let run = run(setup);
         assert_good(&run);
         counters.add_all(&run.counters);
@@ -187,15 +193,15 @@ fn shards_are_split_and_merged_under_faults_without_losing_a_write() {
 #[test]
 fn the_same_seed_gives_the_same_run() {
     for nodes in [1, 3] {
-        let (one, two, other) = (
+        let (first, second, other) = (
             run_without_bug(7, nodes),
             run_without_bug(7, nodes),
             run_without_bug(1, nodes),
         );
-        assert_eq!(one.digest, two.digest);
-        assert_eq!(one.history, two.history);
-        assert_eq!(one.faults, two.faults);
-        assert_ne!(one.digest, other.digest);
+        assert_eq!(first.digest, second.digest);
+        assert_eq!(first.history, second.history);
+        assert_eq!(first.faults, second.faults);
+        assert_ne!(first.digest, other.digest);
     }
 }
 
@@ -205,7 +211,7 @@ fn assert_detected(sabotage: Sabotage, nodes: usize) {
 
 fn without_unneeded_faults() -> Scale {
     Scale {
-        spared: UNNEEDED.into(),
+        disabled_faults: UNNEEDED.into(),
         ..Scale::default()
     }
 }
@@ -218,7 +224,7 @@ fn assert_detected_at(scale: &Scale, sabotage: Sabotage, nodes: usize) {
 }
 
 fn assert_detected_in(sabotage: Sabotage, setup: impl Fn(u64) -> Setup) {
-    let bad = |seed| {
+    let fails = |seed| {
         let run = run(Setup {
             sabotage,
             ..setup(seed)
@@ -233,7 +239,7 @@ fn assert_detected_in(sabotage: Sabotage, setup: impl Fn(u64) -> Setup) {
         );
         !run.is_good()
     };
-    assert!((1..=DETECTION_SEEDS_MAX).any(bad), "{sabotage} was not detected");
+    assert!((1..=DETECTION_SEEDS_MAX).any(fails), "{sabotage} was not detected");
 }
 
 #[test]
@@ -254,7 +260,7 @@ fn lost_rows_are_detected_on_one_node() {
 
 #[test]
 fn lost_rows_are_detected_on_three_nodes() {
-    // Other replicas usually hide the loss from clients, but a storm also inspects the disks.
+    // Other replicas usually hide the loss from clients, but the `storm` profile also inspects the disks.
     assert_detected_in(Sabotage::LostBatches, |seed| Setup::storm(seed, 3));
 }
 
@@ -280,16 +286,16 @@ fn failing_run_is_shrunk() {
         sabotage: Sabotage::LostBatches,
         // Every way to reduce the scale costs several runs, so it starts small.
         scale: Scale {
-            safety_max_s: 4,
+            fault_time_max_s: 4,
             clients_max: 2,
             ..only_crashes()
         },
         ..Setup::storm(seed, 3)
     };
-    let bad = (1..=DETECTION_SEEDS_MAX)
+    let failed_runs = (1..=DETECTION_SEEDS_MAX)
         .map(|seed| run(setup(seed)))
         .filter(|run| !run.is_good());
-    let smaller = bad
+    let smaller = failed_runs
         .take(5)
         .find_map(|run| shrink(&run))
         .expect("a smaller run also exposes this bug");

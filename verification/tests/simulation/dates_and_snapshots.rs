@@ -1,4 +1,7 @@
 //! Wrong dates and restored snapshots: runs that must pass, and seeded bugs that must be detected.
+//!
+//! A *witness* is a peer that saw a node's state after its snapshot was taken, and an *unaware* peer did not. A *seeded
+//! bug* is a deliberate one, which an environment variable enables.
 
 use std::process::Command;
 
@@ -10,7 +13,7 @@ const SEEDS_MAX: u64 = 60;
 /// The seeds that run even if all events have occurred.
 const SEEDS_MIN: u64 = 4;
 const CLIENTS_MAX: u32 = 2;
-const SAFETY_MAX_S: u64 = 10;
+const FAULT_TIME_MAX_S: u64 = 10;
 
 const DATE_EVENTS: &[&str] = &[
     "dates: a clock was years ahead",
@@ -37,11 +40,11 @@ const SNAPSHOT_EVENTS: &[&str] = &[
 
 fn assert_runs_pass(setup: fn(u64, usize) -> Setup, nodes: &[usize], events: &[&str]) {
     let counters = Counters::default();
-    let missing = || events.iter().find(|event| counters.of(event) == 0);
+    let missing = || events.iter().find(|event| counters.get(event) == 0);
     let seeds = (1..=SEEDS_MAX).take_while(|seed| *seed <= SEEDS_MIN || missing().is_some());
     for (seed, nodes) in seeds.zip(nodes.iter().cycle()) {
         let mut setup = setup(seed, *nodes);
-        (setup.scale.safety_max_s, setup.scale.clients_max) = (SAFETY_MAX_S, CLIENTS_MAX);
+        (setup.scale.fault_time_max_s, setup.scale.clients_max) = (FAULT_TIME_MAX_S, CLIENTS_MAX);
         let run = run(setup);
         assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
         counters.add_all(&run.counters);
@@ -49,12 +52,12 @@ fn assert_runs_pass(setup: fn(u64, usize) -> Setup, nodes: &[usize], events: &[&
     assert_eq!(missing(), None, "\n{counters}");
 }
 
-/// Searches for a run in which nodes with this bug cause a fault with this text.
+/// Searches for a run in which nodes with this bug cause a violation with this text.
 fn assert_detected(bug: &str, profile: &str, nodes: usize, violation: &str) {
     let is_detected = |seed: u64| {
         let arguments = format!(
             "--profile {profile} --nodes {nodes} --seed {seed} --clients-max {CLIENTS_MAX} \
-             --safety-max-s {SAFETY_MAX_S} --no-shrink"
+             --safety-max-s {FAULT_TIME_MAX_S} --no-shrink"
         );
         let mut simulate = Command::new(env!("CARGO_BIN_EXE_simulate"));
         let output = simulate.args(arguments.split(' ')).env(BUG_VARIABLE, bug).output();

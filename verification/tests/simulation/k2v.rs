@@ -1,4 +1,5 @@
-//! K2V items on simulated nodes: runs that must pass, and an injected bug that must be detected.
+//! Items of the K2V key-value API (docs/use/k2v.md) on simulated nodes: runs that must pass, and an injected bug that
+//! must be detected.
 
 use trellis_verification::simulation::{Counters, Run, Sabotage, Setup, run};
 
@@ -29,14 +30,14 @@ const EVENTS: &[&str] = &[
 
 fn short_run(seed: u64, nodes: usize, sabotage: Sabotage) -> Run {
     let mut setup = Setup::k2v(seed, nodes);
-    (setup.sabotage, setup.scale.safety_max_s) = (sabotage, 6);
+    (setup.sabotage, setup.scale.fault_time_max_s) = (sabotage, 6);
     run(setup)
 }
 
 #[test]
 fn items_satisfy_their_claims_under_faults() {
     let counters = Counters::default();
-    let missing = || EVENTS.iter().find(|event| counters.of(event) == 0);
+    let missing = || EVENTS.iter().find(|event| counters.get(event) == 0);
     for seed in SEEDS.take_while(|_| missing().is_some()) {
         let run = short_run(seed, 3, Sabotage::None);
         assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));

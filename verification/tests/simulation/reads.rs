@@ -1,6 +1,10 @@
-//! Local reads on simulated nodes: runs that must pass, and seeded bugs that must be detected.
+//! Local reads, which one replica serves without a quorum, on simulated nodes: runs that must pass, and seeded bugs
+//! that must be detected.
 
-use trellis_verification::simulation::{Counters, Setup, run};
+use std::process::Command;
+
+use trellis_verification::simulation::{Counters, SEEDED_READ_BUGS, Setup, run};
+use trellis_verification::workload::seeded::BUG_VARIABLE;
 
 /// The seeds in which the events must occur.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=60;
@@ -24,13 +28,13 @@ const EVENTS: &[(&str, u64)] = &[
 #[test]
 fn local_reads_satisfy_their_claims_under_faults() {
     let counters = Counters::default();
-    let missing = || EVENTS.iter().find(|(event, times)| counters.of(event) < *times);
+    let missing = || EVENTS.iter().find(|(event, times)| counters.get(event) < *times);
     // The versioned workload takes several times as long. `.ci/run` runs one of its seeds.
     let seeds = SEEDS.filter(|seed| !seed.is_multiple_of(3));
     for seed in seeds.take_while(|_| missing().is_some()) {
         // A shard can be split only if there are more nodes than replicas.
         let mut setup = Setup::reads(seed, if seed.is_multiple_of(2) { 3 } else { 4 });
-        (setup.scale.safety_max_s, setup.scale.clients_max) = (6, 4);
+        (setup.scale.fault_time_max_s, setup.scale.clients_max) = (6, 4);
         let run = run(setup);
         assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
         counters.add_all(&run.counters);
@@ -40,9 +44,9 @@ fn local_reads_satisfy_their_claims_under_faults() {
 
 #[test]
 fn seeded_bugs_violate_their_claims() {
-    for (bug, claim) in trellis_verification::simulation::SEEDED_READ_BUGS {
+    for (bug, claim) in SEEDED_READ_BUGS {
         let is_detected = |seed: u64| {
-            let output = std::process::Command::new(env!("CARGO_BIN_EXE_simulate"))
+            let output = Command::new(env!("CARGO_BIN_EXE_simulate"))
                 .args([
                     "--profile",
                     "reads",
@@ -53,7 +57,7 @@ fn seeded_bugs_violate_their_claims() {
                     "--no-shrink",
                 ])
                 .args(["--nodes", "3", "--seed", &seed.to_string()])
-                .env(trellis_verification::workload::seeded::BUG_VARIABLE, bug)
+                .env(BUG_VARIABLE, bug)
                 .output()
                 .expect("the simulator can be started");
             String::from_utf8_lossy(&output.stdout).contains(&format!("FAULT {claim:?} is violated"))

@@ -2,10 +2,14 @@
 //! response.
 //!
 //! With the flaw of the counterexample seeded in the nodes, the same steps reproduce the violation.
+//!
+//! A *scenario* is a fixed sequence of steps from the model checker. A *flaw* or *mutant* removes one *guard*, a
+//! condition that the protocol depends on, and gives its counterexample its name.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use trellis_model::claim::transcript::for_nodes;
 use trellis_verification::simulation::scenario::{ScenarioReport, run_scenario};
@@ -105,12 +109,12 @@ const GUARDS: [(&str, usize, &str); 27] = [
 
 #[test]
 fn correct_nodes_diverge_at_the_guard_that_the_mutant_removes() {
-    for (name, steps, instead) in GUARDS {
+    for (name, steps, fragment) in GUARDS {
         let file = format!("{}/../model/scenarios/{name}.json", env!("CARGO_MANIFEST_DIR"));
         let report = replay_file(Path::new(&file));
         assert_eq!(report.followed(), steps, "{name}: {report}");
         let divergence = report.divergence.unwrap();
-        assert!(divergence.why.contains(instead), "{name}: {divergence:?}");
+        assert!(divergence.reason.contains(fragment), "{name}: {divergence:?}");
     }
 }
 
@@ -118,8 +122,8 @@ fn correct_nodes_diverge_at_the_guard_that_the_mutant_removes() {
 fn scenario_replay_is_deterministic() {
     for name in ["no-write-back", "drops-early", "reference-without-data"] {
         let file = format!("{}/../model/scenarios/{name}.json", env!("CARGO_MANIFEST_DIR"));
-        let (one, two) = (replay_file(Path::new(&file)), replay_file(Path::new(&file)));
-        assert_eq!((one.divergence, one.history), (two.divergence, two.history));
+        let (first, second) = (replay_file(Path::new(&file)), replay_file(Path::new(&file)));
+        assert_eq!((first.divergence, first.history), (second.divergence, second.history));
     }
 }
 
@@ -164,7 +168,7 @@ const DETECTED_BUGS: [&str; 34] = [
 /// Replays a flaw's counterexample on nodes with that flaw. Returns whether the run passed, and its output.
 fn replay_with_flaw(flaw: &str) -> (bool, String) {
     let file = format!("{}/../model/scenarios/{flaw}.json", env!("CARGO_MANIFEST_DIR"));
-    let mut simulate = std::process::Command::new(env!("CARGO_BIN_EXE_simulate"));
+    let mut simulate = Command::new(env!("CARGO_BIN_EXE_simulate"));
     let report = simulate.args(["--scenario", &file]).env("TRELLIS_SEEDED_BUG", flaw);
     let report = report.output().unwrap();
     let stdout = String::from_utf8_lossy(&report.stdout).into_owned();

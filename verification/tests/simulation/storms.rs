@@ -1,4 +1,7 @@
-//! Storms: a few seconds of rapid layout changes over delayed links, during which every disk is inspected.
+//! The `storm` profile: a few seconds of rapid changes of the layout (the assignment of partitions to nodes) over
+//! delayed links, during which every disk is inspected.
+
+use std::process::Command;
 
 use trellis_verification::simulation::{Counters, Run, Sabotage, Setup, run};
 
@@ -28,7 +31,7 @@ fn assert_good(run: &Run) {
 #[test]
 fn correct_clusters_pass_storms() {
     let counters = Counters::default();
-    let missing = || EVENTS.iter().find(|event| counters.of(event) == 0);
+    let missing = || EVENTS.iter().find(|event| counters.get(event) == 0);
     for seed in (1..=DETECTION_SEEDS_MAX).take_while(|seed| *seed <= SEEDS || missing().is_some()) {
         for nodes in [3, 4, 5] {
             let run = run(Setup::storm(seed, nodes));
@@ -41,15 +44,15 @@ fn correct_clusters_pass_storms() {
 
 #[test]
 fn the_same_seed_gives_the_same_storm() {
-    let (one, two, other) = (
+    let (first, second, other) = (
         run(Setup::storm(7, 5)),
         run(Setup::storm(7, 5)),
         run(Setup::storm(8, 5)),
     );
-    assert_eq!(one.digest, two.digest);
-    assert_eq!(one.history, two.history);
-    assert_eq!(one.faults, two.faults);
-    assert_ne!(one.digest, other.digest);
+    assert_eq!(first.digest, second.digest);
+    assert_eq!(first.history, second.history);
+    assert_eq!(first.faults, second.faults);
+    assert_ne!(first.digest, other.digest);
 }
 
 #[test]
@@ -69,7 +72,8 @@ fn disk_inspection_detects_a_row_missing_from_a_new_owner() {
     );
 }
 
-/// Bugs that few storms reveal, and runs on real processes rarely. The search for each starts at a seed that revealed it.
+/// Bugs that few storms reveal, and runs on real processes rarely. The search for each starts at a seed that revealed
+/// it.
 const DETECTED_BUGS: [(&str, &str); 6] = [
     ("drops-early", "1"),
     ("full-unseen", "3"),
@@ -81,17 +85,16 @@ const DETECTED_BUGS: [(&str, &str); 6] = [
 
 #[test]
 fn storms_detect_bugs_that_real_processes_rarely_expose() {
-    use std::process::Command;
     for (bug, seed) in DETECTED_BUGS {
         let mut simulate = Command::new(env!("CARGO_BIN_EXE_simulate"));
         let storms = simulate.args(["--profile", "storm", "--seed", seed, "--seeds", "200", "--no-shrink"]);
-        let shown = storms
+        let output = storms
             .env("TRELLIS_SEEDED_BUG", bug)
             .output()
             .expect("the simulator can be started");
-        let stdout = String::from_utf8_lossy(&shown.stdout);
+        let stdout = String::from_utf8_lossy(&output.stdout);
         assert!(
-            !shown.status.success() && stdout.contains("FAULT") && !stdout.contains("PANIC"),
+            !output.status.success() && stdout.contains("FAULT") && !stdout.contains("PANIC"),
             "{bug}: {stdout}"
         );
     }

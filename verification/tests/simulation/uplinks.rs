@@ -23,7 +23,7 @@ const EVENTS: &[&str] = &[
 #[test]
 fn slow_uplinks_fail_no_transfer() {
     let counters = Counters::default();
-    let missing = || EVENTS.iter().find(|event| counters.of(event) == 0);
+    let missing = || EVENTS.iter().find(|event| counters.get(event) == 0);
     let seeds = (1..=SEEDS_MAX).take_while(|_| missing().is_some());
     for (seed, nodes) in seeds.zip([4, 3].into_iter().cycle()) {
         let run = run(Setup::uplinks(seed, nodes));

@@ -29,7 +29,7 @@ const EVENTS: &[&str] = &[
 fn short_run(seed: u64, sabotage: Sabotage) -> Run {
     let full = Setup::versions(seed, 3);
     let scale = Scale {
-        safety_max_s: 6,
+        fault_time_max_s: 6,
         clients_max: 5,
         ..full.scale.clone()
     };
@@ -43,7 +43,7 @@ fn short_run(seed: u64, sabotage: Sabotage) -> Run {
 #[test]
 fn versioned_buckets_satisfy_their_claims_under_faults() {
     let counters = Counters::default();
-    let missing = || EVENTS.iter().find(|event| counters.of(event) == 0);
+    let missing = || EVENTS.iter().find(|event| counters.get(event) == 0);
     for seed in SEEDS.take_while(|_| missing().is_some()) {
         let run = short_run(seed, Sabotage::None);
         assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
@@ -52,11 +52,12 @@ fn versioned_buckets_satisfy_their_claims_under_faults() {
     assert_eq!(missing(), None, "\n{counters}");
 }
 
-/// The request that enabled versioning failed before it wrote the gate, and tombstones were purged before the next request.
+/// A regression seed. The request that enabled versioning failed before it wrote the gate, the row that records whether
+/// the bucket has versioning, and tombstones were purged before the next request.
 #[test]
 fn a_replica_adopts_a_gate_that_is_older_than_its_purge_watermark() {
     let mut setup = Setup::versions(525, 4);
-    setup.scale.safety_max_s = 12;
+    setup.scale.fault_time_max_s = 12;
     let run = run(setup);
     assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
 }

@@ -1,9 +1,15 @@
 //! C13: forced layouts after the permanent loss of nodes.
+//!
+//! A *forced* layout is imposed by an operator instead of being elected; see `docs/design/forced-layouts.md`.
+//! [`crate::operations::script`] explains the scripts. A title lists the replicas of successive layouts, and then the
+//! lost nodes. "It moves on" means that the transition must finish.
 
 use stateright::Property;
-use trellis_spec::flaw::Flaw;
 
-use super::c6_transition::transit;
+use trellis_spec::flaw::Flaw;
+use trellis_spec::register::WriteMode;
+
+use super::c6_transition::configure_layouts;
 use super::c13_recovery;
 use crate::claim::{Claim, Mutant, Size};
 use crate::worlds::exception::Exception;
@@ -11,13 +17,13 @@ use crate::worlds::rows::search::drain::transition_finishes;
 use crate::worlds::rows::{State, World};
 
 pub(crate) fn claim() -> Claim {
-    let mut claim = rows();
+    let mut claim = claim_about_rows();
     claim.sizes.extend(c13_recovery::sizes());
     claim.mutants.extend(c13_recovery::mutants());
     claim
 }
 
-fn rows() -> Claim {
+fn claim_about_rows() -> Claim {
     Claim {
         name: "C13",
         sentence: "A layout is forced when nodes have failed permanently. If a majority of the oldest active layout \
@@ -31,12 +37,33 @@ fn rows() -> Claim {
         sizes: vec![
             Size::small("W;R", "ABC, then A, B and C lost", 1_319, sole_survivor).took(0),
             Size::small("W;R|R", "ABC, then A, B and C lost", 40_618, sole_survivor).took(1),
-            Size::small("W|INM", "A, then B, A lost", 980, nothing_left).took(0),
-            Size::walk("W|INM|R", "ABCD, then AB, C and D lost", 3_000, 84_387, half).took(2),
-            Size::walk("W|INM|R", "ABC, then ADE, B and C lost", 3_000, 79_263, replaced).took(2),
-            Size::walk("W;R|INM;R", "ABCD, then ABE, C and D lost", 3_000, 120_225, two_left).took(5),
-            Size::walk("W|INM|R", "ABC, then ABD, C lost", 3_000, 95_984, minority).took(5),
-            Size::walk("W|INM|R", "ABCDE, then ABC, D and E lost", 3_000, 126_679, five).took(4),
+            Size::small("W|INM", "A, then B, A lost", 980, all_lost).took(0),
+            Size::walk("W|INM|R", "ABCD, then AB, C and D lost", 3_000, 84_387, half_lost).took(2),
+            Size::walk(
+                "W|INM|R",
+                "ABC, then ADE, B and C lost",
+                3_000,
+                79_263,
+                majority_replaced,
+            )
+            .took(2),
+            Size::walk(
+                "W;R|INM;R",
+                "ABCD, then ABE, C and D lost",
+                3_000,
+                120_225,
+                half_replaced,
+            )
+            .took(5),
+            Size::walk("W|INM|R", "ABC, then ABD, C lost", 3_000, 95_984, minority_replaced).took(5),
+            Size::walk(
+                "W|INM|R",
+                "ABCDE, then ABC, D and E lost",
+                3_000,
+                126_679,
+                two_of_five_lost,
+            )
+            .took(4),
             Size::walk(
                 "W|INM|R",
                 "ABC, then ADE, then DEF, B and C lost",
@@ -53,42 +80,56 @@ fn rows() -> Claim {
                 mid_transition,
             )
             .took(2),
-            Size::walk("W|INM", "ABC, then ADE, B and C lost, it moves on", 400, 9_249, moving).took(3),
-            Size::breadth_first("W;R", "A, then B, then C, B lost", retired).expects(Exception::ForceDuringTransition),
+            Size::walk(
+                "W|INM",
+                "ABC, then ADE, B and C lost, it moves on",
+                400,
+                9_249,
+                with_liveness,
+            )
+            .took(3),
+            Size::breadth_first("W;R", "A, then B, then C, B lost", survivor_in_retired_layout)
+                .expects(Exception::ForceDuringTransition),
             Size::breadth_first("W;R", "ABC, then A, B and C lost", sole_survivor).expects(Exception::RunningLostNodes),
-            Size::long_breadth_first("W|R", "ABCD, then AB, C and D lost", half),
+            Size::long_breadth_first("W|R", "ABCD, then AB, C and D lost", half_lost),
             Size::long_walk(
                 "W|INM|RR",
                 "ABC, then ADE, B and C lost, many walks",
                 1_507_880,
-                replaced,
+                majority_replaced,
             )
             .took(11),
             Size::long_walk(
                 "W|INM|RR",
                 "ABCD, then ABE, C and D lost, many walks",
                 2_079_169,
-                two_left,
+                half_replaced,
             )
             .took(15),
-            Size::long_walk("W|INM|RR", "ABCDE, then ABC, D and E lost, many walks", 2_413_463, five).took(21),
+            Size::long_walk(
+                "W|INM|RR",
+                "ABCDE, then ABC, D and E lost, many walks",
+                2_413_463,
+                two_of_five_lost,
+            )
+            .took(21),
         ],
         mutants: vec![
             Mutant::rule(
                 Flaw::ForcedMajorityOfLeft,
-                Size::deep_walk("W", "ABCDE, then ABF, D and E lost", five_new),
+                Size::deep_walk("W", "ABCDE, then ABF, D and E lost", two_of_five_lost_one_joins),
             ),
             Mutant::rule(
                 Flaw::ForcedAsksOne,
-                Size::deep_walk("W", "ABCD, then ABE, C and D lost", two_left),
+                Size::deep_walk("W", "ABCD, then ABE, C and D lost", half_replaced),
             ),
             Mutant::rule(
                 Flaw::ForcedSkipsLeft,
-                Size::deep_walk("W", "ABC, then ADE, B and C lost", replaced),
+                Size::deep_walk("W", "ABC, then ADE, B and C lost", majority_replaced),
             ),
             Mutant::rule(
                 Flaw::ForcedWaitsForLost,
-                Size::deep_walk("W", "ABC, then ADE, B and C lost, it moves on", moving),
+                Size::deep_walk("W", "ABC, then ADE, B and C lost, it moves on", with_liveness),
             ),
             Mutant::rule(
                 Flaw::ForcedRetiresOnFew,
@@ -105,7 +146,7 @@ fn rows() -> Claim {
                 "the surviving nodes adopt the view of the forced layout before they reply, so that they complete no \
                  operation under an older view",
                 Flaw::PullDoesNotWedge,
-                Size::deep_walk("W", "ABC, then ABD, C lost", minority),
+                Size::deep_walk("W", "ABC, then ABD, C lost", minority_replaced),
             ),
         ],
     }
@@ -116,7 +157,7 @@ fn force(world: &mut World, layouts: &[&[u8]], lost: &[u8]) {
 }
 
 fn force_at(world: &mut World, layouts: &[&[u8]], layout: u8, lost: &[u8]) {
-    transit(world, layouts);
+    configure_layouts(world, layouts);
     world.force(layouts, layout, lost);
     world.claims.push(Property::sometimes("a layout was forced", is_forced));
 }
@@ -129,31 +170,31 @@ fn sole_survivor(world: &mut World) {
     force(world, &[&[0, 1, 2], &[0]], &[1, 2]);
 }
 
-fn half(world: &mut World) {
+fn half_lost(world: &mut World) {
     force(world, &[&[0, 1, 2, 3], &[0, 1]], &[2, 3]);
 }
 
-fn nothing_left(world: &mut World) {
+fn all_lost(world: &mut World) {
     force(world, &[&[0], &[1]], &[0]);
 }
 
-fn replaced(world: &mut World) {
+fn majority_replaced(world: &mut World) {
     force(world, &[&[0, 1, 2], &[0, 3, 4]], &[1, 2]);
 }
 
-fn two_left(world: &mut World) {
+fn half_replaced(world: &mut World) {
     force(world, &[&[0, 1, 2, 3], &[0, 1, 4]], &[2, 3]);
 }
 
-fn minority(world: &mut World) {
+fn minority_replaced(world: &mut World) {
     force(world, &[&[0, 1, 2], &[0, 1, 3]], &[2]);
 }
 
-fn five(world: &mut World) {
+fn two_of_five_lost(world: &mut World) {
     force(world, &[&[0, 1, 2, 3, 4], &[0, 1, 2]], &[3, 4]);
 }
 
-fn five_new(world: &mut World) {
+fn two_of_five_lost_one_joins(world: &mut World) {
     force(world, &[&[0, 1, 2, 3, 4], &[0, 1, 5]], &[3, 4]);
 }
 
@@ -165,12 +206,14 @@ fn mid_transition(world: &mut World) {
     force_at(world, &[&[0], &[1, 2, 3], &[4]], 3, &[2, 3]);
 }
 
-fn retired(world: &mut World) {
+fn survivor_in_retired_layout(world: &mut World) {
     force_at(world, &[&[0], &[1], &[2]], 3, &[1]);
 }
 
-fn moving(world: &mut World) {
-    replaced(world);
-    world.mode = trellis_spec::register::WriteMode::Available;
-    world.claims.push(Property::always("it moves on", transition_finishes));
+fn with_liveness(world: &mut World) {
+    majority_replaced(world);
+    world.mode = WriteMode::Available;
+    world
+        .claims
+        .push(Property::always("the transition finishes", transition_finishes));
 }

@@ -1,5 +1,5 @@
-//! The part of C13 that concerns buckets: their reconciliation after a forced layout. [`crate::worlds::recovery`] explains the
-//! scripts.
+//! The part of C13 that concerns buckets: their reconciliation after a forced layout. [`crate::worlds::recovery`]
+//! explains the scripts, and defines *shard*, *move*, *fence* and *gate*.
 
 use trellis_spec::flaw::Flaw;
 
@@ -51,7 +51,7 @@ pub(super) fn sizes() -> Vec<Size> {
         faults: true,
         ..setup
     };
-    let twice = |setup| Setup { forces: 2, ..setup };
+    let two_forces = |setup| Setup { forces: 2, ..setup };
     let mut sizes = vec![
         exhaustive(OBJECTS, SPLIT, 19_402),
         exhaustive("W", FIRST_MOVE, 136_462),
@@ -60,12 +60,12 @@ pub(super) fn sizes() -> Vec<Size> {
         exhaustive(ITEMS, TWO_NODES, 45_572),
         large(exhaustive("W:", SECOND_MOVE, 1_422_995)),
         large(exhaustive("W:W", faulty(SPLIT), 610_844)),
-        large(exhaustive("W:", twice(SPLIT), 293_428)),
+        large(exhaustive("W:", two_forces(SPLIT), 293_428)),
     ];
     let walked = [
         walks(DELETION, MANY_MOVES, 1_981, 142_293),
         walks("W:W;DEL|GC;W", faulty(MANY_MOVES), 2_000, 192_945),
-        walks("W:W;DEL|GC;W", twice(faulty(MANY_MOVES)), 2_000, 196_513),
+        walks("W:W;DEL|GC;W", two_forces(faulty(MANY_MOVES)), 2_000, 196_513),
         walks("W;ON;OFF;ON;W;LOCK;K;OFF;W|GC;W|I", faulty(MANY_MOVES), 2_000, 199_163),
         walks("W;DEL;I|DROP|ON;W", faulty(MANY_MOVES), 1_999, 194_322),
     ];
@@ -99,10 +99,10 @@ pub(super) fn mutants() -> Vec<Mutant> {
     ]
 }
 
-fn size(script: &'static str, about: &'static str, setup: Setup, search: Search) -> Size {
+fn size(script: &'static str, description: &'static str, setup: Setup, search: Search) -> Size {
     Size {
         script,
-        about,
+        about: description,
         replicas: 3,
         particulars: WorldConfig::Recovery(setup),
         search,
@@ -120,13 +120,13 @@ fn exhaustive(script: &'static str, setup: Setup, states: usize) -> Size {
 }
 
 /// A small and a large size, with the number of different states in which the walks of each end.
-fn walks(script: &'static str, setup: Setup, small: usize, more: usize) -> [Size; 2] {
-    let walks = |about, seed, walks, ends| Size {
-        unique: Some(ends),
-        ..size(script, about, setup, Search::Biased { seed, walks })
+fn walks(script: &'static str, setup: Setup, small_states: usize, large_states: usize) -> [Size; 2] {
+    let walks = |description, seed, walks, final_states| Size {
+        unique: Some(final_states),
+        ..size(script, description, setup, Search::Biased { seed, walks })
     };
     [
-        walks("bucket, walks", 0, 2_000, small),
-        large(walks("bucket, long walks", 10_000, 200_000, more)),
+        walks("bucket, walks", 0, 2_000, small_states),
+        large(walks("bucket, long walks", 10_000, 200_000, large_states)),
     ]
 }

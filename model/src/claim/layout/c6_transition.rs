@@ -1,6 +1,11 @@
-//! C6: operations across layouts.
+//! C6: operations remain correct while the layout changes.
+//!
+//! [`crate::operations::script`] explains the scripts. In titles, `ABC, then BCD` lists the replicas of successive
+//! layouts. A *sync* copies the rows to the replicas of the new layout, and *settles* (runs a Paxos round for) those
+//! that it cannot copy. See `docs/design/layouts.md`.
 
 use stateright::Property;
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
@@ -11,9 +16,9 @@ use crate::worlds::rows::search::invariant;
 use crate::worlds::rows::{AntiEntropy, Clocks, Comparing, Settlers, State, World};
 use crate::worlds::rules::without;
 
-/// A transition that replaces one of three nodes. `EXCHANGE` replaces two.
-pub(crate) const OVERLAP: [&[u8]; 2] = [&[0, 1, 2], &[1, 2, 3]];
-pub(crate) const EXCHANGE: [&[u8]; 2] = [&[0, 1, 2], &[0, 3, 4]];
+/// A transition that replaces one of three nodes. `ABC_THEN_ADE` replaces two.
+pub(crate) const ABC_THEN_BCD: [&[u8]; 2] = [&[0, 1, 2], &[1, 2, 3]];
+pub(crate) const ABC_THEN_ADE: [&[u8]; 2] = [&[0, 1, 2], &[0, 3, 4]];
 
 pub(crate) fn claim() -> Claim {
     Claim {
@@ -21,20 +26,20 @@ pub(crate) fn claim() -> Claim {
         sentence: "C1 to C5 hold across any number of successive, overlapping and recurring layouts.",
         source: "own; RAMBO (Lynch, Shvartsman 2002), elastic replication (Abu-Libdeh, van Renesse, Vigfusson 2013)",
         sizes: vec![
-            Size::small("W;R", "A, then B", 1_289, one).took(0),
-            Size::small("W|R", "A, then B", 6_346, one).took(0),
-            Size::small("W|INM", "A, then B", 125_691, one).took(4),
-            Size::walk("W|R", "AB, then BC", 6_000, 127_534, two).took(1),
-            Size::walk("W|INM|R", "ABC, then BCD", 3_000, 134_663, overlap).took(2),
+            Size::small("W;R", "A, then B", 1_289, a_then_b).took(0),
+            Size::small("W|R", "A, then B", 6_346, a_then_b).took(0),
+            Size::small("W|INM", "A, then B", 125_691, a_then_b).took(4),
+            Size::walk("W|R", "AB, then BC", 6_000, 127_534, ab_then_bc).took(1),
+            Size::walk("W|INM|R", "ABC, then BCD", 3_000, 134_663, abc_then_bcd).took(2),
             Size::walk("W|INM|R", "ABC, then BCD, three stamps each", 3_000, 177_686, contended).took(4),
-            Size::walk("W|INM|RR", "ABC, then ADE", 3_000, 185_578, exchange).took(3),
-            Size::walk("W|INM|R", "ABC, then DEF", 1_500, 93_084, all_new).took(2),
-            Size::walk("INM|IM|R", "AB, then BCD", 3_000, 133_959, more_replicas).took(2),
-            Size::walk("W|INM|R", "ABC, then AB", 3_000, 94_881, fewer_replicas).took(1),
-            Size::walk("W|INM|R", "ABC, BCD, CDE", 3_000, 199_349, three).took(3),
-            Size::walk("W|INM|R", "ABC, ABD, ABC", 3_000, 147_858, there_and_back).took(2),
+            Size::walk("W|INM|RR", "ABC, then ADE", 3_000, 185_578, abc_then_ade).took(3),
+            Size::walk("W|INM|R", "ABC, then DEF", 1_500, 93_084, abc_then_def).took(2),
+            Size::walk("INM|IM|R", "AB, then BCD", 3_000, 133_959, ab_then_bcd).took(2),
+            Size::walk("W|INM|R", "ABC, then AB", 3_000, 94_881, abc_then_ab).took(1),
+            Size::walk("W|INM|R", "ABC, BCD, CDE", 3_000, 199_349, abc_bcd_cde).took(3),
+            Size::walk("W|INM|R", "ABC, ABD, ABC", 3_000, 147_858, abc_abd_abc).took(2),
             Size::large("INM", "A, then AB, syncs compare first", 572_005, |world| {
-                compared(world, one_more)
+                comparing_first(world, a_then_ab)
             })
             .took(1),
             Size::walk(
@@ -42,44 +47,47 @@ pub(crate) fn claim() -> Claim {
                 "ABC, then BCD, syncs compare first",
                 3_000,
                 169_851,
-                |world| compared(world, overlap),
+                |world| comparing_first(world, abc_then_bcd),
             )
             .took(3),
-            Size::large("W;R|W", "available, A, then B", 462_206, |world| available(world, one)).took(5),
+            Size::large("W;R|W", "available, A, then B", 462_206, |world| {
+                available(world, a_then_b)
+            })
+            .took(5),
             Size::walk("W;R|W;R", "available, ABC, then BCD", 3_000, 135_317, |world| {
-                available(world, overlap)
+                available(world, abc_then_bcd)
             })
             .took(1),
             Size::walk("W|INM|RR", "available, ABC, then ADE", 3_000, 191_058, |world| {
-                available(world, exchange)
+                available(world, abc_then_ade)
             })
             .took(2),
             Size::walk("W|IM|RR", "available, ABC, BCD, CDE", 3_000, 229_080, |world| {
-                available(world, three)
+                available(world, abc_bcd_cde)
             })
             .took(2),
             Size::walk("W;R|IM;R", "available, ABC, ABD, ABC", 3_000, 167_489, |world| {
-                available(world, there_and_back)
+                available(world, abc_abd_abc)
             })
             .took(1),
-            Size::long_strides("W;R", "AB, then BC", 173_532, two).took(11),
-            Size::long_strides("W|R", "AB, then BC, in strides", 888_829, two).took(90),
+            Size::long_strides("W;R", "AB, then BC", 173_532, ab_then_bc).took(11),
+            Size::long_strides("W|R", "AB, then BC, in strides", 888_829, ab_then_bc).took(90),
             Size::large("W|INM", "A, then AB, syncs compare first", 7_773_635, |world| {
-                compared(world, one_more)
+                comparing_first(world, a_then_ab)
             })
             .took(69),
-            Size::long_strides("W|INM", "AB, then BC, in strides", None, two),
-            Size::long_strides("INM|R", "AB, then BC, in strides", None, two),
-            Size::long_strides("W;R", "ABC, then BCD, in strides", None, overlap_one_settler),
-            Size::long_strides("W;R", "ABC, then ADE, in strides", None, exchange_one_settler),
-            Size::long_breadth_first("W|INM", "ABC, then BCD", overlap).took(161),
+            Size::long_strides("W|INM", "AB, then BC, in strides", None, ab_then_bc),
+            Size::long_strides("INM|R", "AB, then BC, in strides", None, ab_then_bc),
+            Size::long_strides("W;R", "ABC, then BCD, in strides", None, abc_then_bcd_one_settler),
+            Size::long_strides("W;R", "ABC, then ADE, in strides", None, abc_then_ade_one_settler),
+            Size::long_breadth_first("W|INM", "ABC, then BCD", abc_then_bcd).took(161),
             Size::long_walk("W|INM|R", "available, ABC, then BCD, many walks", 2_347_609, |world| {
-                available(world, overlap)
+                available(world, abc_then_bcd)
             })
             .took(20),
-            Size::long_walk("W|INM|RR", "ABC, then ADE, many walks", 3_078_489, exchange).took(92),
-            Size::long_walk("INM|IM|R", "ABC, BCD, CDE, many walks", 3_320_662, three).took(135),
-            Size::long_walk("W|INM|R", "ABC, ABD, ABC, many walks", 2_461_008, there_and_back).took(62),
+            Size::long_walk("W|INM|RR", "ABC, then ADE, many walks", 3_078_489, abc_then_ade).took(92),
+            Size::long_walk("INM|IM|R", "ABC, BCD, CDE, many walks", 3_320_662, abc_bcd_cde).took(135),
+            Size::long_walk("W|INM|R", "ABC, ABD, ABC, many walks", 2_461_008, abc_abd_abc).took(62),
         ],
         mutants: vec![
             Mutant::rule(
@@ -98,38 +106,41 @@ pub(crate) fn claim() -> Claim {
                 Flaw::ProposalKeptAcrossViews,
                 Size::breadth_first("W|INM;R", "A, then B, syncs copy below promises", syncs_ignore_promises),
             ),
-            Mutant::rule(Flaw::SyncJoins, Size::deep_walk("W|INM|R", "ABC, then BCD", overlap)),
+            Mutant::rule(
+                Flaw::SyncJoins,
+                Size::deep_walk("W|INM|R", "ABC, then BCD", abc_then_bcd),
+            ),
             Mutant::rule(
                 Flaw::SyncIgnoresPromises,
-                Size::deep_walk("W|INM|RR", "ABC, then BCD", overlap),
+                Size::deep_walk("W|INM|RR", "ABC, then BCD", abc_then_bcd),
             ),
             Mutant::rule(
                 Flaw::ComparedWithoutPromises,
                 Size::deep_walk("W|INM|RR", "ABC, then BCD, syncs compare first", |world| {
-                    compared(world, overlap)
+                    comparing_first(world, abc_then_bcd)
                 }),
             ),
             Mutant::configured(
                 "departed-node-pushes",
                 "a departed node pushes rows only through epoch fencing and with the guards of a write-back",
-                Size::deep_walk("W|INM;R", "ABC, then BCD, replicas join rows", raw),
+                Size::deep_walk("W|INM;R", "ABC, then BCD, replicas join rows", raw_repair),
             ),
         ],
     }
 }
 
 /// Configures a sequence of layouts, and adds the layout invariants.
-pub(crate) fn transit(world: &mut World, layouts: &[&[u8]]) {
+pub(crate) fn configure_layouts(world: &mut World, layouts: &[&[u8]]) {
     world.mode = WriteMode::Strict;
     world.clocks = Clocks::InOrder;
-    world.transit(layouts);
+    world.set_layouts(layouts);
     world.claims = vec![
         Property::always("I2", invariant::synced_nodes_hold_what_was_acknowledged),
         Property::always("I3", invariant::a_majority_holds_what_was_acknowledged),
         Property::always("I4", invariant::every_new_owner_holds_what_an_old_one_dropped),
         Property::always("I5", invariant::one_ballot_one_value),
         Property::always("I6", invariant::promises_are_kept),
-        Property::sometimes("the last layout alone is active", only_last_is_active),
+        Property::sometimes("only the last layout is active", only_last_is_active),
         Property::sometimes("a write was acknowledged", |_, state| {
             any_outcome(state, |outcome| *outcome == Outcome::Wrote)
         }),
@@ -141,38 +152,38 @@ fn only_last_is_active(world: &World, state: &State) -> bool {
     state.columns.iter().any(|column| column.seat.view.lo.0 == last)
 }
 
-pub(crate) fn one(world: &mut World) {
-    transit(world, &[&[0], &[1]]);
+pub(crate) fn a_then_b(world: &mut World) {
+    configure_layouts(world, &[&[0], &[1]]);
 }
 
-pub(crate) fn one_more(world: &mut World) {
-    transit(world, &[&[0], &[0, 1]]);
+pub(crate) fn a_then_ab(world: &mut World) {
+    configure_layouts(world, &[&[0], &[0, 1]]);
 }
 
-/// Applies `set`, and makes syncs compare digests to skip the rows that they already have.
-pub(crate) fn compared(world: &mut World, set: fn(&mut World)) {
-    set(world);
+/// Applies `configure`, and makes syncs compare digests to skip the rows that they already have.
+pub(crate) fn comparing_first(world: &mut World, configure: fn(&mut World)) {
+    configure(world);
     world.comparing = Comparing::First;
 }
 
-pub(crate) fn two(world: &mut World) {
-    transit(world, &[&[0, 1], &[1, 2]]);
+pub(crate) fn ab_then_bc(world: &mut World) {
+    configure_layouts(world, &[&[0, 1], &[1, 2]]);
     world.settlers = Settlers::OneAtATime;
 }
 
-pub(crate) fn overlap(world: &mut World) {
-    transit(world, &OVERLAP);
+pub(crate) fn abc_then_bcd(world: &mut World) {
+    configure_layouts(world, &ABC_THEN_BCD);
 }
 
 /// Only one node settles a row at a time.
-pub(crate) fn overlap_one_settler(world: &mut World) {
-    overlap(world);
+pub(crate) fn abc_then_bcd_one_settler(world: &mut World) {
+    abc_then_bcd(world);
     world.settlers = Settlers::OneAtATime;
 }
 
 /// Checks only the results that clients see, without the layout invariants.
 fn results_only(world: &mut World) {
-    one(world);
+    a_then_b(world);
     world.claims.clear();
 }
 
@@ -182,47 +193,47 @@ fn syncs_ignore_promises(world: &mut World) {
     world.protocol = without(Flaw::SyncIgnoresPromises);
 }
 
-pub(crate) fn exchange(world: &mut World) {
-    transit(world, &EXCHANGE);
+pub(crate) fn abc_then_ade(world: &mut World) {
+    configure_layouts(world, &ABC_THEN_ADE);
 }
 
-pub(crate) fn exchange_one_settler(world: &mut World) {
-    exchange(world);
+pub(crate) fn abc_then_ade_one_settler(world: &mut World) {
+    abc_then_ade(world);
     world.settlers = Settlers::OneAtATime;
 }
 
-fn all_new(world: &mut World) {
-    transit(world, &[&[0, 1, 2], &[3, 4, 5]]);
+fn abc_then_def(world: &mut World) {
+    configure_layouts(world, &[&[0, 1, 2], &[3, 4, 5]]);
 }
 
-fn more_replicas(world: &mut World) {
-    transit(world, &[&[0, 1], &[1, 2, 3]]);
+fn ab_then_bcd(world: &mut World) {
+    configure_layouts(world, &[&[0, 1], &[1, 2, 3]]);
 }
 
-fn fewer_replicas(world: &mut World) {
-    transit(world, &[&[0, 1, 2], &[0, 1]]);
+fn abc_then_ab(world: &mut World) {
+    configure_layouts(world, &[&[0, 1, 2], &[0, 1]]);
 }
 
-pub(crate) fn three(world: &mut World) {
-    transit(world, &[&[0, 1, 2], &[1, 2, 3], &[2, 3, 4]]);
+pub(crate) fn abc_bcd_cde(world: &mut World) {
+    configure_layouts(world, &[&[0, 1, 2], &[1, 2, 3], &[2, 3, 4]]);
 }
 
-pub(crate) fn there_and_back(world: &mut World) {
-    transit(world, &[&[0, 1, 2], &[0, 1, 3], &[0, 1, 2]]);
+pub(crate) fn abc_abd_abc(world: &mut World) {
+    configure_layouts(world, &[&[0, 1, 2], &[0, 1, 3], &[0, 1, 2]]);
 }
 
 fn contended(world: &mut World) {
-    overlap(world);
+    abc_then_bcd(world);
     world.retries = 2;
 }
 
-/// Applies `set` in available mode, the nodes' default, in which an unconditional write retries if it meets a newer
-/// stamp.
-pub(crate) fn available(world: &mut World, set: fn(&mut World)) {
-    set(world);
+/// Applies `configure` in available mode, the nodes' default, in which an unconditional write retries if it meets a
+/// newer stamp.
+pub(crate) fn available(world: &mut World, configure: fn(&mut World)) {
+    configure(world);
     world.mode = WriteMode::Available;
     world.claims.push(Property::sometimes(
-        "a write tried again, and was acknowledged",
+        "a write retried, and was acknowledged",
         has_retried,
     ));
 }
@@ -235,7 +246,7 @@ fn has_retried(world: &World, state: &State) -> bool {
     writes.any(|write| write.attempts > 1 && write.outcome == Some(Outcome::Wrote))
 }
 
-fn raw(world: &mut World) {
-    overlap(world);
+fn raw_repair(world: &mut World) {
+    abc_then_bcd(world);
     world.entropy = AntiEntropy::Raw;
 }

@@ -1,6 +1,7 @@
-//! The election of a layout.
+//! `elect`: each layout version has exactly one content. In a script, `ELECT` is a node that proposes the next layout.
 
 use stateright::Property;
+
 use trellis_spec::flaw::Flaw;
 
 use crate::claim::{Claim, Mutant, Size, any_outcome};

@@ -1,6 +1,9 @@
 //! C1: a read returns the last acknowledged write or a later one.
+//!
+//! [`crate::operations::script`] explains the scripts. "Strict" and "available" are the two [`WriteMode`]s.
 
 use stateright::Property;
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 

@@ -1,12 +1,15 @@
 //! C2: a read never returns an older value than an earlier read did.
+//!
+//! [`crate::operations::script`] explains the scripts. "Strict" and "available" are the two [`WriteMode`]s.
 
 use stateright::Property;
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
 use crate::claim::{Claim, Mutant, Size};
 use crate::operations::coordinator::Outcome;
-use crate::worlds::rows::{State, Witness, World};
+use crate::worlds::rows::{Clocks, State, Witness, World};
 
 pub(crate) fn claim() -> Claim {
     Claim {
@@ -45,7 +48,7 @@ fn strict(world: &mut World) {
 
 fn ordered(world: &mut World) {
     strict(world);
-    world.clocks = crate::worlds::rows::Clocks::InOrder;
+    world.clocks = Clocks::InOrder;
 }
 
 fn ordered_available(world: &mut World) {

@@ -1,6 +1,9 @@
-//! C3: unconditional writes and reads.
+//! C3: unconditional writes and reads satisfy the [specification](crate::search::history).
+//!
+//! [`crate::operations::script`] explains the scripts. "Strict" and "available" are the two [`WriteMode`]s.
 
 use stateright::Property;
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
@@ -36,7 +39,7 @@ pub(crate) fn claim() -> Claim {
             Mutant::configured(
                 "stamp-reused",
                 "a stamp is never used for two attempts, even if a process restarts",
-                Size::breadth_first("W;W|RR", "strict", reused),
+                Size::breadth_first("W;W|RR", "strict", reused_stamps),
             ),
         ],
     }
@@ -68,7 +71,7 @@ fn resent(world: &mut World) {
     world.resend = Resend::Allowed;
 }
 
-fn reused(world: &mut World) {
+fn reused_stamps(world: &mut World) {
     strict(world);
     world.stamps = Stamps::Reused;
     world.deadlines = Deadlines::BeforeNext;

@@ -1,12 +1,16 @@
 //! C4: conditional and unconditional writes on one row.
+//!
+//! [`crate::operations::script`] explains the scripts. "Strict" and "available" are the two [`WriteMode`]s, and a
+//! *stamp* is a ballot.
 
 use stateright::Property;
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
 use crate::claim::{Claim, Mutant, Size, any_outcome};
 use crate::operations::coordinator::Outcome;
-use crate::worlds::rows::{AntiEntropy, Clocks, Restamp, World};
+use crate::worlds::rows::{AntiEntropy, Clocks, Resend, Restamp, World};
 
 pub(crate) fn claim() -> Claim {
     Claim {
@@ -45,7 +49,7 @@ pub(crate) fn claim() -> Claim {
             Size::long_breadth_first(
                 "W|INM|R",
                 "strict, clocks in order, replicas repair each other",
-                guarded,
+                guarded_repair,
             ),
             Size::long_breadth_first("DEL|INM|R", "strict", strict),
             Size::five_replicas("W|INM|RR", "available", available),
@@ -66,7 +70,7 @@ pub(crate) fn claim() -> Claim {
             Mutant::configured(
                 "raw-join",
                 "replicas repair each other under the guard of every write-back",
-                Size::breadth_first("W|INM|R", "strict, clocks in order, raw join", raw),
+                Size::breadth_first("W|INM|R", "strict, clocks in order, raw join", raw_repair),
             ),
         ],
     }
@@ -105,15 +109,15 @@ fn close_or_far_stamps(world: &mut World) {
 
 fn resent(world: &mut World) {
     available(world);
-    world.resend = crate::worlds::rows::Resend::Allowed;
+    world.resend = Resend::Allowed;
 }
 
-fn guarded(world: &mut World) {
+fn guarded_repair(world: &mut World) {
     ordered(world);
     world.entropy = AntiEntropy::Guarded;
 }
 
-fn raw(world: &mut World) {
+fn raw_repair(world: &mut World) {
     ordered(world);
     world.entropy = AntiEntropy::Raw;
 }

@@ -1,6 +1,10 @@
 //! C5: the response to a conditional write is correct.
+//!
+//! [`crate::operations::script`] explains the scripts. In titles, a "rival" is a competing write, and "close or far"
+//! refers to the ballots of retries ([`Restamp`]).
 
 use stateright::Property;
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
@@ -28,7 +32,7 @@ pub(crate) fn claim() -> Claim {
             .took(1),
             Size::walk("W;IM|R", "no rival, two retries, walks", 3_000, 35_204, uncontended).took(0),
             Size::large("W;IM|R", "no rival, two retries", 682_205, uncontended).took(14),
-            Size::large("INM|INM", "two retries", 1_666_616, twice),
+            Size::large("INM|INM", "two retries", 1_666_616, two_retries),
             Size::large("INM|INM", "one retry, close or far", 353_642, close_or_far_stamps).took(6),
             Size::long_breadth_first("INM|INM|R", "clocks in order", ordered),
             Size::long_breadth_first("INM|IM|R", "clocks in order", ordered),
@@ -83,7 +87,7 @@ fn uncontended(world: &mut World) {
     world.clocks = Clocks::InOrder;
     world.deadlines = Deadlines::Never;
     world.claims = vec![Property::always(
-        "a conflict has a rival",
+        "only a competing write causes a conflict",
         |world: &World, state: &State| {
             let has_conflict = |op: &Op| match &op.progress {
                 Progress::Told { outcome, attempts, .. } => *outcome == Outcome::Unknown && *attempts <= world.retries,
@@ -105,7 +109,7 @@ fn two_coordinators_ordered(world: &mut World) {
     world.clocks = Clocks::InOrder;
 }
 
-fn twice(world: &mut World) {
+fn two_retries(world: &mut World) {
     retrying(world);
     world.retries = 2;
 }

@@ -20,7 +20,7 @@ pub enum Sort {
     Bool,
 }
 
-/// A letter, which determines the sort, and an optional digit.
+/// A variable. Its name is a letter, which determines the sort, and an optional digit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Variable {
     letter: u8,
@@ -49,7 +49,7 @@ pub enum Formula {
     Equal(Box<[Formula; 2]>),
     /// `<=` in an ordered sort.
     AtMost(Sort, Box<[Formula; 2]>),
-    /// If, then, else.
+    /// If-then-else: the condition and the two branches.
     Choice(Box<[Formula; 3]>),
     /// Universal quantification.
     Forall(Vec<Variable>, Box<Formula>),
@@ -95,7 +95,7 @@ impl Variable {
         Some(Variable { letter, digit, sort })
     }
 
-    /// The sort.
+    /// The sort that the variable's letter determines.
     pub fn sort(self) -> Sort {
         self.sort
     }
@@ -161,8 +161,10 @@ impl Formula {
         if let Formula::Variable(variable) = self {
             return BTreeSet::from([*variable]);
         }
-        let below = self.operands().iter().flat_map(Formula::free);
-        below.filter(|variable| !self.bound().contains(variable)).collect()
+        let operand_variables = self.operands().iter().flat_map(Formula::free);
+        operand_variables
+            .filter(|variable| !self.bound().contains(variable))
+            .collect()
     }
 
     /// Quantifies the free capitals universally.

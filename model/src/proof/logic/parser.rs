@@ -39,9 +39,9 @@ impl<'a> Parser<'a> {
 
     /// The next token, which is empty at the end.
     fn peek(&self) -> &'a str {
-        let word = self.rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let word_end = self.rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let mut operators = ["<->", "->", "<=", "!=", ":=", "|="].into_iter();
-        let length = match word.unwrap_or(self.rest.len()) {
+        let length = match word_end.unwrap_or(self.rest.len()) {
             0 => match operators.find(|operator| self.rest.starts_with(operator)) {
                 Some(operator) => operator.len(),
                 None => self.rest.chars().next().map_or(0, char::len_utf8),
@@ -59,11 +59,11 @@ impl<'a> Parser<'a> {
 
     /// Consumes the next token if it is `token`.
     pub(super) fn accept(&mut self, token: &str) -> bool {
-        let found = self.peek() == token;
-        if found {
+        let matches = self.peek() == token;
+        if matches {
             self.advance();
         }
-        found
+        matches
     }
 
     pub(super) fn expect(&mut self, token: &str) -> Parsed<()> {
@@ -81,7 +81,7 @@ impl<'a> Parser<'a> {
     pub(super) fn unexpected(&self, expected: &str) -> String {
         match self.peek() {
             "" => format!("expected {expected}, but the declaration ends here"),
-            found => format!("expected {expected}, but found `{found}`"),
+            actual => format!("expected {expected}, but found `{actual}`"),
         }
     }
 
@@ -239,17 +239,17 @@ impl<'a> Parser<'a> {
 
     fn check(&self, formula: &Formula, expected: Sort) -> Parsed<()> {
         match self.sort(formula) {
-            found if found == expected => Ok(()),
-            found => Err(format!("expected a {}, but found a {}", expected.name(), found.name())),
+            actual if actual == expected => Ok(()),
+            actual => Err(format!("expected a {}, but found a {}", expected.name(), actual.name())),
         }
     }
 }
 
-pub(super) fn check_arguments(name: &str, expected: impl Iterator<Item = Sort>, found: &[Sort]) -> Parsed<()> {
+pub(super) fn check_arguments(name: &str, expected: impl Iterator<Item = Sort>, actual: &[Sort]) -> Parsed<()> {
     let expected: Vec<Sort> = expected.collect();
-    if expected == found {
+    if expected == actual {
         return Ok(());
     }
     let list = |sorts: &[Sort]| sorts.iter().map(|sort| sort.name()).collect::<Vec<_>>().join(", ");
-    Err(format!("`{name}` takes ({}), not ({})", list(&expected), list(found)))
+    Err(format!("`{name}` takes ({}), not ({})", list(&expected), list(actual)))
 }

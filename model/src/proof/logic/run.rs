@@ -1,4 +1,4 @@
-//! Executes a system on a finite structure.
+//! Executes a transition [`System`] on a finite structure.
 //!
 //! A state is stored as the list of steps that led to it, and a symbol is evaluated by finding its latest update.
 //! Updates have no quantifiers, so their results do not depend on the domains, which can therefore grow during a run.
@@ -36,6 +36,7 @@ pub enum Rejection {
     Guard(String),
 }
 
+/// The last step of a run, which links to the earlier ones; `None` in the initial state.
 type History<'a> = Option<Rc<Step<'a>>>;
 type Bindings = Vec<(Variable, u64)>;
 
@@ -46,6 +47,7 @@ struct Step<'a> {
     number: usize,
 }
 
+/// Evaluates formulas in a state of a run.
 struct Evaluator<'a, S> {
     system: &'a System,
     structure: &'a S,
@@ -73,15 +75,24 @@ impl<'a> Run<'a> {
     }
 
     /// Takes a step. Parameters that are not given get the first values that satisfy the action's `let` conditions.
-    pub fn step(&mut self, structure: &impl Structure, name: &str, given: &[(Variable, u64)]) -> Result<(), Rejection> {
+    pub fn step(
+        &mut self,
+        structure: &impl Structure,
+        name: &str,
+        arguments: &[(Variable, u64)],
+    ) -> Result<(), Rejection> {
         let action = self.system.actions.iter().find(|action| action.name == name);
-        let accepts = |action: &&Action| given.iter().all(|(variable, _)| action.parameters.contains(variable));
+        let accepts = |action: &&Action| {
+            arguments
+                .iter()
+                .all(|(variable, _)| action.parameters.contains(variable))
+        };
         let action = action.filter(accepts).ok_or(Rejection::Unknown)?;
-        let mut open = action.parameters.clone();
-        open.retain(|parameter| given.iter().all(|(variable, _)| variable != parameter));
-        let mut evaluator = self.evaluator(structure, given.to_vec());
+        let mut unbound = action.parameters.clone();
+        unbound.retain(|parameter| arguments.iter().all(|(variable, _)| variable != parameter));
+        let mut evaluator = self.evaluator(structure, arguments.to_vec());
         let mut chosen = None;
-        evaluator.any(&open, &mut |evaluator| {
+        evaluator.any(&unbound, &mut |evaluator| {
             let holds = action.lets.iter().all(|formula| evaluator.holds(formula, &self.last));
             chosen = holds.then(|| evaluator.bindings.clone());
             holds
@@ -89,8 +100,8 @@ impl<'a> Run<'a> {
         // If no values satisfy the `let` conditions, a false guard that does not need them is the more useful
         // explanation.
         let is_chosen = chosen.is_some();
-        evaluator.bindings = chosen.unwrap_or_else(|| given.to_vec());
-        let is_closed = |guard: &&Named| is_chosen || guard.formula.free().iter().all(|free| !open.contains(free));
+        evaluator.bindings = chosen.unwrap_or_else(|| arguments.to_vec());
+        let is_closed = |guard: &&Named| is_chosen || guard.formula.free().iter().all(|free| !unbound.contains(free));
         let mut guards = action.guards.iter().filter(is_closed);
         if let Some(guard) = guards.find(|guard| !evaluator.holds(&guard.formula, &self.last)) {
             return Err(Rejection::Guard(guard.name.clone()));
@@ -141,7 +152,7 @@ impl<S: Structure> Evaluator<'_, S> {
 
     fn value(&mut self, formula: &Formula, state: &History<'_>) -> u64 {
         u64::from(match formula {
-            Formula::Variable(variable) => return bound(&self.bindings, *variable),
+            Formula::Variable(variable) => return value_of(&self.bindings, *variable),
             Formula::Apply(symbol, arguments) => {
                 let start = self.arguments.len();
                 for argument in arguments {
@@ -199,7 +210,8 @@ impl<S: Structure> Evaluator<'_, S> {
                 continue;
             };
             let mut pairs = update.pattern.iter().zip(&self.arguments[start..]);
-            if pairs.all(|(variable, value)| !variable.is_parameter() || bound(&step.arguments, *variable) == *value) {
+            if pairs.all(|(variable, value)| !variable.is_parameter() || value_of(&step.arguments, *variable) == *value)
+            {
                 self.bindings.extend(&step.arguments);
                 break Some(update);
             }
@@ -216,7 +228,7 @@ impl<S: Structure> Evaluator<'_, S> {
     }
 }
 
-fn bound(bindings: &[(Variable, u64)], variable: Variable) -> u64 {
+fn value_of(bindings: &[(Variable, u64)], variable: Variable) -> u64 {
     let binding = bindings.iter().rev().find(|(bound, _)| *bound == variable);
     binding.expect("the parser rejects unbound variables").1
 }

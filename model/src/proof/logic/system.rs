@@ -16,13 +16,13 @@ pub struct System {
     pub axioms: Vec<Named>,
     /// The initial values. A symbol without one starts with an arbitrary value.
     pub initial: Vec<Update>,
-    /// The steps.
+    /// The atomic steps that the system can take.
     pub actions: Vec<Action>,
     /// Formulas whose conjunction is inductive.
     pub invariants: Vec<Named>,
     /// Consequences of the invariants that other obligations may assume.
     pub lemmas: Vec<Named>,
-    /// The results.
+    /// The properties that the proof establishes.
     pub theorems: Vec<Named>,
     /// The only facts that an obligation may assume, by `LEMMA`, `THEOREM` or `ACTION INVARIANT`.
     pub premises: BTreeMap<String, Vec<String>>,
@@ -198,9 +198,9 @@ impl System {
         Ok(())
     }
 
-    fn check_fixed(&self, formula: &Formula, place: &str) -> Parsed<()> {
+    fn check_fixed(&self, formula: &Formula, context: &str) -> Parsed<()> {
         if formula.mentions(|symbol| self.symbols[symbol].kind != Kind::Fixed) {
-            return Err(format!("{place} can use only fixed symbols"));
+            return Err(format!("{context} can use only fixed symbols"));
         }
         Ok(())
     }

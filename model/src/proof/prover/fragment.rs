@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::proof::logic::{Formula, Sort, System};
 
+/// The edges of the graph of sorts.
 type Edges = BTreeSet<(Sort, Sort)>;
 
 /// The edges that lie on a cycle. There are none if the system is decidable.
@@ -36,7 +37,8 @@ pub(super) fn cycles(system: &System) -> Vec<(Sort, Sort)> {
     edges.into_iter().filter(is_cyclic).collect()
 }
 
-/// `universal` lists the sorts of the enclosing universal quantifiers, and `positive` is false under a negation.
+/// Adds an edge for each existential quantifier below a universal one. `universal` lists the sorts of the enclosing
+/// universal quantifiers, and `positive` is false under a negation.
 fn add_alternations(edges: &mut Edges, formula: &Formula, positive: bool, universal: &[Sort]) {
     let mut universal = universal.to_vec();
     let sorts = formula.bound().iter().map(|variable| variable.sort());

@@ -1,5 +1,5 @@
-//! `trellis-model prove`: checks with SMT solvers that the invariants are inductive and imply the theorems, and that the
-//! proof needs every guard.
+//! `trellis-model prove`: checks with SMT solvers that the invariants are inductive and imply the theorems, and that
+//! the proof needs every guard.
 
 mod fragment;
 mod obligations;
@@ -11,14 +11,15 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use self::smt::Bounds;
-use self::solver::{Answer, Session, Solver};
+use self::solver::{Session, Solver, SolverResult};
 use super::logic::System;
 use crate::program::Outcome;
 
 /// The systems that are proved by default.
 const SYSTEMS: [&str; 2] = ["register.sys", "trellis.sys"];
 
-/// The structures in which a counterexample is sought after a guard is removed: nodes, sets, rounds, stamps and layouts.
+/// The structures in which a counterexample is sought after a guard is removed: nodes, sets, rounds, stamps and
+/// layouts.
 const BOUNDS: [Bounds; 4] = [[1, 1, 2, 2, 2], [1, 1, 2, 3, 3], [2, 2, 2, 3, 3], [2, 2, 3, 4, 3]];
 
 /// The arguments of `prove`.
@@ -61,16 +62,16 @@ pub fn prove(out: &mut impl Write, arguments: &Arguments) -> io::Result<Outcome>
         let theorems: Vec<&str> = system.theorems.iter().map(|theorem| &*theorem.name).collect();
         let invariants = system.invariants.len();
         writeln!(out, "{name}: {invariants} invariants for {}", theorems.join(", "))?;
-        let mut proved = Outcome::AsClaimed;
+        let mut file_outcome = Outcome::AsClaimed;
         for solver in &arguments.solver {
             let save = arguments.save.as_deref().map(|directory| (directory, &*name));
-            proved = proved.and(check_obligations(out, system, *solver, start(*solver)?, save)?);
+            file_outcome = file_outcome.and(check_obligations(out, system, *solver, start(*solver)?, save)?);
         }
         // Removing a guard from a proof that is already broken shows nothing.
-        if proved == Outcome::AsClaimed && !arguments.skip_guards {
-            proved = check_guards(out, system, start(Solver::Z3)?)?;
+        if file_outcome == Outcome::AsClaimed && !arguments.skip_guards {
+            file_outcome = check_guards(out, system, start(Solver::Z3)?)?;
         }
-        outcome = outcome.and(proved);
+        outcome = outcome.and(file_outcome);
     }
     Ok(outcome)
 }
@@ -103,12 +104,12 @@ fn check_obligations(
     for obligation in &obligations {
         let query = obligation.query.to_string();
         let reason = match session.solve(&query)? {
-            Answer::Unsatisfiable => {
+            SolverResult::Unsatisfiable => {
                 proved += 1;
                 continue;
             }
-            Answer::Satisfiable => "found a counterexample",
-            Answer::Unknown => "returned unknown; add a `using` line or raise --timeout-ms",
+            SolverResult::Satisfiable => "found a counterexample",
+            SolverResult::Unknown => "returned unknown; add a `using` line or raise --timeout-ms",
         };
         writeln!(out, "    FAILED {}: {solver} {reason}", obligation.name)?;
         if let Some((directory, system)) = save {
@@ -119,17 +120,17 @@ fn check_obligations(
         }
     }
     writeln!(out, "    {solver} proved {proved} of {} obligations", obligations.len())?;
-    Ok(outcome(proved == obligations.len()))
+    Ok(to_outcome(proved == obligations.len()))
 }
 
 fn check_guards(out: &mut impl Write, system: &System, mut session: Session) -> io::Result<Outcome> {
-    let (mut needed, mut all) = (0, 0);
+    let (mut needed, mut total) = (0, 0);
     for action in &system.actions {
         'guards: for guard in &action.guards {
-            all += 1;
+            total += 1;
             for bounds in BOUNDS {
                 let query = obligations::without_guard(system, action, &guard.name, bounds);
-                if session.solve(&query.to_string())? == Answer::Satisfiable {
+                if session.solve(&query.to_string())? == SolverResult::Satisfiable {
                     needed += 1;
                     continue 'guards;
                 }
@@ -141,11 +142,11 @@ fn check_guards(out: &mut impl Write, system: &System, mut session: Session) -> 
             )?;
         }
     }
-    writeln!(out, "    the proof needs {needed} of {all} guards")?;
-    Ok(outcome(needed == all))
+    writeln!(out, "    the proof needs {needed} of {total} guards")?;
+    Ok(to_outcome(needed == total))
 }
 
-fn outcome(succeeded: bool) -> Outcome {
+fn to_outcome(succeeded: bool) -> Outcome {
     if succeeded {
         Outcome::AsClaimed
     } else {

@@ -9,7 +9,8 @@ pub(super) struct Obligation<'a> {
     pub(super) query: Query<'a>,
 }
 
-/// The invariants hold initially, every action preserves them, and they imply the lemmas and theorems.
+/// Returns the obligations of a system: the invariants hold initially, every action preserves them, and they imply the
+/// lemmas and theorems.
 pub(super) fn all(system: &System) -> Vec<Obligation<'_>> {
     let mut obligations = Vec::new();
     let mut add = |name, query| obligations.push(Obligation { name, query });
@@ -21,7 +22,11 @@ pub(super) fn all(system: &System) -> Vec<Obligation<'_>> {
         add(format!("{} holds initially", invariant.name), query);
     }
     for action in &system.actions {
-        for invariant in system.invariants.iter().filter(|of| action.affects(&of.formula)) {
+        for invariant in system
+            .invariants
+            .iter()
+            .filter(|invariant| action.affects(&invariant.formula))
+        {
             let key = format!("{} {}", action.name, invariant.name);
             let usable = system.invariants.iter().chain(&system.lemmas);
             let mut assumptions = vec![&invariant.formula];

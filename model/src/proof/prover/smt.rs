@@ -14,8 +14,8 @@ pub(super) struct Query<'a> {
     pub(super) assumptions: Vec<&'a Formula>,
     pub(super) updates: &'a [Update],
     pub(super) goals: Vec<&'a Formula>,
-    /// Restricts the query to small structures, and expands its quantifiers. Solvers find counterexamples faster in this
-    /// form, but unsatisfiability no longer proves anything.
+    /// Restricts the query to small structures, and expands its quantifiers. Solvers find counterexamples faster in
+    /// this form, but unsatisfiability no longer proves anything.
     pub(super) bounds: Option<Bounds>,
 }
 
@@ -59,15 +59,15 @@ impl Query<'_> {
     fn declarations(&self, out: &mut Formatter<'_>) -> fmt::Result {
         writeln!(out, "(set-logic UF)")?;
         for sort in Sort::DOMAINS {
-            writeln!(out, "(declare-sort {} 0)", name(sort))?;
+            writeln!(out, "(declare-sort {} 0)", smt_sort(sort))?;
         }
         for symbol in &self.system.symbols {
-            let arguments: Vec<_> = symbol.arguments.iter().map(|sort| name(*sort)).collect();
-            let (arguments, result) = (arguments.join(" "), name(symbol.result));
+            let arguments: Vec<_> = symbol.arguments.iter().map(|sort| smt_sort(*sort)).collect();
+            let (arguments, result) = (arguments.join(" "), smt_sort(symbol.result));
             writeln!(out, "(declare-fun {}.old ({arguments}) {result})", symbol.name)?;
         }
         for (sort, least) in Sort::ORDERED {
-            let (le, s) = (format!("le_{}", sort.name()), name(sort));
+            let (le, s) = (format!("le_{}", sort.name()), smt_sort(sort));
             writeln!(
                 out,
                 "(declare-fun {le} ({s} {s}) Bool)\n\
@@ -78,9 +78,13 @@ impl Query<'_> {
             )?;
         }
         for parameter in self.parameters {
-            writeln!(out, "(declare-const {parameter} {})", name(parameter.sort()))?;
+            writeln!(out, "(declare-const {parameter} {})", smt_sort(parameter.sort()))?;
         }
-        for (sort, size) in Sort::DOMAINS.map(name).iter().zip(self.bounds.into_iter().flatten()) {
+        for (sort, size) in Sort::DOMAINS
+            .map(smt_sort)
+            .iter()
+            .zip(self.bounds.into_iter().flatten())
+        {
             let mut cases = String::new();
             for index in 0..size {
                 writeln!(out, "(declare-const {sort}{index} {sort})")?;
@@ -102,10 +106,10 @@ impl Printer<'_, '_> {
                 argument.push('_');
                 matches += &format!(" (= {argument} {variable})");
             }
-            binders += &format!("({argument} {})", name(variable.sort()));
+            binders += &format!("({argument} {})", smt_sort(variable.sort()));
             arguments += &format!(" {argument}");
         }
-        let (symbol, result) = (&symbol.name, name(symbol.result));
+        let (symbol, result) = (&symbol.name, smt_sort(symbol.result));
         write!(self.out, "(define-fun {symbol}.new ({binders}) {result} ")?;
         if matches.is_empty() {
             self.formula(&update.value)?;
@@ -121,7 +125,7 @@ impl Printer<'_, '_> {
         match formula {
             Formula::Literal(value) => write!(self.out, "{value}"),
             Formula::Variable(variable) => match self.elements.iter().rev().find(|(bound, _)| bound == variable) {
-                Some((_, index)) => write!(self.out, "{}{index}", name(variable.sort())),
+                Some((_, index)) => write!(self.out, "{}{index}", smt_sort(variable.sort())),
                 None => write!(self.out, "{variable}"),
             },
             Formula::Apply(symbol, _) => {
@@ -154,11 +158,16 @@ impl Printer<'_, '_> {
         self.out.write_str(")")
     }
 
-    fn quantifier(&mut self, (plain, expanded): (&str, &str), variables: &[Variable], body: &Formula) -> fmt::Result {
+    fn quantifier(
+        &mut self,
+        (quantifier, expanded): (&str, &str),
+        variables: &[Variable],
+        body: &Formula,
+    ) -> fmt::Result {
         let Some(bounds) = self.query.bounds else {
-            let binder = |variable: &Variable| format!("({variable} {})", name(variable.sort()));
+            let binder = |variable: &Variable| format!("({variable} {})", smt_sort(variable.sort()));
             let binders: String = variables.iter().map(binder).collect();
-            return self.list(&format!("{plain} ({binders})"), std::slice::from_ref(body));
+            return self.list(&format!("{quantifier} ({binders})"), std::slice::from_ref(body));
         };
         write!(self.out, "({expanded}")?;
         self.instances(bounds, variables, body)?;
@@ -179,8 +188,8 @@ impl Printer<'_, '_> {
     }
 }
 
-/// The suffix avoids the solvers' built-in names.
-fn name(sort: Sort) -> String {
+/// The name of a sort in SMT-LIB. The suffix avoids the solvers' built-in names.
+fn smt_sort(sort: Sort) -> String {
     if sort == Sort::Bool {
         "Bool".to_owned()
     } else {

@@ -18,7 +18,7 @@ pub(super) enum Solver {
 
 /// The result of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum SolverResult {
     Satisfiable,
     Unsatisfiable,
     /// The solver could not decide the query, or reached its time limit.
@@ -28,7 +28,7 @@ pub(super) enum Answer {
 /// A running solver.
 pub(super) struct Session {
     child: Child,
-    answers: BufReader<ChildStdout>,
+    output: BufReader<ChildStdout>,
 }
 
 impl Solver {
@@ -49,22 +49,22 @@ impl Session {
             .stdout(Stdio::piped())
             .spawn()
             .map_err(|error| not_installed(&format!("cannot run {}: {error}", python.display())))?;
-        let answers = BufReader::new(child.stdout.take().expect("the output is piped"));
-        Ok(Session { child, answers })
+        let output = BufReader::new(child.stdout.take().expect("the output is piped"));
+        Ok(Session { child, output })
     }
 
-    pub(super) fn solve(&mut self, query: &str) -> io::Result<Answer> {
+    pub(super) fn solve(&mut self, query: &str) -> io::Result<SolverResult> {
         let input = self.child.stdin.as_mut().expect("the input is piped");
         let request = serde_json::to_string(query)? + "\n";
         let mut line = String::new();
         // Do not propagate a broken pipe, because the caller would treat it as the closing of its own output.
         if input.write_all(request.as_bytes()).is_ok() {
-            self.answers.read_line(&mut line)?;
+            self.output.read_line(&mut line)?;
         }
         match line.trim() {
-            "sat" => Ok(Answer::Satisfiable),
-            "unsat" => Ok(Answer::Unsatisfiable),
-            "unknown" => Ok(Answer::Unknown),
+            "sat" => Ok(SolverResult::Satisfiable),
+            "unsat" => Ok(SolverResult::Unsatisfiable),
+            "unknown" => Ok(SolverResult::Unknown),
             _ => Err(not_installed("the solver exited without a result")),
         }
     }

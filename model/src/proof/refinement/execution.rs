@@ -1,6 +1,10 @@
 //! An execution of the abstract system, with one method for each step that takes its parameters from a round's replies.
 //!
 //! These methods only choose parameters. Whether a step is legal is decided by the guards in the `.sys` file.
+//!
+//! The methods are named after the actions of `verification/proof/trellis.sys`, which
+//! `docs/development/verification/proof.md` explains. A *round* is one broadcast of a coordinator, under one *view* (a
+//! range of active layouts).
 
 use std::fmt;
 use std::rc::Rc;
@@ -23,8 +27,10 @@ pub struct Violation {
     pub detail: String,
 }
 
+/// The result of taking abstract steps.
 pub(super) type Checked<T = ()> = Result<T, Violation>;
 
+/// A run of the abstract system, and the structure on which it is evaluated.
 #[derive(Clone)]
 pub(super) struct Execution<'a> {
     pub(super) run: Run<'a>,
@@ -48,22 +54,26 @@ impl<'a> Execution<'a> {
     /// Takes the step `action`, with the parameters that the code determines.
     pub(super) fn step(&mut self, action: &str, parameters: &[(&str, u64)]) -> Checked {
         let variable = |name| Variable::parse(name).expect("parameters have valid names");
-        let given: Vec<_> = parameters
+        let bindings: Vec<_> = parameters
             .iter()
             .map(|(name, value)| (variable(name), *value))
             .collect();
-        for (_, stamp) in given.iter().filter(|(variable, _)| variable.sort() == Sort::Stamp) {
+        for (_, stamp) in bindings.iter().filter(|(variable, _)| variable.sort() == Sort::Stamp) {
             self.instance.add_stamp(*stamp);
         }
-        self.run.step(&self.instance, action, &given).map_err(|rejection| {
-            let shown = |(variable, value): &(Variable, u64)| format!("{variable} = {}", show(variable.sort(), *value));
+        self.run.step(&self.instance, action, &bindings).map_err(|rejection| {
+            let describe =
+                |(variable, value): &(Variable, u64)| format!("{variable} = {}", show(variable.sort(), *value));
             Violation {
                 rule: match rejection {
                     Rejection::Guard(guard) => format!("{action}.{guard}"),
                     Rejection::Let => format!("a `let` of {action}"),
                     Rejection::Unknown => "the list of actions and their parameters".to_owned(),
                 },
-                detail: format!("{action}({})", given.iter().map(shown).collect::<Vec<_>>().join(", ")),
+                detail: format!(
+                    "{action}({})",
+                    bindings.iter().map(describe).collect::<Vec<_>>().join(", ")
+                ),
             }
         })
     }
@@ -92,6 +102,7 @@ impl<'a> Execution<'a> {
         Ok(round)
     }
 
+    /// Takes the abstract step `take`, in which a node stores a value.
     pub(super) fn take(&mut self, node: u64, value: &Accepted<RowValue>) -> Checked {
         let stamp = encode(value.ballot);
         if !self.instance.add_value(value) {
@@ -103,6 +114,7 @@ impl<'a> Execution<'a> {
         self.step("take", &[("n", node), ("s", stamp)])
     }
 
+    /// Takes the abstract step `answer`, in which a node replies to a round.
     pub(super) fn answer(&mut self, round: usize, reply: Reply) -> Checked {
         let View { lo, hi } = self.round(round).view;
         let is_replica = |layout: &u64| self.instance.replicas(*layout) >> reply.node & 1 == 1;
@@ -121,10 +133,10 @@ impl<'a> Execution<'a> {
     /// Confirms a stamp with the nodes that reported it. If those are too few, all replies are passed instead, so that
     /// the violated guard distinguishes missing replies from replies that disagree.
     pub(super) fn confirm(&mut self, round: usize, stamp: Stamp) -> Checked {
-        let of = self.round(round);
-        let mut nodes = of.senders(|reply| reply.stamp == stamp);
-        if !self.instance.is_quorum(nodes, of.view.lo.0..=of.view.hi.0) {
-            nodes = of.senders(|_| true);
+        let record = self.round(round);
+        let mut nodes = record.senders(|reply| reply.stamp == stamp);
+        if !self.instance.is_quorum(nodes, record.view.lo.0..=record.view.hi.0) {
+            nodes = record.senders(|_| true);
         }
         self.instance.round_mut(round).is_confirmed = true;
         self.step("confirm", &[("r", round as u64), ("q", nodes), ("s", encode(stamp))])
@@ -133,11 +145,11 @@ impl<'a> Execution<'a> {
     /// Takes the abstract step `judge`, with `stamp` as the newest stamp in the replies of `nodes`. Does nothing if the
     /// round has already taken that step.
     pub(super) fn judge(&mut self, round: usize, nodes: Nodes, stamp: Stamp) -> Checked {
-        let of = self.round(round);
-        if of.sources.is_some() {
+        let record = self.round(round);
+        if record.sources.is_some() {
             return Ok(());
         }
-        let witness = of.received().filter(|reply| nodes >> reply.node & 1 == 1);
+        let witness = record.received().filter(|reply| nodes >> reply.node & 1 == 1);
         let witness = witness.max_by_key(|reply| reply.stamp == stamp);
         let witness = witness.map_or(0, |reply| reply.node);
         self.instance.round_mut(round).sources = Some(nodes);
@@ -147,26 +159,26 @@ impl<'a> Execution<'a> {
 
     /// Proposes a value. Its base is the reply that the value repeats, or that it names as its base.
     pub(super) fn propose(&mut self, round: usize, value: &Accepted<RowValue>) -> Checked {
-        let of = self.round(round);
-        if of.ballot != value.ballot {
+        let record = self.round(round);
+        if record.ballot != value.ballot {
             return Err(Violation {
                 rule: "a prepare before each proposal".to_owned(),
                 detail: format!("propose(r = {round}), which prepared another ballot"),
             });
         }
-        let is_base = |held: &Accepted<RowValue>| {
-            value.base == Some(held.ballot) || (held.op, &held.content) == (value.op, &value.content)
+        let is_base = |replied: &Accepted<RowValue>| {
+            value.base == Some(replied.ballot) || (replied.op, &replied.content) == (value.op, &value.content)
         };
-        let base = of.newest(|reply| reply.value.as_ref().is_some_and(is_base));
-        self.judge(round, of.senders(|_| true), base)?;
+        let base = record.newest(|reply| reply.value.as_ref().is_some_and(is_base));
+        self.judge(round, record.senders(|_| true), base)?;
         self.step("propose", &[("r", round as u64)])
     }
 
-    /// The sync `op` at `node`, which holds `held`, finishes under `view`.
+    /// The sync `op` at `node`, which holds `stored`, finishes under `view`.
     ///
     /// It may rely on a page of rows, on a comparison of digests, or on the prepare that settled the row. The latest
     /// round that justifies the step is used. If there is none, the latest round shows which guard is violated.
-    pub(super) fn sync(&mut self, op: usize, node: u64, view: View, held: Stamp) -> Checked {
+    pub(super) fn sync(&mut self, op: usize, node: u64, view: View, stored: Stamp) -> Checked {
         let is_candidate = |round: &Round| {
             let is_prepare = round.purpose == Purpose::Request(op) && round.sources.is_some();
             round.view.hi == view.hi && (round.purpose == Purpose::Pull(op) || is_prepare)
@@ -176,10 +188,10 @@ impl<'a> Execution<'a> {
             if !is_candidate(self.round(round)) {
                 continue;
             }
-            let covered = self.round(round).senders(|reply| reply.promised <= held);
+            let covered = self.round(round).senders(|reply| reply.promised <= stored);
             for nodes in [self.round(round).senders(|_| true), covered] {
                 let mut attempt = self.clone();
-                match attempt.sync_on(round, nodes, node, held) {
+                match attempt.sync_on(round, nodes, node, stored) {
                     Ok(()) => {
                         *self = attempt;
                         return Ok(());
@@ -192,16 +204,16 @@ impl<'a> Execution<'a> {
             Some(violation) => Err(violation),
             None => {
                 let round = self.start(Purpose::Pull(op), view, Stamp::ZERO)?;
-                self.sync_on(round, 0, node, held)
+                self.sync_on(round, 0, node, stored)
             }
         }
     }
 
-    fn sync_on(&mut self, round: usize, nodes: Nodes, node: u64, held: Stamp) -> Checked {
+    fn sync_on(&mut self, round: usize, nodes: Nodes, node: u64, stored: Stamp) -> Checked {
         let nodes = self.round(round).sources.unwrap_or(nodes);
         let newest = self.round(round).newest(|reply| nodes >> reply.node & 1 == 1);
         self.judge(round, nodes, newest)?;
-        let stamp = encode(held.max(newest));
+        let stamp = encode(stored.max(newest));
         self.step("sync", &[("r", round as u64), ("n", node), ("s", stamp)])
     }
 
@@ -212,7 +224,12 @@ impl<'a> Execution<'a> {
             Some(round) => round,
             None => self.start(purpose, view, Stamp::ZERO)?,
         };
-        if self.round(round).replies.iter().any(|known| known.node == reply.node) {
+        if self
+            .round(round)
+            .replies
+            .iter()
+            .any(|earlier| earlier.node == reply.node)
+        {
             return Ok(());
         }
         self.answer(round, reply)
@@ -222,10 +239,10 @@ impl<'a> Execution<'a> {
     pub(super) fn purge(&mut self, node: u64, view: View, tombstone: Stamp) -> Checked {
         let purpose = Purpose::Reports(tombstone);
         let rank = |round: &usize| {
-            let of = self.round(*round);
-            let mut layouts = of.view.lo.0..=of.view.hi.0;
-            let is_complete = layouts.all(|layout| self.instance.replicas(layout) & !of.senders(|_| true) == 0);
-            (is_complete, of.view == view)
+            let record = self.round(*round);
+            let mut layouts = record.view.lo.0..=record.view.hi.0;
+            let is_complete = layouts.all(|layout| self.instance.replicas(layout) & !record.senders(|_| true) == 0);
+            (is_complete, record.view == view)
         };
         let rounds = (0..self.instance.rounds.len()).filter(|round| self.round(*round).purpose == purpose);
         let round = match rounds.max_by_key(rank) {
@@ -241,7 +258,8 @@ impl<'a> Execution<'a> {
     /// Checks that the relation `name` holds for a node and exactly the elements that satisfy `expected`.
     pub(super) fn compare(&self, name: &str, node: u64, sort: Sort, expected: impl Fn(u64) -> bool) -> Checked {
         let mut elements = (0..self.instance.size(sort)).map(|index| self.instance.element(sort, index));
-        let differs = |of: &u64| self.run.value(&self.instance, name, &[node, *of]) != Some(expected(*of).into());
+        let differs =
+            |element: &u64| self.run.value(&self.instance, name, &[node, *element]) != Some(expected(*element).into());
         match elements.find(differs) {
             None => Ok(()),
             Some(element) => Err(Violation {

@@ -1,4 +1,6 @@
 //! The finite structure on which one path of a world is checked: its nodes, layouts, stamps and rounds.
+//!
+//! `docs/development/verification/proof.md` explains these sorts.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -32,7 +34,8 @@ pub(super) const FIXED: [Signature; 9] = [
 /// A set of nodes, with one bit for each.
 pub(super) type Nodes = u64;
 
-/// Nodes are numbered from 0 and layouts from 1. Stamps and rounds are added when they first occur.
+/// The domains of the abstract system for one path. Nodes are numbered from 0 and layouts from 1. Stamps and rounds are
+/// added when they first occur.
 #[derive(Clone)]
 pub(super) struct Instance {
     nodes: usize,
@@ -57,6 +60,7 @@ pub(super) struct Round {
     pub(super) is_confirmed: bool,
 }
 
+/// The activity of the code to which a round corresponds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     /// A request of this operation about the row.
@@ -74,6 +78,7 @@ pub(super) struct Reply {
     pub(super) stamp: Stamp,
     pub(super) value: Option<Accepted<RowValue>>,
     pub(super) promised: Stamp,
+    /// The node's purge watermark.
     pub(super) floor: Stamp,
     /// Whether it has reached the coordinator.
     pub(super) is_received: bool,
@@ -81,7 +86,7 @@ pub(super) struct Reply {
 
 impl Instance {
     pub(super) fn new(world: &World) -> Self {
-        let layout = |nodes: &Vec<u8>| set(nodes.iter().map(|node| u64::from(*node)));
+        let layout = |nodes: &Vec<u8>| node_set(nodes.iter().map(|node| u64::from(*node)));
         Instance {
             nodes: world.replicas.into(),
             layouts: world.layouts.iter().map(layout).collect(),
@@ -92,8 +97,8 @@ impl Instance {
     }
 
     pub(super) fn add_stamp(&mut self, stamp: u64) {
-        if let Err(place) = self.stamps.binary_search(&stamp) {
-            self.stamps.insert(place, stamp);
+        if let Err(position) = self.stamps.binary_search(&stamp) {
+            self.stamps.insert(position, stamp);
         }
     }
 
@@ -113,8 +118,9 @@ impl Instance {
 
     /// Whether the nodes include a majority of each of these layouts.
     pub(super) fn is_quorum(&self, nodes: Nodes, layouts: impl IntoIterator<Item = u64>) -> bool {
-        let mut all = layouts.into_iter().map(|layout| self.replicas(layout));
-        all.all(|replicas| (nodes & replicas).count_ones() as usize >= majority(replicas.count_ones() as usize))
+        let mut replica_sets = layouts.into_iter().map(|layout| self.replicas(layout));
+        replica_sets
+            .all(|replicas| (nodes & replicas).count_ones() as usize >= majority(replicas.count_ones() as usize))
     }
 }
 
@@ -162,7 +168,7 @@ impl Round {
 
     /// The senders of the received replies that satisfy `test`.
     pub(super) fn senders(&self, test: impl Fn(&Reply) -> bool) -> Nodes {
-        set(self.received().filter(|reply| test(reply)).map(|reply| reply.node))
+        node_set(self.received().filter(|reply| test(reply)).map(|reply| reply.node))
     }
 
     /// The newest stamp in the received replies that satisfy `test`, or zero.
@@ -172,7 +178,7 @@ impl Round {
     }
 }
 
-pub(super) fn set(nodes: impl Iterator<Item = u64>) -> Nodes {
+pub(super) fn node_set(nodes: impl Iterator<Item = u64>) -> Nodes {
     nodes.fold(0, |set, node| set | 1 << node)
 }
 

@@ -2,6 +2,8 @@
 //!
 //! The steps are derived from what the code did: the replies that it sent, the changes to the nodes, the requests that
 //! followed, and the results that clients received. Rejections, lost messages and timeouts map to no step.
+//!
+//! [`rows`](crate::worlds::rows) defines *column*, *view*, *seat*, *sync*, *pull* and *floor*.
 
 use std::sync::Arc;
 
@@ -11,7 +13,7 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::tombstone_ballot;
 
 use super::execution::{Checked, Execution};
-use super::instance::{Purpose, Reply, encode, set};
+use super::instance::{Purpose, Reply, encode, node_set};
 use crate::operations::coordinator::{Call, CallReply, Outcome, Pull, PullReply};
 use crate::operations::value::{Key, RowValue, writer};
 use crate::proof::logic::{Sort, System};
@@ -71,18 +73,18 @@ impl<'a> Mapping<'a> {
             self.coordinator(transition, op)?;
         }
         for (column, node) in transition.nodes.iter().enumerate() {
-            let at = &after.columns[column];
-            if Arc::ptr_eq(&before.columns[column], at) {
+            let replica = &after.columns[column];
+            if Arc::ptr_eq(&before.columns[column], replica) {
                 continue;
             }
             // With a single layout, a replica counts as reporting every tombstone that it holds.
             if world.collection != Collection::Off
                 && !world.has_transitions()
-                && let Some(tombstone) = tombstone_ballot(self.cell(at))
+                && let Some(tombstone) = tombstone_ballot(self.cell(replica))
             {
-                self.report(*node, at, tombstone)?;
+                self.report(*node, replica, tombstone)?;
             }
-            self.compare(*node, at)?;
+            self.compare(*node, replica)?;
         }
         Ok(())
     }
@@ -90,7 +92,7 @@ impl<'a> Mapping<'a> {
     /// The steps of the node at which the action takes place.
     fn action(&mut self, transition: &Transition<'_>) -> Checked {
         let Transition { before, after, .. } = *transition;
-        let at = |column: u8| {
+        let node_and_states = |column: u8| {
             let column = usize::from(column);
             (
                 transition.nodes[column],
@@ -103,7 +105,7 @@ impl<'a> Mapping<'a> {
             Action::Hear { op, column } => {
                 if let Some(round) = self.operations[usize::from(op)].current {
                     let replies = self.execution.instance.round_mut(round).replies.iter_mut();
-                    for reply in replies.filter(|reply| reply.node == at(column).0) {
+                    for reply in replies.filter(|reply| reply.node == node_and_states(column).0) {
                         reply.is_received = true;
                     }
                 }
@@ -111,11 +113,11 @@ impl<'a> Mapping<'a> {
             }
             Action::GoOn { op } => self.sync_node(transition, op.into(), before),
             Action::Late { column, .. } | Action::Learn { column } | Action::Repair { to: column, .. } => {
-                let (node, old, new) = at(column);
+                let (node, old, new) = node_and_states(column);
                 self.replica(node, old, new)
             }
             Action::Retire { column, to } => {
-                let (node, old, new) = at(column);
+                let (node, old, new) = node_and_states(column);
                 self.certify(transition, to.into())?;
                 self.view(node, old.seat.view, new.seat.view)
             }
@@ -124,17 +126,17 @@ impl<'a> Mapping<'a> {
                 let parameters = [("k", newest), ("e", newest + 1), ("c", oldest)];
                 self.execution.step("elect", &parameters)
             }
-            Action::Drop { column } => self.execution.step("drop", &[("n", at(column).0)]),
+            Action::Drop { column } => self.execution.step("drop", &[("n", node_and_states(column).0)]),
             Action::Report { column, row } if Key(row) == self.key => {
-                let (node, old, _) = at(column);
+                let (node, old, _) = node_and_states(column);
                 self.report(node, old, after.reports[&(old.seat.view, self.key, column)])
             }
             Action::Forget { column, row } if Key(row) == self.key => {
-                let (node, old, _) = at(column);
+                let (node, old, _) = node_and_states(column);
                 self.execution.purge(node, old.seat.view, self.cell(old).ballot())
             }
             Action::Forget { column, .. } | Action::ForgetOther { column } => {
-                let (node, _, new) = at(column);
+                let (node, _, new) = node_and_states(column);
                 self.execution.step("raise", &[("n", node), ("s", encode(new.floor))])
             }
             Action::Report { .. } | Action::Inform { .. } | Action::Snapshot { .. } => Ok(()),
@@ -149,9 +151,9 @@ impl<'a> Mapping<'a> {
     fn serve(&mut self, transition: &Transition<'_>, op: u8, column: u8) -> Checked {
         let Transition { world, before, .. } = *transition;
         let mut served = before.clone();
-        let answer = world.handle(&mut served, op, column);
+        let call_reply = world.serve_current_request(&mut served, op, column);
         let (op, column) = (usize::from(op), usize::from(column));
-        let (node, at) = (transition.nodes[column], &*served.columns[column]);
+        let (node, replica) = (transition.nodes[column], &*served.columns[column]);
         let Progress::Running(running) = &before.ops[op].progress else {
             unreachable!("only running operations send requests")
         };
@@ -160,18 +162,19 @@ impl<'a> Mapping<'a> {
         if self.operations[op].current.is_none() && running.audience == Audience::All {
             self.start(transition, op, running.view, call)?;
         }
-        self.replica(node, &before.columns[column], at)?;
+        self.replica(node, &before.columns[column], replica)?;
         let is_received = matches!(transition.action, Action::Deliver { .. });
         let is_lost = !is_received && world.fusion == Fusion::Fused;
         if let (Some(round), false) = (self.operations[op].current, is_lost)
-            && let Some(reply) = self.reply(node, at, call, answer)
+            && let Some(reply) = self.reply(node, replica, call, call_reply)
         {
             self.execution.answer(round, Reply { is_received, ..reply })?;
         }
         self.sync_node(transition, op, &served)
     }
 
-    /// A round starts when its first request is served, which is after the client's call.
+    /// Starts the abstract round of a request. A round starts when its first request is served, which is after the
+    /// client's call.
     fn start(&mut self, transition: &Transition<'_>, op: usize, view: View, call: &Call) -> Checked {
         let (purpose, ballot) = match call {
             Call::Row(key, Request::Prepare { ballot, .. }) if *key == self.key => (Purpose::Request(op), *ballot),
@@ -182,9 +185,9 @@ impl<'a> Mapping<'a> {
         let round = self.execution.start(purpose, view, ballot)?;
         let operation = &mut self.operations[op];
         (operation.current, operation.latest) = (Some(round), Some(round));
-        if let (Call::Pull(_), Some(home)) = (call, transition.world.sync_column(op)) {
+        if let (Call::Pull(_), Some(column)) = (call, transition.world.sync_column(op)) {
             operation.pull = Some(round);
-            let parameters = [("r", round as u64), ("n", transition.nodes[home])];
+            let parameters = [("r", round as u64), ("n", transition.nodes[column])];
             self.execution.step("begin_pull", &parameters)?;
         }
         Ok(())
@@ -192,14 +195,15 @@ impl<'a> Mapping<'a> {
 
     /// The state that a reply reports, or `None` for a rejection. Fields that the message omits are read from the
     /// replica.
-    fn reply(&self, node: u64, at: &Column, call: &Call, answer: CallReply) -> Option<Reply> {
-        let (mut cell, mut floor) = (self.cell(at).clone(), at.floor);
-        match answer {
+    fn reply(&self, node: u64, replica: &Column, call: &Call, call_reply: CallReply) -> Option<Reply> {
+        let (mut cell, mut floor) = (self.cell(replica).clone(), replica.floor);
+        match call_reply {
             CallReply::Row(register::Reply::Row { accepted }) => cell.accepted = accepted,
-            CallReply::Row(register::Reply::Accept) => cell.accepted = offered(call).cloned(),
-            CallReply::Row(register::Reply::Promise { accepted, floor: sent }) => {
-                (cell.accepted, floor) = (accepted, sent)
-            }
+            CallReply::Row(register::Reply::Accept) => cell.accepted = value_to_store(call).cloned(),
+            CallReply::Row(register::Reply::Promise {
+                accepted,
+                floor: sent_floor,
+            }) => (cell.accepted, floor) = (accepted, sent_floor),
             CallReply::Pulled(PullReply::Rows(page)) => {
                 floor = page.floor;
                 let starts_before = matches!(call, Call::Pull(Pull::Rows(from)) if *from <= self.key);
@@ -210,7 +214,7 @@ impl<'a> Mapping<'a> {
             }
             CallReply::Pulled(PullReply::Summary(summary)) => {
                 // A digest stands for the rows from which it was computed.
-                let rows = at.snapshot.as_ref().unwrap_or(&at.rows);
+                let rows = replica.snapshot.as_ref().unwrap_or(&replica.rows);
                 (cell, floor) = (rows[usize::from(self.key.0)].clone(), summary.floor);
             }
             CallReply::Row(_) | CallReply::Scanned(_) | CallReply::Refused(_) => return None,
@@ -225,16 +229,16 @@ impl<'a> Mapping<'a> {
         })
     }
 
-    fn report(&mut self, node: u64, at: &Column, stamp: Stamp) -> Checked {
+    fn report(&mut self, node: u64, replica: &Column, stamp: Stamp) -> Checked {
         let reply = Reply {
             node,
             stamp,
             value: None,
-            promised: promise(self.cell(at)),
-            floor: at.floor,
+            promised: promise(self.cell(replica)),
+            floor: replica.floor,
             is_received: true,
         };
-        self.execution.report(at.seat.view, reply)
+        self.execution.report(replica.seat.view, reply)
     }
 
     /// The changes of a replica that adopts a view and serves a request.
@@ -270,21 +274,21 @@ impl<'a> Mapping<'a> {
             return Ok(());
         }
         let columns = transition.before.columns.iter().zip(transition.nodes);
-        let synced = columns.filter(|(at, _)| at.seat.synced.0 >= layout);
-        let nodes = set(synced.map(|(_, node)| *node));
+        let synced = columns.filter(|(replica, _)| replica.seat.synced.0 >= layout);
+        let nodes = node_set(synced.map(|(_, node)| *node));
         self.execution.step("certify", &[("c", layout), ("q", nodes)])
     }
 
     /// Maps the changes that a sync makes to its own node after `from`: it adopts a view from a rejection, or copies a
     /// row.
     fn sync_node(&mut self, transition: &Transition<'_>, op: usize, from: &State) -> Checked {
-        let Some(home) = transition.world.sync_column(op) else {
+        let Some(column) = transition.world.sync_column(op) else {
             return Ok(());
         };
         let (node, old, new) = (
-            transition.nodes[home],
-            &from.columns[home],
-            &transition.after.columns[home],
+            transition.nodes[column],
+            &from.columns[column],
+            &transition.after.columns[column],
         );
         self.view(node, old.seat.view, new.seat.view)?;
         let copied = self.cell(new).ballot();
@@ -302,8 +306,8 @@ impl<'a> Mapping<'a> {
     /// The decisions of an operation's coordinator.
     fn coordinator(&mut self, transition: &Transition<'_>, op: usize) -> Checked {
         let (old, new) = (&transition.before.ops[op], &transition.after.ops[op]);
-        if let Some(home) = transition.world.sync_column(op) {
-            self.sync(transition, op, home)?;
+        if let Some(column) = transition.world.sync_column(op) {
+            self.sync(transition, op, column)?;
         }
         let Progress::Running(old) = &old.progress else {
             return Ok(());
@@ -322,7 +326,7 @@ impl<'a> Mapping<'a> {
                     self.execution.propose(round, value)?;
                 }
             }
-            Progress::Told { outcome, .. } if transition.world.script.deeds[op].key == self.key => {
+            Progress::Told { outcome, .. } if transition.world.script.ops()[op].key == self.key => {
                 self.respond(op, old.view, old.call.as_ref(), outcome)?;
             }
             Progress::Told { .. } | Progress::Waiting => {}
@@ -331,7 +335,7 @@ impl<'a> Mapping<'a> {
         Ok(())
     }
 
-    /// Every result must be confirmed by the operation's latest round.
+    /// Maps the result of an operation, which its latest round must confirm.
     fn respond(&mut self, op: usize, view: View, call: Option<&Call>, outcome: &Outcome) -> Checked {
         let returned = match outcome {
             Outcome::Wrote => None,
@@ -345,8 +349,8 @@ impl<'a> Mapping<'a> {
             Some(object) => self
                 .execution
                 .round(round)
-                .newest(|of| writer(of.value.as_ref()) == object),
-            None => call.and_then(offered).map_or(Stamp::ZERO, |value| value.ballot),
+                .newest(|reply| writer(reply.value.as_ref()) == object),
+            None => call.and_then(value_to_store).map_or(Stamp::ZERO, |value| value.ballot),
         };
         self.execution.confirm(round, stamp)
     }
@@ -360,9 +364,13 @@ impl<'a> Mapping<'a> {
     }
 
     /// Maps the steps in which a sync raises its node's purge watermark, finishes or stops.
-    fn sync(&mut self, transition: &Transition<'_>, op: usize, home: usize) -> Checked {
+    fn sync(&mut self, transition: &Transition<'_>, op: usize, column: usize) -> Checked {
         let Transition { before, after, .. } = *transition;
-        let (node, old, new) = (transition.nodes[home], &before.columns[home], &after.columns[home]);
+        let (node, old, new) = (
+            transition.nodes[column],
+            &before.columns[column],
+            &after.columns[column],
+        );
         let raised_under = |state: &State| match &state.ops[op].progress {
             Progress::Running(running) if running.raised => Some(running.view),
             Progress::Running(_) | Progress::Waiting | Progress::Told { .. } => None,
@@ -388,24 +396,28 @@ impl<'a> Mapping<'a> {
     }
 
     /// Checks that the abstract state of a node equals its real state.
-    fn compare(&mut self, node: u64, at: &Column) -> Checked {
-        let (seat, cell) = (at.seat, self.cell(at));
+    fn compare(&mut self, node: u64, replica: &Column) -> Checked {
+        let (layout_state, cell) = (replica.seat, self.cell(replica));
         let layouts = [
-            ("knows", seat.view.hi.0),
-            ("beyond", seat.view.hi.0 - 1),
-            ("retired", seat.view.lo.0 - 1),
-            ("newer", seat.entered.0 - 1),
-            ("synced", seat.synced.0),
+            ("knows", layout_state.view.hi.0),
+            ("beyond", layout_state.view.hi.0 - 1),
+            ("retired", layout_state.view.lo.0 - 1),
+            ("newer", layout_state.entered.0 - 1),
+            ("synced", layout_state.synced.0),
         ];
         for (name, last) in layouts {
             self.execution
                 .compare(name, node, Sort::Layout, |layout| layout <= last)?;
         }
         // The abstract system keeps the rows that a node drops, and proves that they are never read.
-        if seat.dropped != LayoutVersion::default() {
+        if layout_state.dropped != LayoutVersion::default() {
             return Ok(());
         }
-        for (name, last) in [("has", cell.ballot()), ("promised", promise(cell)), ("floor", at.floor)] {
+        for (name, last) in [
+            ("has", cell.ballot()),
+            ("promised", promise(cell)),
+            ("floor", replica.floor),
+        ] {
             let last = encode(last);
             self.execution.instance.add_stamp(last);
             self.execution.compare(name, node, Sort::Stamp, |stamp| stamp <= last)?;
@@ -413,8 +425,8 @@ impl<'a> Mapping<'a> {
         Ok(())
     }
 
-    fn cell<'c>(&self, at: &'c Column) -> &'c Cell<RowValue> {
-        &at.rows[usize::from(self.key.0)]
+    fn cell<'c>(&self, replica: &'c Column) -> &'c Cell<RowValue> {
+        &replica.rows[usize::from(self.key.0)]
     }
 }
 
@@ -423,8 +435,8 @@ fn promise(cell: &Cell<RowValue>) -> Stamp {
     cell.promised.max(cell.ballot())
 }
 
-/// The value that a request asks a replica to store.
-fn offered(call: &Call) -> Option<&Accepted<RowValue>> {
+/// The value that a replica is to store for a request.
+fn value_to_store(call: &Call) -> Option<&Accepted<RowValue>> {
     match call {
         Call::Row(_, Request::Write(value) | Request::WriteBack(value) | Request::Accept(value)) => Some(value),
         Call::Row(..) | Call::Scan(_) | Call::Pull(_) => None,

@@ -1,8 +1,8 @@
 //! `trellis-model refine`: checks that the code in `spec` takes only steps of the system that is proved.
 //!
-//! Each transition of a world of rows is mapped to a sequence of abstract steps, whose guards are evaluated as they are
-//! written in `trellis.sys`. The check fails at the first unjustified step, which is usually long before a client would
-//! see a wrong result. It is bounded, like every search of a world.
+//! Each transition of a [world of rows](crate::worlds::rows) is mapped to a sequence of abstract steps, whose guards
+//! are evaluated as they are written in `trellis.sys`. The check fails at the first unjustified step, which is usually
+//! long before a client would see a wrong result. It is bounded, like every search of a world.
 
 mod execution;
 mod instance;
@@ -59,9 +59,9 @@ pub fn refine(out: &mut impl Write, arguments: &Arguments) -> io::Result<Outcome
     let default = super::file("trellis.sys");
     let system = read(arguments.system.as_ref().unwrap_or(&default))?;
     match &arguments.mutant {
-        Some(name) => one_mutant(out, &system, name, arguments),
-        None if arguments.mutants => all_mutants(out, &system),
-        None => sizes(out, &system, arguments),
+        Some(name) => check_one_mutant(out, &system, name, arguments),
+        None if arguments.mutants => check_all_mutants(out, &system),
+        None => check_sizes(out, &system, arguments),
     }
 }
 
@@ -114,7 +114,7 @@ pub fn check_mutant(system: &System, mutant: &Mutant) -> Option<Report> {
     Some(check(system, mutant.name, &world, limits))
 }
 
-fn sizes(out: &mut impl Write, system: &System, arguments: &Arguments) -> io::Result<Outcome> {
+fn check_sizes(out: &mut impl Write, system: &System, arguments: &Arguments) -> io::Result<Outcome> {
     let mut worlds = worlds();
     worlds.retain(|(title, _)| title.contains(&arguments.size));
     if worlds.is_empty() {
@@ -131,7 +131,7 @@ fn sizes(out: &mut impl Write, system: &System, arguments: &Arguments) -> io::Re
     if limits.states + limits.walks == 0 {
         return Err(io::Error::other("nothing would be checked; raise --states or --walks"));
     }
-    let (mut transitions, mut taken) = (0, BTreeSet::new());
+    let (mut transitions, mut used) = (0, BTreeSet::new());
     for (title, world) in &worlds {
         let report = check(system, title, world, limits);
         if let Some(counterexample) = &report.counterexample {
@@ -142,15 +142,15 @@ fn sizes(out: &mut impl Write, system: &System, arguments: &Arguments) -> io::Re
         let (states, walks) = (report.states, limits.walks);
         writeln!(out, "refines  {title:<66} {extent} {states} states, {walks} walks")?;
         transitions += report.transitions;
-        taken.extend(report.actions);
+        used.extend(report.actions);
     }
     let names = system.actions.iter().map(|action| &*action.name);
-    let missing: Vec<&str> = names.filter(|name| !taken.contains(*name)).collect();
+    let missing: Vec<&str> = names.filter(|name| !used.contains(*name)).collect();
     let (sizes, actions) = (worlds.len(), system.actions.len());
     writeln!(
         out,
         "{transitions} transitions in {sizes} sizes used {} of {actions} actions",
-        taken.len()
+        used.len()
     )?;
     if !missing.is_empty() {
         writeln!(out, "not used: {}", missing.join(", "))?;
@@ -158,10 +158,10 @@ fn sizes(out: &mut impl Write, system: &System, arguments: &Arguments) -> io::Re
     Ok(Outcome::AsClaimed)
 }
 
-fn all_mutants(out: &mut impl Write, system: &System) -> io::Result<Outcome> {
+fn check_all_mutants(out: &mut impl Write, system: &System) -> io::Result<Outcome> {
     let mut caught = 0;
     for (name, guard) in mutants::COVERED {
-        let counterexample = check_mutant(system, &find(name)?).and_then(|report| report.counterexample);
+        let counterexample = check_mutant(system, &find_mutant(name)?).and_then(|report| report.counterexample);
         match counterexample.map(|counterexample| counterexample.violation.rule) {
             Some(rule) if rule == *guard => {
                 caught += 1;
@@ -186,8 +186,8 @@ fn all_mutants(out: &mut impl Write, system: &System) -> io::Result<Outcome> {
     })
 }
 
-fn one_mutant(out: &mut impl Write, system: &System, name: &str, arguments: &Arguments) -> io::Result<Outcome> {
-    let report = check_mutant(system, &find(name)?).ok_or_else(|| {
+fn check_one_mutant(out: &mut impl Write, system: &System, name: &str, arguments: &Arguments) -> io::Result<Outcome> {
+    let report = check_mutant(system, &find_mutant(name)?).ok_or_else(|| {
         io::Error::other(format!(
             "the mutant {name} is outside the scope of the proof; run `mutants {name}` to check it against its claim"
         ))
@@ -198,7 +198,7 @@ fn one_mutant(out: &mut impl Write, system: &System, name: &str, arguments: &Arg
     }
 }
 
-fn find(name: &str) -> io::Result<Mutant> {
+fn find_mutant(name: &str) -> io::Result<Mutant> {
     let mut all = claim::all().into_iter().flat_map(|claim| claim.mutants);
     let unknown = || {
         io::Error::other(format!(

@@ -1,5 +1,8 @@
 //! The mutants of the proved claims: which rule of the abstract system each one violates, or why the proof does not
 //! cover it.
+//!
+//! A [mutant](crate::parts::Mutant) is the protocol without one guard. A rule is written `ACTION.GUARD`, with the names
+//! in `verification/proof/trellis.sys`.
 
 /// The claims whose mutants are listed here.
 pub const CLAIMS: [&str; 8] = ["C1", "C2", "C3", "C4", "C5", "C6", "C7", "C9"];

@@ -1,4 +1,4 @@
-//! Explores a world, and carries an abstract execution along each path.
+//! Explores a [world of rows](crate::worlds::rows), and carries an abstract execution along each path.
 //!
 //! The abstract state contains history that a world discards, so it is not part of a state's fingerprint. The
 //! breadth-first search therefore checks each transition under one history, and random walks add other histories.
@@ -65,6 +65,7 @@ struct Path<'a> {
     mappings: Vec<Mapping<'a>>,
 }
 
+/// The exploration of one world.
 struct Search<'a> {
     system: &'a System,
     title: &'a str,
@@ -77,7 +78,7 @@ struct Search<'a> {
 /// Whether the proof covers a world. It assumes durable, intact disks and elected layouts, and covers only operations
 /// on single rows.
 pub fn is_in_scope(world: &World) -> bool {
-    let mut kinds = world.script.deeds.iter().map(|deed| deed.kind);
+    let mut kinds = world.script.ops().iter().map(|script_op| script_op.kind);
     let is_on_rows = !kinds.any(|kind| matches!(kind, Kind::List | Kind::DropBucket | Kind::Elect));
     let has_intact_disks = world.disks == Disks::Immediate && world.disk_loss == DiskLoss::Never;
     is_on_rows && has_intact_disks && world.force.is_none()
@@ -106,10 +107,10 @@ pub fn check(system: &System, title: &str, world: &World, limits: Limits) -> Rep
     search.report
 }
 
-type Searched<T = ()> = Result<T, Box<Counterexample>>;
+type SearchResult<T = ()> = Result<T, Box<Counterexample>>;
 
 impl<'a> Search<'a> {
-    fn run(&mut self, prelude: &[Action], limits: Limits) -> Searched {
+    fn run(&mut self, prelude: &[Action], limits: Limits) -> SearchResult {
         let mut starts = Vec::new();
         for (start, state) in self.world.init_states().into_iter().enumerate() {
             let keys = (0..self.world.script.keys()).map(Key);
@@ -144,7 +145,7 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    fn breadth_first(&mut self, starts: &[Path<'a>], limit: usize) -> Searched {
+    fn breadth_first(&mut self, starts: &[Path<'a>], limit: usize) -> SearchResult {
         let mut seen: HashSet<u64> = starts.iter().map(|path| digest(&path.state)).collect();
         let mut queue: VecDeque<Path<'a>> = starts.iter().take(limit).cloned().collect();
         while let Some(path) = queue.pop_front() {
@@ -168,7 +169,7 @@ impl<'a> Search<'a> {
     }
 
     /// Takes a transition and its abstract steps.
-    fn extend(&mut self, path: &mut Path<'a>, action: Action) -> Searched {
+    fn extend(&mut self, path: &mut Path<'a>, action: Action) -> SearchResult {
         let after = self.unsorted.next_state(&path.state, action);
         let mut after = after.expect("an enabled action has a next state");
         path.actions.push(action);
@@ -200,7 +201,7 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    fn audit(&self, path: &Path<'_>) -> Searched {
+    fn audit(&self, path: &Path<'_>) -> SearchResult {
         for execution in path.mappings.iter().map(|mapping| &mapping.execution) {
             let mut facts = self.system.axioms.iter().chain(self.system.facts());
             if let Some(fact) = facts.find(|fact| !execution.run.holds(&execution.instance, &fact.formula)) {

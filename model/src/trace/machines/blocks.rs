@@ -2,12 +2,15 @@
 //!
 //! All operations on a block hold its lock, so the replay can track a replica's references. It does not know those that
 //! predate the trace. However, when a node drops what it considers the last reference, no known reference may remain.
+//!
+//! A *reference* records that an object version uses a block. When the last one is dropped, a *mark* takes its place,
+//! and allows the data to be deleted after a grace period. See `docs/design/blocks.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use trellis_spec::block::{
     Data, DropOutcome, Mark, Placing, PulledReference, Pulling, ReferenceState, StorePayload, StoreReply, StoreStep,
-    Storing, drop_reference, dropped_for, proposed_until, removable,
+    Storing, drop_if_covered, drop_reference, removable, upload_verdict,
 };
 use trellis_spec::flaw::Sound;
 use trellis_spec::layout::Partition;
@@ -44,24 +47,24 @@ impl Blocks {
         for event in &run.events {
             let step = replayer.machine.step();
             let (input, is_next) = match event {
-                StoreEvent::Done(done) => (describe_done(*done), *done == step),
+                StoreEvent::Done(finished_step) => (describe_done(*finished_step), *finished_step == step),
                 StoreEvent::Looked(data) => (format!("the data was read: {data:?}"), step == StoreStep::Look),
-                StoreEvent::Answered(kept) => (describe_result(*kept), step == StoreStep::Answer(*kept)),
+                StoreEvent::Answered(reply) => (describe_result(*reply), step == StoreStep::Answer(*reply)),
             };
             if !is_next {
-                let brought = match run.brought {
+                let request = match run.brought {
                     StorePayload::Data => "store the attached data",
                     StorePayload::Nothing => "store a reference to existing data",
                 };
-                return Err(replayer.mismatch(brought, &describe_pending(step), &input));
+                return Err(replayer.mismatch(request, &describe_pending(step), &input));
             }
             replayer.machine.on(*event);
             if *event == StoreEvent::Done(StoreStep::Refer) {
-                let known = self.0.entry((run.partition, run.block)).or_default();
-                known.references.insert(run.version);
-                known.mark = None;
+                let state = self.0.entry((run.partition, run.block)).or_default();
+                state.references.insert(run.version);
+                state.mark = None;
             }
-            replayer.checked.told += 1;
+            replayer.checked.inputs += 1;
         }
         Ok(replayer.checked)
     }
@@ -69,17 +72,20 @@ impl Blocks {
     /// Replays the decision to drop a reference, and to replace the last one with a mark.
     pub(crate) fn check_release(&mut self, node: NodeId, step: &ReleaseStep) -> Result<(), Mismatch> {
         let reference = &step.reference;
-        let known = self.0.entry((step.partition, reference.block)).or_default();
-        let why = match &step.why {
+        let state = self.0.entry((step.partition, reference.block)).or_default();
+        let reason = match &step.why {
             Release::Dead(subject) => {
-                let (version, until) = (short(subject.version), subject.until);
+                let (version, until) = (short_version(subject.version), subject.until);
                 format!("version {version}, proposed until {until}, is dead")
             }
             Release::Left => "the node left the partition".to_owned(),
         };
         let others = if step.others { "others" } else { "no others" };
-        let input = format!("drop the reference of {}? {why}; {others}", short(reference.version));
-        let differs = |expected: &str, recorded: &str| {
+        let input = format!(
+            "drop the reference of {}? {reason}; {others}",
+            short_version(reference.version)
+        );
+        let fail = |expected: &str, recorded: &str| {
             Err(mismatch(
                 node,
                 step.partition,
@@ -89,26 +95,26 @@ impl Blocks {
                 recorded,
             ))
         };
-        let mut more = known.references.iter().filter(|version| **version != reference.version);
-        if let Some(other) = more.next().filter(|_| !step.others) {
-            return differs(
-                &format!("another reference: that of {}", short(*other)),
+        let mut other_versions = state.references.iter().filter(|version| **version != reference.version);
+        if let Some(other) = other_versions.next().filter(|_| !step.others) {
+            return fail(
+                &format!("another reference: that of {}", short_version(*other)),
                 "there was none",
             );
         }
         let expected = match &step.why {
-            Release::Dead(subject) => dropped_for(reference, subject, step.others, step.now_us),
+            Release::Dead(subject) => drop_if_covered(reference, subject, step.others, step.now_us),
             Release::Left => drop_reference(step.others, step.now_us),
         };
         if expected != step.dropped {
-            return differs(&describe_dropped(expected), &describe_dropped(step.dropped));
+            return fail(&describe_dropped(expected), &describe_dropped(step.dropped));
         }
         match expected {
             DropOutcome::Kept => {}
-            DropOutcome::Gone => _ = known.references.remove(&reference.version),
+            DropOutcome::Gone => _ = state.references.remove(&reference.version),
             DropOutcome::Replaced(mark) => {
-                known.references.clear();
-                known.mark = Some(mark);
+                state.references.clear();
+                state.mark = Some(mark);
             }
         }
         Ok(())
@@ -120,28 +126,42 @@ impl Blocks {
         let DeleteStep { now_us, grace_us, .. } = *step;
         let input = format!(
             "can the data be deleted at {now_us} µs, {grace_us} µs after the mark? {}",
-            describe_held(step.held)
+            describe_references(step.held)
         );
-        let differs = |expected: &str, recorded: &str| {
+        let fail = |expected: &str, recorded: &str| {
             Err(mismatch(node, step.partition, step.block, &input, expected, recorded))
         };
-        if let Some(known) = self.0.get(&key) {
-            let is_referenced = !known.references.is_empty() && step.held != ReferenceState::Referenced;
-            let is_other = known.mark.is_some_and(|mark| step.held != ReferenceState::Marked(mark));
-            match (is_referenced, known.mark.filter(|_| is_other)) {
-                (true, _) => return differs(&describe_held(ReferenceState::Referenced), &describe_held(step.held)),
+        if let Some(state) = self.0.get(&key) {
+            let is_referenced = !state.references.is_empty() && step.held != ReferenceState::Referenced;
+            let has_other_mark = state.mark.is_some_and(|mark| step.held != ReferenceState::Marked(mark));
+            match (is_referenced, state.mark.filter(|_| has_other_mark)) {
+                (true, _) => {
+                    return fail(
+                        &describe_references(ReferenceState::Referenced),
+                        &describe_references(step.held),
+                    );
+                }
                 (false, Some(mark)) => {
-                    return differs(&describe_held(ReferenceState::Marked(mark)), &describe_held(step.held));
+                    return fail(
+                        &describe_references(ReferenceState::Marked(mark)),
+                        &describe_references(step.held),
+                    );
                 }
                 (false, None) => {}
             }
         }
-        let may_go = removable(step.held, now_us, grace_us);
-        if may_go != step.may_go {
-            let label = |may_go| if may_go { "it can be deleted" } else { "it is kept" };
-            return differs(label(may_go), label(step.may_go));
+        let is_removable = removable(step.held, now_us, grace_us);
+        if is_removable != step.may_go {
+            let label = |is_removable| {
+                if is_removable {
+                    "it can be deleted"
+                } else {
+                    "it is kept"
+                }
+            };
+            return fail(label(is_removable), label(step.may_go));
         }
-        if may_go {
+        if is_removable {
             // The record does not show whether the deletion succeeded or the disk was unavailable.
             self.0.remove(&key);
         }
@@ -153,19 +173,19 @@ impl Blocks {
 pub(crate) fn check_placement(node: NodeId, run: &PlaceRun) -> Result<MachineCounts, Mismatch> {
     let machine = format!(
         "the placement of block {} at {}",
-        name(run.block.name),
+        short_name(run.block.name),
         describe::node(node)
     );
     let placing: Placing<Sound> = Placing::new(run.block, run.sets.clone());
     let (mut replayer, mut replied) = (Replayer::new(machine, placing), BTreeSet::new());
     let members = run.sets.members();
-    for (from, kept, recorded) in &run.events {
-        let input = || format!("{} replies: {}", describe::node(*from), describe_result(*kept));
+    for (from, reply, recorded) in &run.events {
+        let input = || format!("{} replies: {}", describe::node(*from), describe_result(*reply));
         if !members.contains(from) || !replied.insert(*from) {
             return Err(replayer.invalid_input(&input(), "exactly one reply from each replica"));
         }
-        let placed = replayer.machine.on((*from, *kept));
-        replayer.check_output(input, &placed, recorded, describe::each(verdict))?;
+        let status = replayer.machine.on((*from, *reply));
+        replayer.check_output(input, &status, recorded, describe::describe_both(describe_status))?;
     }
     Ok(replayer.checked)
 }
@@ -176,9 +196,9 @@ pub(crate) fn check_pull(node: NodeId, run: &PullRun) -> Result<MachineCounts, M
     let machine = format!("a pull of the references of partition {partition} at {node}");
     let pulling: Pulling<Sound> = Pulling::new(run.sources.clone());
     let (mut replayer, mut replied) = (Replayer::new(machine, pulling), BTreeSet::new());
-    let either = |yes: &'static str, no: &'static str| {
-        let label = move |is_so: &bool| if *is_so { yes } else { no }.to_owned();
-        describe::each(label)
+    let describe_flag = |yes: &'static str, no: &'static str| {
+        let label = move |condition: &bool| if *condition { yes } else { no }.to_owned();
+        describe::describe_both(label)
     };
     for event in &run.events {
         match event {
@@ -187,9 +207,9 @@ pub(crate) fn check_pull(node: NodeId, run: &PullRun) -> Result<MachineCounts, M
                 if !replied.insert(*from) {
                     return Err(replayer.invalid_input(&input(), "exactly one reply from each source"));
                 }
-                let pulled: Vec<PulledReference> = references.iter().map(reported).collect();
+                let pulled: Vec<PulledReference> = references.iter().map(pulled_reference).collect();
                 let is_complete = replayer.machine.on((*from, pulled));
-                let label = either("enough have replied", "more are needed");
+                let label = describe_flag("enough have replied", "more are needed");
                 replayer.check_output(input, &is_complete, recorded, label)?;
             }
             PullEvent::Judged(missing, recorded) => {
@@ -197,7 +217,7 @@ pub(crate) fn check_pull(node: NodeId, run: &PullRun) -> Result<MachineCounts, M
                 let is_synced = replayer
                     .machine
                     .on(&missing.iter().copied().collect::<BTreeSet<BlockName>>());
-                let label = either("everything is here", "something is missing");
+                let label = describe_flag("everything is here", "something is missing");
                 replayer.check_output(input, &is_synced, recorded, label)?;
             }
             PullEvent::LeftOut => {
@@ -211,8 +231,8 @@ pub(crate) fn check_pull(node: NodeId, run: &PullRun) -> Result<MachineCounts, M
 
 /// Replays the collector's decision about the parts of an upload, which is based on the upload's row.
 pub(crate) fn check_upload(node: NodeId, step: &UploadVerdictStep) -> Result<(), Mismatch> {
-    let fate = proposed_until::<Sound>(&step.upload);
-    if fate == step.fate {
+    let verdict = upload_verdict::<Sound>(&step.upload);
+    if verdict == step.fate {
         return Ok(());
     }
     Err(Mismatch {
@@ -223,13 +243,13 @@ pub(crate) fn check_upload(node: NodeId, step: &UploadVerdictStep) -> Result<(),
             step.upload.state,
             step.upload.until
         ),
-        expected: format!("{fate:?}"),
+        expected: format!("{verdict:?}"),
         recorded: format!("{:?}", step.fate),
     })
 }
 
 /// Rebuilds a pulled reference. The rule uses only its block, so the owner and the deadline are placeholders.
-fn reported((block, version, data): &(BlockName, VersionId, Data)) -> PulledReference {
+fn pulled_reference((block, version, data): &(BlockName, VersionId, Data)) -> PulledReference {
     let owner = Address {
         placement: Placement::System,
         key: Vec::new(),
@@ -247,7 +267,10 @@ fn reported((block, version, data): &(BlockName, VersionId, Data)) -> PulledRefe
 
 fn store_name(node: NodeId, partition: Partition, block: BlockName) -> String {
     let (partition, node) = (partition.0, describe::node(node));
-    format!("the store of block {} in partition {partition} at {node}", name(block))
+    format!(
+        "the store of block {} in partition {partition} at {node}",
+        short_name(block)
+    )
 }
 
 fn mismatch(
@@ -266,11 +289,11 @@ fn mismatch(
     }
 }
 
-fn name(block: BlockName) -> String {
+fn short_name(block: BlockName) -> String {
     hex(&block.0[..8])
 }
 
-fn short(version: VersionId) -> String {
+fn short_version(version: VersionId) -> String {
     hex(&version.0)[..8].to_owned()
 }
 
@@ -279,7 +302,7 @@ fn describe_pending(step: StoreStep) -> String {
         StoreStep::Refer => "first the reference".to_owned(),
         StoreStep::Fill => "first the data".to_owned(),
         StoreStep::Look => "first a check of the data".to_owned(),
-        StoreStep::Answer(kept) => describe_result(kept),
+        StoreStep::Answer(reply) => describe_result(reply),
     }
 }
 
@@ -288,17 +311,17 @@ fn describe_done(step: StoreStep) -> String {
         StoreStep::Refer => "the reference was written".to_owned(),
         StoreStep::Fill => "the data was written".to_owned(),
         StoreStep::Look => "the data was checked".to_owned(),
-        StoreStep::Answer(kept) => describe_result(kept),
+        StoreStep::Answer(reply) => describe_result(reply),
     }
 }
 
-fn describe_result(kept: StoreReply) -> String {
-    let what = match kept {
+fn describe_result(reply: StoreReply) -> String {
+    let text = match reply {
         StoreReply::Both => "both are on disk",
         StoreReply::NeedData => "the data is needed",
         StoreReply::Neither => "no usable result",
     };
-    what.to_owned()
+    text.to_owned()
 }
 
 fn describe_dropped(dropped: DropOutcome) -> String {
@@ -309,21 +332,21 @@ fn describe_dropped(dropped: DropOutcome) -> String {
     }
 }
 
-fn describe_held(held: ReferenceState) -> String {
-    match held {
+fn describe_references(state: ReferenceState) -> String {
+    match state {
         ReferenceState::Referenced => "it is referenced".to_owned(),
         ReferenceState::Marked(mark) => format!("unreferenced since {} µs", mark.since_us),
         ReferenceState::Unknown => "its state is unknown".to_owned(),
     }
 }
 
-fn verdict(placed: &PlacingStatus) -> String {
-    let verdict = match placed.verdict {
+fn describe_status(status: &PlacingStatus) -> String {
+    let verdict = match status.verdict {
         Verdict::Reached => "it is stored",
         Verdict::Pending => "more replies are needed",
         Verdict::Impossible => "it cannot be stored",
     };
-    let data = if placed.needs_data {
+    let data = if status.needs_data {
         ", and the data is needed"
     } else {
         ""

@@ -1,4 +1,6 @@
 //! Replays bucket deletions, and checks that each input is the result of the preceding step.
+//!
+//! [`trace`](crate::trace) defines *gate* and *view*.
 
 use trellis_spec::gate::{
     Deletion, DeletionDecision, DeletionOutcome, DeletionStep, Emptiness, GateOutcome, SwapOutcome,
@@ -20,11 +22,11 @@ pub(crate) fn deletion(node: NodeId, run: &DeletionRun) -> Result<MachineCounts,
     );
     let mut replayer = Replayer::new(name, Deletion::default());
     for (input, recorded) in &run.events {
-        let before = replayer.machine.step();
-        if !can_follow(&before, input) {
+        let pending_step = replayer.machine.step();
+        if !can_follow(&pending_step, input) {
             return Err(replayer.invalid_input(
                 &describe_input(input),
-                &format!("a reply to: {}", describe_output(&before)),
+                &format!("a reply to: {}", describe_output(&pending_step)),
             ));
         }
         let step = replayer.machine.on(*input);
@@ -32,7 +34,7 @@ pub(crate) fn deletion(node: NodeId, run: &DeletionRun) -> Result<MachineCounts,
             || describe_input(input),
             &step,
             recorded,
-            describe::each(describe_output),
+            describe::describe_both(describe_output),
         )?;
     }
     Ok(replayer.checked)

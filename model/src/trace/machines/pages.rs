@@ -2,6 +2,8 @@
 //!
 //! The replay also checks the driver: each replica was queried exactly once before the first reply, replied at most
 //! once, and returned rows in order and within the requested range.
+//!
+//! [`trace`](crate::trace) defines *driver* and *gate*.
 
 use std::collections::BTreeSet;
 
@@ -21,9 +23,9 @@ pub(super) struct OmittedValues;
 impl ValueNames for OmittedValues {
     type Name = Omitted;
 
-    fn name(&self, of: &Omitted) -> String {
-        let shape = match of {
-            Omitted::Head => "a value, body not here,",
+    fn name(&self, value: &Omitted) -> String {
+        let shape = match value {
+            Omitted::Head => "a value, body omitted,",
             Omitted::WithBody => "a value with its inline body",
             Omitted::Whole => "a value",
             Omitted::Gate => "a gate",
@@ -40,7 +42,7 @@ struct Driver<'a> {
     replayer: Replayer<Listing<RowKey, Omitted, Sound>>,
     queried: BTreeSet<NodeId>,
     replied: BTreeSet<NodeId>,
-    is_over: bool,
+    has_finished: bool,
 }
 
 /// Replays all events of a listing.
@@ -52,7 +54,7 @@ pub(crate) fn listing(node: NodeId, run: &ListingRun) -> Result<MachineCounts, M
         replayer: Replayer::new(name, Listing::new(run.sets.clone(), run.counted)),
         queried: BTreeSet::new(),
         replied: BTreeSet::new(),
-        is_over: false,
+        has_finished: false,
     };
     for event in &run.events {
         match event {
@@ -84,13 +86,13 @@ impl Driver<'_> {
         page: &Scanned<RowKey, Omitted>,
         recorded: &Output,
     ) -> Result<(), Mismatch> {
-        let input = || format!("{} shows {} rows", describe::node(from), page.rows.len());
-        let invalid = |what: &str| Err(self.replayer.invalid_input(&input(), what));
-        if self.is_over {
+        let input = || format!("{} returns {} rows", describe::node(from), page.rows.len());
+        let invalid = |requirement: &str| Err(self.replayer.invalid_input(&input(), requirement));
+        if self.has_finished {
             return invalid("nothing after the end");
         }
-        if let Some(left_out) = self.run.sets.members().iter().find(|node| !self.queried.contains(node)) {
-            return invalid(&format!("{} queried as well", describe::node(*left_out)));
+        if let Some(unqueried) = self.run.sets.members().iter().find(|node| !self.queried.contains(node)) {
+            return invalid(&format!("{} queried as well", describe::node(*unqueried)));
         }
         if !self.queried.contains(&from) || self.replied.contains(&from) {
             return invalid("replies only from queried nodes, and one from each");
@@ -102,10 +104,12 @@ impl Driver<'_> {
             return invalid("rows in order, of the range that was requested, within the limit");
         }
         self.replied.insert(from);
-        let differing = |one: &Output, other: &Output| describe::differing(one, other, describe_output, rows);
+        let describe_both = |expected: &Output, recorded: &Output| {
+            describe::differing(expected, recorded, describe_output, first_differing_row)
+        };
         let step = self.replayer.machine.on_scanned(from, page.clone());
-        self.replayer.check_output(input, &step, recorded, differing)?;
-        self.is_over = step != ListingStep::Wait;
+        self.replayer.check_output(input, &step, recorded, describe_both)?;
+        self.has_finished = step != ListingStep::Wait;
         Ok(())
     }
 }
@@ -119,23 +123,25 @@ pub(crate) fn is_in_order<'a>(
 ) -> bool {
     let mut last = None;
     for key in keys {
-        if last.or(first).is_some_and(|before| before > key) || last == Some(key) {
+        if last.or(first).is_some_and(|previous| previous > key) || last == Some(key) {
             return false;
         }
         last = Some(key);
     }
-    let ends = |end: &RowKey| last.is_none_or(|last| last < end);
-    end.is_none_or(ends) && bound.is_none_or(ends)
+    let is_beyond_last = |end: &RowKey| last.is_none_or(|last| last < end);
+    end.is_none_or(is_beyond_last) && bound.is_none_or(is_beyond_last)
 }
 
 /// Describes the first row in which two pages differ.
-fn rows(expected: &Output, recorded: &Output) -> Option<(String, String)> {
+fn first_differing_row(expected: &Output, recorded: &Output) -> Option<(String, String)> {
     let (ListingStep::Done(expected), ListingStep::Done(recorded)) = (expected, recorded) else {
         return None;
     };
     let keys: BTreeSet<&RowKey> = expected.rows.keys().chain(recorded.rows.keys()).collect();
-    let mut rows = keys.iter().map(|key| (row(expected, key), row(recorded, key)));
-    rows.find(|(one, other)| one != other)
+    let mut rows = keys
+        .iter()
+        .map(|key| (describe_row(expected, key), describe_row(recorded, key)));
+    rows.find(|(expected, recorded)| expected != recorded)
 }
 
 fn describe_output(step: &Output) -> String {
@@ -153,13 +159,13 @@ fn describe_output(step: &Output) -> String {
     }
 }
 
-fn row(page: &Page<RowKey, Omitted>, key: &RowKey) -> String {
-    let held = page.rows.get(key);
-    let held = held.map_or("nothing".to_owned(), |held| Describer(&OmittedValues).held(held));
+fn describe_row(page: &Page<RowKey, Omitted>, key: &RowKey) -> String {
+    let describe = |value| Describer(&OmittedValues).accepted_value(value);
+    let content = page.rows.get(key).map_or("nothing".to_owned(), describe);
     let suffix = if page.suspects.contains(key) {
         ", to be read again"
     } else {
         ""
     };
-    format!("{} is {held}{suffix}", describe::key(key))
+    format!("{} is {content}{suffix}", describe::key(key))
 }

@@ -23,25 +23,25 @@ impl<M> Replayer<M> {
     }
 
     /// Checks that the machine's output, `expected`, equals the recorded one. For a mismatch, `input` describes the
-    /// input and `differing` describes both outputs.
+    /// input and `describe_both` describes both outputs.
     pub(crate) fn check_output<S: PartialEq + Debug>(
         &mut self,
         input: impl FnOnce() -> String,
         expected: &S,
         recorded: &S,
-        differing: impl FnOnce(&S, &S) -> (String, String),
+        describe_both: impl FnOnce(&S, &S) -> (String, String),
     ) -> Result<(), Mismatch> {
         if expected != recorded {
-            let (expected, recorded) = differing(expected, recorded);
+            let (expected, recorded) = describe_both(expected, recorded);
             return Err(self.mismatch(&input(), &expected, &recorded));
         }
-        self.checked.told += 1;
+        self.checked.inputs += 1;
         Ok(())
     }
 
-    /// Returns the mismatch for an input that is invalid at this point. `what` states the violated requirement.
-    pub(crate) fn invalid_input(&self, input: &str, what: &str) -> Mismatch {
-        self.mismatch(input, what, "it happened")
+    /// Returns the mismatch for an input that is invalid at this point. `requirement` states the violated requirement.
+    pub(crate) fn invalid_input(&self, input: &str, requirement: &str) -> Mismatch {
+        self.mismatch(input, requirement, "it happened")
     }
 
     pub(crate) fn mismatch(&self, input: &str, expected: &str, recorded: &str) -> Mismatch {

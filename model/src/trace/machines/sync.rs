@@ -7,6 +7,8 @@
 //! - Each source returned its rows in order, starting at the requested key.
 //!
 //! Whether the watermark and the rows were stored is checked by later steps on those rows.
+//!
+//! [`trace`](crate::trace) defines *sync*, *pull*, *driver*, *gate* and *floor*.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +39,7 @@ struct Driver<'a> {
     /// The key at which the last requested page starts.
     from: Option<RowKey>,
     /// The requests without a reply, by round and node.
-    open: BTreeSet<(u32, NodeId)>,
+    outstanding: BTreeSet<(u32, NodeId)>,
 }
 
 /// Replays all events of a sync.
@@ -57,17 +59,19 @@ pub(crate) fn sync(node: NodeId, run: &SyncRun) -> Result<MachineCounts, Mismatc
         last: None,
         stamp: Stamp::ZERO,
         from: None,
-        open: BTreeSet::new(),
+        outstanding: BTreeSet::new(),
     };
     for event in &run.events {
         match event {
             SyncEvent::Told(input, recorded) => {
                 driver.check_input(input)?;
                 let step = sync_step(&driver.replayer.machine.on(input.clone()), |value| *value);
-                let differing = |one: &Output, other: &Output| describe::differing(one, other, describe_output, rows);
+                let describe_both = |expected: &Output, recorded: &Output| {
+                    describe::differing(expected, recorded, describe_output, first_differing_row)
+                };
                 driver
                     .replayer
-                    .check_output(|| describe_input(input), &step, recorded, differing)?;
+                    .check_output(|| describe_input(input), &step, recorded, describe_both)?;
                 driver.record_output(step);
             }
             SyncEvent::LeftOut => driver.replayer.checked.cut_off = 1,
@@ -79,17 +83,17 @@ pub(crate) fn sync(node: NodeId, run: &SyncRun) -> Result<MachineCounts, Mismatc
 impl Driver<'_> {
     /// Checks that `input` is valid in the current state.
     fn check_input(&mut self, input: &SyncInput) -> Result<(), Mismatch> {
-        let invalid = |what: &str| Err(self.replayer.invalid_input(&describe_input(input), what));
+        let invalid = |requirement: &str| Err(self.replayer.invalid_input(&describe_input(input), requirement));
         match (&self.last, input) {
             (None, SyncInput::Start) => Ok(()),
             (None, _) => invalid("the start as the first input"),
             (Some(_), SyncInput::Start) => invalid("only one start"),
             (Some(SyncStep::Done(_)), _) => invalid("nothing after the end"),
             (Some(SyncStep::Raise(_)), SyncInput::Raised) => Ok(()),
-            (Some(SyncStep::Raise(_)), _) => invalid("the floor raised first"),
+            (Some(SyncStep::Raise(_)), _) => invalid("the purge watermark raised first"),
             (Some(SyncStep::Copy(rows)), SyncInput::Copied(blocked)) => {
-                let is_of_them = |of: &RowKey| rows.iter().any(|(key, _)| key == of);
-                match blocked.iter().all(|(key, _)| is_of_them(key)) {
+                let was_requested = |blocked_key: &RowKey| rows.iter().any(|(key, _)| key == blocked_key);
+                match blocked.iter().all(|(key, _)| was_requested(key)) {
                     true => Ok(()),
                     false => invalid("only the rows that were to be copied"),
                 }
@@ -115,9 +119,9 @@ impl Driver<'_> {
 
     /// Checks that `input` is valid while the sync waits for replies.
     fn check_input_while_waiting(&mut self, input: &SyncInput) -> Result<(), Mismatch> {
-        let invalid = |what: &str| Err(self.replayer.invalid_input(&describe_input(input), what));
+        let invalid = |requirement: &str| Err(self.replayer.invalid_input(&describe_input(input), requirement));
         if let SyncInput::Pulled(round, from, _) | SyncInput::Reply(round, from, _) = input
-            && !self.open.remove(&(*round, *from))
+            && !self.outstanding.remove(&(*round, *from))
         {
             return invalid("replies only from nodes queried in that round, and one from each");
         }
@@ -143,14 +147,15 @@ impl Driver<'_> {
         match &step {
             SyncStep::Pull { round, from } => {
                 self.from = from.clone();
-                self.open = sources.pulled().into_iter().map(|node| (*round, node)).collect();
+                self.outstanding = sources.pull_nodes().into_iter().map(|node| (*round, node)).collect();
             }
-            SyncStep::Ask(_, ask) => {
-                let nodes = match ask.audience {
-                    Audience::All => sources.settled(),
+            SyncStep::Ask(_, round_request) => {
+                let nodes = match round_request.audience {
+                    Audience::All => sources.settle_nodes(),
                     Audience::One(node) => vec![node],
                 };
-                self.open.extend(nodes.into_iter().map(|node| (ask.round, node)));
+                self.outstanding
+                    .extend(nodes.into_iter().map(|node| (round_request.round, node)));
             }
             SyncStep::Wait | SyncStep::Raise(_) | SyncStep::Copy(_) => {}
             SyncStep::Again { .. } | SyncStep::Gated(_) | SyncStep::Done(_) => {}
@@ -165,11 +170,11 @@ fn describe_input(input: &SyncInput) -> String {
         SyncInput::Pulled(round, from, page) => {
             let (from, floor) = (describe::node(*from), describe::stamp(page.floor));
             format!(
-                "{from} returns {} rows in round {round}, floor {floor}",
+                "{from} returns {} rows in round {round}, purge watermark {floor}",
                 page.rows.len()
             )
         }
-        SyncInput::Raised => "the floor is raised".to_owned(),
+        SyncInput::Raised => "the purge watermark is raised".to_owned(),
         SyncInput::Rerouted => "the row was settled through the shard map".to_owned(),
         SyncInput::Copied(blocked) => format!("the rows are copied, except {}", blocked.len()),
         SyncInput::Again(stamp) => format!("continue under {}", describe::stamp(*stamp)),
@@ -184,12 +189,16 @@ fn describe_input(input: &SyncInput) -> String {
 }
 
 /// Describes the first row in which two steps differ.
-fn rows(expected: &Output, recorded: &Output) -> Option<(String, String)> {
+fn first_differing_row(expected: &Output, recorded: &Output) -> Option<(String, String)> {
     let (SyncStep::Copy(expected), SyncStep::Copy(recorded)) = (expected, recorded) else {
         return None;
     };
-    let mut rows = expected.iter().zip(recorded).filter(|(one, other)| one != other);
-    rows.next().map(|(one, other)| (row(one), row(other)))
+    let mut rows = expected
+        .iter()
+        .zip(recorded)
+        .filter(|(expected, recorded)| expected != recorded);
+    rows.next()
+        .map(|(expected, recorded)| (describe_row(expected), describe_row(recorded)))
 }
 
 fn describe_output(step: &Output) -> String {
@@ -201,11 +210,15 @@ fn describe_output(step: &Output) -> String {
                 .map_or("the beginning".to_owned(), |from| describe::key(from));
             format!("pull from {from} in round {round}")
         }
-        SyncStep::Raise(floor) => format!("raise the floor to {}", describe::stamp(*floor)),
+        SyncStep::Raise(floor) => format!("raise the purge watermark to {}", describe::stamp(*floor)),
         SyncStep::Copy(rows) => format!("copy {} rows", rows.len()),
-        SyncStep::Ask(key, ask) => {
-            let request = Describer(&OmittedValues).request(&ask.request);
-            format!("settle {} in round {}: {request}", describe::key(key), ask.round)
+        SyncStep::Ask(key, round_request) => {
+            let request = Describer(&OmittedValues).request(&round_request.request);
+            format!(
+                "settle {} in round {}: {request}",
+                describe::key(key),
+                round_request.round
+            )
         }
         SyncStep::Again { above } => format!("retry above {}", describe::stamp(*above)),
         SyncStep::Gated(key) => format!("query the state of the bucket of {}", describe::key(key)),
@@ -213,6 +226,10 @@ fn describe_output(step: &Output) -> String {
     }
 }
 
-fn row((key, held): &(RowKey, Accepted<Omitted>)) -> String {
-    format!("{} is {}", describe::key(key), Describer(&OmittedValues).held(held))
+fn describe_row((key, value): &(RowKey, Accepted<Omitted>)) -> String {
+    format!(
+        "{} is {}",
+        describe::key(key),
+        Describer(&OmittedValues).accepted_value(value)
+    )
 }

@@ -1,4 +1,5 @@
-//! Replays the steps of electors, and tracks their promises and accepted values.
+//! Replays the steps of *electors* (the Paxos acceptors in the election of a layout), and tracks their promises and
+//! accepted values.
 //!
 //! A step must receive the state that the previous step left. After a crash, it must receive the last state that was
 //! known to be durable, or a newer one.
@@ -15,6 +16,7 @@ use crate::trace::Mismatch;
 use crate::trace::describe::{self, Describer, Layouts};
 use crate::trace::history::{Certainty, History};
 
+/// An elector's promise and accepted candidate in one election.
 type Ballot = Cell<Candidate>;
 
 /// The elections in which one node is an elector.
@@ -23,13 +25,13 @@ pub(crate) struct Ballots(BTreeMap<LayoutVersion, History<Ballot>>);
 
 impl Ballots {
     /// Handles a restart after a clean shutdown.
-    pub(crate) fn reopened(&mut self) {
-        self.0.values_mut().for_each(History::reopened);
+    pub(crate) fn on_clean_restart(&mut self) {
+        self.0.values_mut().for_each(History::on_clean_restart);
     }
 
     /// Handles a restart after a crash, at which all changes up to the position `durable` were durable.
-    pub(crate) fn crashed(&mut self, durable: u64) {
-        self.0.retain(|_, known| known.crashed(durable));
+    pub(crate) fn on_crash(&mut self, durable: u64) {
+        self.0.retain(|_, history| history.on_crash(durable));
     }
 
     /// Replays a step.
@@ -38,26 +40,26 @@ impl Ballots {
         context.replay()?;
         // A state that is seen for the first time may result from an unrecorded change, so it does not count as
         // durable.
-        let first = || History::of(u64::MAX, step.cell.clone());
-        let known = self.0.entry(step.version).or_insert_with(first);
-        match known.certainty() {
+        let new_history = || History::new(u64::MAX, step.cell.clone());
+        let history = self.0.entry(step.version).or_insert_with(new_history);
+        match history.certainty() {
             Certainty::Exact => {
-                let left = known.last();
-                if *left != step.cell {
-                    return Err(context.mismatch(&format!("as it was left: {}", show(left)), &show(&step.cell)));
+                let previous = history.last();
+                if *previous != step.cell {
+                    return Err(context.mismatch(&format!("as it was left: {}", show(previous)), &show(&step.cell)));
                 }
             }
             Certainty::AtLeast => {
-                let least = known.first();
-                if step.cell.promised < least.promised || step.cell.ballot() < least.ballot() {
-                    let least = format!("as it was durable before the crash, or newer: {}", show(least));
-                    return Err(context.mismatch(&least, &show(&step.cell)));
+                let durable = history.first();
+                if step.cell.promised < durable.promised || step.cell.ballot() < durable.ballot() {
+                    let durable = format!("as it was durable before the crash, or newer: {}", show(durable));
+                    return Err(context.mismatch(&durable, &show(&step.cell)));
                 }
-                known.found(step.cell.clone());
+                history.reset_to(step.cell.clone());
             }
         }
         if let (Some(changed), Replacement::Replaced(position)) = (&step.changed, step.kept) {
-            known.push(position, changed.clone());
+            history.push(position, changed.clone());
         }
         Ok(())
     }
@@ -75,8 +77,8 @@ impl Context<'_> {
         let served = serve_elector::<Candidate, Sound>(&step.cell, &step.request);
         if (&served.reply, &served.changed) != (&step.reply, &step.changed) {
             let outcome = |reply: &Reply<Candidate>, changed: &Option<Ballot>| {
-                let then = changed.as_ref().map_or("as it was".to_owned(), show);
-                format!("{}; it is then: {then}", Describer(&Layouts).reply(reply))
+                let new_state = changed.as_ref().map_or("as it was".to_owned(), show);
+                format!("{}; it is then: {new_state}", Describer(&Layouts).reply(reply))
             };
             return Err(self.mismatch(
                 &outcome(&served.reply, &served.changed),

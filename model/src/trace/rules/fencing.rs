@@ -1,4 +1,5 @@
-//! Replays epoch fencing on replicas.
+//! Replays *epoch fencing* on replicas: the rule that rejects a request whose *view* (its range of active layouts) is
+//! outdated.
 //!
 //! A record contains all inputs of the rule, so it can be replayed without any other record. If the node's layout state
 //! at that time is known, the replay also checks that the inputs match that state.
@@ -16,7 +17,7 @@ pub(crate) struct Request<'a> {
     node: NodeId,
     partition: Partition,
     key: &'a [u8],
-    shown: FencingInput,
+    input: FencingInput,
 }
 
 /// The decision of epoch fencing. An admission includes the view, and the layout at which the node entered the
@@ -25,37 +26,40 @@ pub(crate) type Decision = Result<(View, LayoutVersion), FencingRejection>;
 
 impl<'a> Request<'a> {
     /// Describes a request that `node` received.
-    pub(crate) fn of(node: NodeId, partition: Partition, key: &'a [u8], shown: FencingInput) -> Self {
+    pub(crate) fn new(node: NodeId, partition: Partition, key: &'a [u8], input: FencingInput) -> Self {
         Request {
             node,
             partition,
             key,
-            shown,
+            input,
         }
     }
 
     /// Returns whether the node's layout state at the time of the request is known.
     pub(crate) fn is_known(&self, layouts: &Layouts) -> bool {
-        layouts.at(self.shown.known_at).is_some()
+        layouts.snapshot_at(self.input.known_at).is_some()
     }
 
     /// Replays epoch fencing, and compares its decision with `recorded`. Returns the proof of admission, if there is
     /// one.
     pub(crate) fn replay(&self, layouts: &Layouts, recorded: Decision) -> Result<Option<Admitted>, Mismatch> {
-        let snapshot = layouts.at(self.shown.known_at);
+        let snapshot = layouts.snapshot_at(self.input.known_at);
         if let Some(snapshot) = snapshot {
             self.check_against_snapshot(snapshot)?;
         }
-        let is_other = match snapshot {
+        let is_contradicted = match snapshot {
             Some(snapshot) => {
                 let FencingInput {
-                    footing, asked, newest, ..
-                } = self.shown;
-                footing.is_contradicted(snapshot.mark(), asked, newest)
+                    footing: fencing_state,
+                    asked: request_view,
+                    newest,
+                    ..
+                } = self.input;
+                fencing_state.is_contradicted(snapshot.mark(), request_view, newest)
             }
             None => recorded == Err(FencingRejection::OtherLayouts),
         };
-        let admitted = if is_other {
+        let admitted = if is_contradicted {
             Err(FencingRejection::OtherLayouts)
         } else {
             self.evaluate().map_err(FencingRejection::Refused)
@@ -69,23 +73,26 @@ impl<'a> Request<'a> {
 
     fn evaluate(&self) -> Result<Admitted, Refusal> {
         let FencingInput {
-            footing, asked, opened, ..
-        } = self.shown;
-        let admitted = footing.admit::<Sound>(self.partition, asked)?;
+            footing: fencing_state,
+            asked: request_view,
+            opened,
+            ..
+        } = self.input;
+        let admitted = fencing_state.admit::<Sound>(self.partition, request_view)?;
         let is_open = opened.is_none_or(|opened| is_open::<Sound>(admitted.entered(), opened.synced, opened.raised));
         if is_open { Ok(admitted) } else { Err(Refusal::Entering) }
     }
 
     fn check_against_snapshot(&self, snapshot: &Snapshot) -> Result<(), Mismatch> {
-        let footing = snapshot.fencing_state(self.node, self.partition);
-        if footing != self.shown.footing {
+        let fencing_state = snapshot.fencing_state(self.node, self.partition);
+        if fencing_state != self.input.footing {
             return Err(self.mismatch(
-                &format!("according to its layouts: {}", describe::fencing_state(footing)),
-                &describe::fencing_state(self.shown.footing),
+                &format!("according to its layouts: {}", describe::fencing_state(fencing_state)),
+                &describe::fencing_state(self.input.footing),
             ));
         }
         let synced = snapshot.synced(self.partition, self.node);
-        match self.shown.opened {
+        match self.input.opened {
             Some(opened) if opened.synced != synced => Err(self.mismatch(
                 &format!("as received: synced for layout {}", synced.0),
                 &format!("synced for layout {}", opened.synced.0),
@@ -97,23 +104,23 @@ impl<'a> Request<'a> {
     fn mismatch(&self, expected: &str, recorded: &str) -> Mismatch {
         let (key, partition, node) = (describe::key(self.key), self.partition.0, describe::node(self.node));
         let FencingInput {
-            footing,
-            asked,
+            footing: fencing_state,
+            asked: request_view,
             newest,
             opened,
             ..
-        } = self.shown;
+        } = self.input;
         let opened = opened.map_or(String::new(), |opened| {
             let (synced, raised) = (opened.synced.0, opened.raised.0);
-            format!(", synced for layout {synced}, floor raised for layout {raised}")
+            format!(", synced for layout {synced}, purge watermark raised for layout {raised}")
         });
         Mismatch {
             machine: format!("epoch fencing of partition {partition} at {node}, for {key}"),
             input: format!(
                 "a request under {} and layout {:016x}, node state: {}{opened}",
-                describe::view(asked),
+                describe::view(request_view),
                 newest.0,
-                describe::fencing_state(footing)
+                describe::fencing_state(fencing_state)
             ),
             expected: expected.to_owned(),
             recorded: recorded.to_owned(),
@@ -137,7 +144,9 @@ fn describe_decision(decision: &Decision) -> String {
         Err(FencingRejection::Refused(Refusal::NotOwner(view))) => {
             format!("rejected: the node has no role under {}", describe::view(*view))
         }
-        Err(FencingRejection::Refused(Refusal::Entering)) => "rejected: the node does not know its floor".to_owned(),
+        Err(FencingRejection::Refused(Refusal::Entering)) => {
+            "rejected: the node does not know its purge watermark".to_owned()
+        }
         Err(FencingRejection::OtherLayouts) => "rejected: the layout is known with different content".to_owned(),
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! Purging any row raises the watermark, and only some rows are recorded. An observed watermark can therefore be higher
 //! than the tracked one, but never lower.
+//!
+//! [`trace`](crate::trace) defines *sync* and *entered*.
 
 use std::collections::BTreeMap;
 
@@ -25,33 +27,33 @@ impl Floors {
     /// Records that the node entered these partitions, in which it has no watermark yet.
     pub(crate) fn entered(&mut self, epochs: Vec<PartitionEpoch>, position: u64) {
         self.0
-            .extend(epochs.into_iter().map(|epoch| (epoch, History::of(position, None))));
+            .extend(epochs.into_iter().map(|epoch| (epoch, History::new(position, None))));
     }
 
     /// Records that a watermark is at least `floor` from this log position on.
     pub(crate) fn raise_to(&mut self, epoch: PartitionEpoch, floor: Stamp, position: u64) {
         match self.0.get_mut(&epoch) {
-            Some(known) => {
-                let floor = known.last().map_or(floor, |last| last.max(floor));
-                known.push(position, Some(floor));
+            Some(history) => {
+                let floor = history.last().map_or(floor, |last| last.max(floor));
+                history.push(position, Some(floor));
             }
-            None => _ = self.0.insert(epoch, History::of(position, Some(floor))),
+            None => _ = self.0.insert(epoch, History::new(position, Some(floor))),
         }
     }
 
     /// Checks that a sync did not lower a watermark, and records the new value.
-    pub(crate) fn raised(&mut self, node: NodeId, step: &RaisedFloor) -> Result<(), Mismatch> {
+    pub(crate) fn on_raised(&mut self, node: NodeId, step: &RaisedFloor) -> Result<(), Mismatch> {
         let epoch = (step.partition, step.entered);
-        let least = self.least(epoch);
-        if step.floor < least {
+        let minimum = self.lower_bound(epoch);
+        if step.floor < minimum {
             return Err(Mismatch {
                 machine: format!(
-                    "the floor of partition {} at {}",
+                    "the purge watermark of partition {} at {}",
                     step.partition.0,
                     describe::node(node)
                 ),
                 input: "a sync raises it".to_owned(),
-                expected: format!("at least {}", describe::stamp(least)),
+                expected: format!("at least {}", describe::stamp(minimum)),
                 recorded: describe::stamp(step.floor),
             });
         }
@@ -60,51 +62,51 @@ impl Floors {
     }
 
     /// Returns a lower bound for the current watermark.
-    fn least(&self, epoch: PartitionEpoch) -> Stamp {
-        let known = self.0.get(&epoch).and_then(|known| *known.last());
-        known.unwrap_or_default()
+    fn lower_bound(&self, epoch: PartitionEpoch) -> Stamp {
+        let floor = self.0.get(&epoch).and_then(|history| *history.last());
+        floor.unwrap_or_default()
     }
 
     /// Returns a lower bound for the watermark at the time when all changes up to the position `durable` were durable.
-    pub(super) fn least_at(&self, epoch: PartitionEpoch, durable: u64) -> Stamp {
+    pub(super) fn lower_bound_at(&self, epoch: PartitionEpoch, durable: u64) -> Stamp {
         let states = self.0.get(&epoch).into_iter().flat_map(History::states);
-        let seen = states.filter(|(position, _)| *position <= durable);
-        seen.filter_map(|(_, floor)| *floor).max().unwrap_or_default()
+        let durable_states = states.filter(|(position, _)| *position <= durable);
+        durable_states.filter_map(|(_, floor)| *floor).max().unwrap_or_default()
     }
 
     /// Checks the watermark that a step saw. If it is impossible, returns descriptions of the expected and recorded
     /// states.
     pub(super) fn find_mismatch(&self, step: &RowStep) -> Option<(String, String)> {
         let epoch = (step.partition, step.entered);
-        let (least, seen) = (self.least(epoch), step.floor);
-        if step.cell.accepted.is_none() && seen < least {
-            let expected = format!("a floor of at least {}", describe::stamp(least));
-            return Some((expected, describe::stamp(seen)));
+        let (minimum, observed) = (self.lower_bound(epoch), step.floor);
+        if step.cell.accepted.is_none() && observed < minimum {
+            let expected = format!("a purge watermark of at least {}", describe::stamp(minimum));
+            return Some((expected, describe::stamp(observed)));
         }
-        let known = self.0.get(&epoch)?;
-        let is_raised = known.certainty() == Certainty::AtLeast || known.last().is_some();
+        let history = self.0.get(&epoch)?;
+        let is_raised = history.certainty() == Certainty::AtLeast || history.last().is_some();
         let is_open = step.shown.opened.is_some_and(|opened| opened.raised == step.entered);
         (is_open && !is_raised).then(|| {
-            let expected = "no reply before a sync raised the floor".to_owned();
-            (expected, "the floor was there".to_owned())
+            let expected = "no reply before a sync raised the purge watermark".to_owned();
+            (expected, "the node had a purge watermark".to_owned())
         })
     }
 
     /// Discards the watermark of a partition whose rows the node is deleting. `entered` is the layout at which it
     /// entered.
-    pub(crate) fn cleared(&mut self, partition: Partition, entered: Option<LayoutVersion>) {
+    pub(crate) fn on_cleared(&mut self, partition: Partition, entered: Option<LayoutVersion>) {
         self.0
-            .retain(|(of, since), _| *of != partition || Some(*since) != entered);
+            .retain(|(tracked, entry), _| *tracked != partition || Some(*entry) != entered);
     }
 
     /// Handles a restart after a clean shutdown.
-    pub(crate) fn reopened(&mut self) {
-        self.0.values_mut().for_each(History::reopened);
+    pub(crate) fn on_clean_restart(&mut self) {
+        self.0.values_mut().for_each(History::on_clean_restart);
     }
 
     /// Handles a restart after a crash, at which all changes up to the position `durable` were durable.
-    pub(crate) fn crashed(&mut self, durable: u64) {
-        self.0.retain(|_, known| known.crashed(durable));
+    pub(crate) fn on_crash(&mut self, durable: u64) {
+        self.0.retain(|_, history| history.on_crash(durable));
     }
 }
 
@@ -115,16 +117,16 @@ pub(crate) fn check_decisions(node: NodeId, step: &PurgeDecisionStep) -> Result<
         let replayed = PurgeDecision::decide::<Sound>(&step.sets, row.key.clone(), row.tombstone, row.reports.clone());
         let is_purgeable = replayed.goes && row.reports.iter().all(|(from, _)| members.contains(from));
         if is_purgeable != row.goes {
-            return Err(differs(node, step, row, is_purgeable));
+            return Err(decision_mismatch(node, step, row, is_purgeable));
         }
     }
     Ok(())
 }
 
-fn differs(node: NodeId, step: &PurgeDecisionStep, row: &PurgeDecision, is_purgeable: bool) -> Mismatch {
+fn decision_mismatch(node: NodeId, step: &PurgeDecisionStep, row: &PurgeDecision, is_purgeable: bool) -> Mismatch {
     let label = |is_purgeable| if is_purgeable { "it can be purged" } else { "it is kept" };
     let reports = row.reports.iter();
-    let reports = reports.map(|(from, held)| format!("{} holds {}", describe::node(*from), describe::stamp(*held)));
+    let reports = reports.map(|(from, ballot)| format!("{} holds {}", describe::node(*from), describe::stamp(*ballot)));
     let reports: Vec<String> = reports.collect();
     let (key, partition) = (describe::key(&row.key), step.partition.0);
     Mismatch {

@@ -3,6 +3,8 @@
 //! A step must receive the row that the previous step left, because only syncs and tombstone purges change a row
 //! otherwise, and both are recorded. After a crash, it may receive an older row, as described for [`History`]. If the
 //! row was purged, the purge watermark (floor) that the step receives must cover its tombstone.
+//!
+//! [`trace`](crate::trace) defines *sync*, *gate* and *entered*.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +34,7 @@ pub(super) type RowId = (Partition, LayoutVersion, RowKey);
 /// The rows of one node.
 #[derive(Default)]
 pub(crate) struct Rows {
-    known: BTreeMap<RowId, History<State>>,
+    tracked: BTreeMap<RowId, History<State>>,
     floors: Floors,
     /// Every change up to this position was durable.
     durable: u64,
@@ -55,38 +57,38 @@ impl Rows {
 
     /// Discards all tracked state after a gap in the trace.
     pub(crate) fn reset(&mut self) {
-        self.known.clear();
+        self.tracked.clear();
         self.floors = Floors::default();
         // The node may have restarted during the gap, and log positions are not comparable across restarts.
         self.durable = 0;
     }
 
     /// Stops tracking a row that a sync has replaced.
-    pub(crate) fn untrack_row(&mut self, place: RowId) {
-        self.known.remove(&place);
+    pub(crate) fn untrack_row(&mut self, id: RowId) {
+        self.tracked.remove(&id);
     }
 
     /// Stops tracking a partition whose rows the node is deleting. `entered` is the layout at which it entered.
-    pub(crate) fn cleared(&mut self, partition: Partition, entered: Option<LayoutVersion>) {
-        self.known
-            .retain(|(of, since, _), _| *of != partition || Some(*since) != entered);
-        self.floors.cleared(partition, entered);
+    pub(crate) fn on_cleared(&mut self, partition: Partition, entered: Option<LayoutVersion>) {
+        self.tracked
+            .retain(|(tracked, entry, _), _| *tracked != partition || Some(*entry) != entered);
+        self.floors.on_cleared(partition, entered);
     }
 
     /// Handles a restart after a clean shutdown.
-    pub(crate) fn reopened(&mut self) {
-        for known in self.known.values_mut() {
-            known.reopened();
-            known.last_mut().visible_from = 0;
+    pub(crate) fn on_clean_restart(&mut self) {
+        for history in self.tracked.values_mut() {
+            history.on_clean_restart();
+            history.last_mut().visible_from = 0;
         }
-        self.floors.reopened();
+        self.floors.on_clean_restart();
         self.durable = 0;
     }
 
     /// Handles a restart after a crash.
-    pub(crate) fn crashed(&mut self) {
-        self.known.retain(|_, known| known.crashed(self.durable));
-        self.floors.crashed(self.durable);
+    pub(crate) fn on_crash(&mut self) {
+        self.tracked.retain(|_, history| history.on_crash(self.durable));
+        self.floors.on_crash(self.durable);
         self.durable = 0;
     }
 
@@ -96,40 +98,40 @@ impl Rows {
         node: NodeId,
         admitted: &Admitted,
         step: &RowStep,
-        aftermath: RowCommit,
+        commit: RowCommit,
     ) -> Result<bool, Mismatch> {
         let context = Context { node, step };
         context.replay::<R>(admitted)?;
-        context.check_stored(aftermath.kept)?;
-        let cell = step.values.read(|mut row| trace::cell(&step.cell, &mut row))?;
+        context.check_stored(commit.kept)?;
+        let cell = step.values.resolve(|mut row| trace::cell(&step.cell, &mut row))?;
         context.check_body(&cell)?;
         self.check_gate(&context)?;
         if let Some((expected, recorded)) = self.floors.find_mismatch(step) {
             return Err(context.mismatch(&expected, &recorded));
         }
-        let place = (step.partition, step.entered, step.key.clone());
-        self.durable = self.durable.max(aftermath.durable);
+        let id = (step.partition, step.entered, step.key.clone());
+        self.durable = self.durable.max(commit.durable);
         // The step was taken before any later position became durable.
-        let seen = aftermath.durable.saturating_add(1);
-        let known = self.known.get_mut(&place);
-        let is_known = known.is_some();
-        let known = match known {
-            Some(known) => {
-                check_continuity(known, &context, &cell, seen)?;
-                known.discard_before(self.durable);
-                known
+        let visible_from = commit.durable.saturating_add(1);
+        let history = self.tracked.get_mut(&id);
+        let is_tracked = history.is_some();
+        let history = match history {
+            Some(history) => {
+                check_continuity(history, &context, &cell, visible_from)?;
+                history.discard_before(self.durable);
+                history
             }
             None => {
-                let first = State::of(cell, Stamp::ZERO, seen);
-                self.known.entry(place).or_insert(History::of(0, first))
+                let first = State::new(cell, Stamp::ZERO, visible_from);
+                self.tracked.entry(id).or_insert(History::new(0, first))
             }
         };
-        if let (Some(changed), Replacement::Replaced(position)) = (&step.changed, aftermath.kept) {
-            let after = step.values.read(|mut row| trace::cell(changed, &mut row))?;
-            let floor = known.last().floor;
-            known.push(position, State::of(after, floor, position));
+        if let (Some(changed), Replacement::Replaced(position)) = (&step.changed, commit.kept) {
+            let after = step.values.resolve(|mut row| trace::cell(changed, &mut row))?;
+            let floor = history.last().floor;
+            history.push(position, State::new(after, floor, position));
         }
-        Ok(is_known)
+        Ok(is_tracked)
     }
 
     /// Records that the node entered these partitions.
@@ -138,24 +140,24 @@ impl Rows {
     }
 
     /// Checks and records a purge watermark that a sync raised.
-    pub(crate) fn raised(&mut self, node: NodeId, step: &RaisedFloor) -> Result<(), Mismatch> {
-        self.floors.raised(node, step)
+    pub(crate) fn on_raised(&mut self, node: NodeId, step: &RaisedFloor) -> Result<(), Mismatch> {
+        self.floors.on_raised(node, step)
     }
 
     /// Checks that a tombstone report matches the rows that earlier steps left.
     pub(crate) fn check_report(&self, node: NodeId, step: &ReportStep) -> Result<(), Mismatch> {
-        for (key, held) in &step.held {
-            let known = self.known.get(&(step.partition, step.entered, key.clone()));
-            let known = known.filter(|known| known.certainty() == Certainty::Exact);
-            let Some(left) = known.map(|known| &known.last().cell) else {
+        for (key, ballot) in &step.held {
+            let history = self.tracked.get(&(step.partition, step.entered, key.clone()));
+            let history = history.filter(|history| history.certainty() == Certainty::Exact);
+            let Some(previous) = history.map(|history| &history.last().cell) else {
                 continue;
             };
-            if tombstone::report(left) != *held {
+            if tombstone::report(previous) != *ballot {
                 return Err(Mismatch {
-                    machine: replica(key, step.partition, node),
-                    input: format!("tombstone report requested for a purge: {}", describe::cell(left)),
-                    expected: format!("held under {}", describe::stamp(tombstone::report(left))),
-                    recorded: format!("held under {}", describe::stamp(*held)),
+                    machine: replica_name(key, step.partition, node),
+                    input: format!("tombstone report requested for a purge: {}", describe::cell(previous)),
+                    expected: format!("a value under {}", describe::stamp(tombstone::report(previous))),
+                    recorded: format!("a value under {}", describe::stamp(*ballot)),
                 });
             }
         }
@@ -163,29 +165,31 @@ impl Rows {
     }
 
     /// Checks and records the purge of a row's tombstone.
-    pub(crate) fn check_purge(&mut self, node: NodeId, gone: PurgedRow) -> Result<(), Mismatch> {
-        let PurgedRow { tombstone, floor, .. } = gone;
+    pub(crate) fn check_purge(&mut self, node: NodeId, purged: PurgedRow) -> Result<(), Mismatch> {
+        let PurgedRow { tombstone, floor, .. } = purged;
         self.floors
-            .raise_to((gone.partition, gone.entered), floor, gone.position);
-        let place = (gone.partition, gone.entered, gone.key);
-        let Some(known) = self.known.get_mut(&place) else {
+            .raise_to((purged.partition, purged.entered), floor, purged.position);
+        let id = (purged.partition, purged.entered, purged.key);
+        let Some(history) = self.tracked.get_mut(&id) else {
             return Ok(());
         };
-        let left = known.last();
-        let is_removable = match known.certainty() {
-            Certainty::Exact => tombstone::floor_after_purge::<Row, Sound>(&left.cell, floor, tombstone) == Some(floor),
-            Certainty::AtLeast => tombstone >= left.cell.reports(left.floor) && floor >= tombstone,
+        let previous = history.last();
+        let is_removable = match history.certainty() {
+            Certainty::Exact => {
+                tombstone::floor_after_purge::<Row, Sound>(&previous.cell, floor, tombstone) == Some(floor)
+            }
+            Certainty::AtLeast => tombstone >= previous.cell.ballot_or_floor(previous.floor) && floor >= tombstone,
         };
         if !is_removable {
-            let (partition, _, key) = &place;
+            let (partition, _, key) = &id;
             return Err(Mismatch {
-                machine: replica(key, *partition, node),
+                machine: replica_name(key, *partition, node),
                 input: format!("purge the tombstone under {}", describe::stamp(tombstone)),
-                expected: format!("that tombstone, where there is {}", describe::cell(&left.cell)),
-                recorded: format!("it was purged, with the floor at {}", describe::stamp(floor)),
+                expected: format!("that tombstone, where there is {}", describe::cell(&previous.cell)),
+                recorded: format!("it was purged, with the purge watermark at {}", describe::stamp(floor)),
             });
         }
-        known.push(gone.position, State::of(Cell::default(), floor, gone.position));
+        history.push(purged.position, State::new(Cell::default(), floor, purged.position));
         Ok(())
     }
 
@@ -193,28 +197,28 @@ impl Rows {
     pub(crate) fn check_page(&self, page: &scans::Context<'_>) -> Result<(), Mismatch> {
         let step = page.step;
         if let PageOf::Pull { floor, .. } = step.of {
-            let least = self.floors.least_at((step.partition, step.entered), step.durable);
-            if floor < least {
-                let expected = format!("a floor of at least {}", describe::stamp(least));
+            let min_floor = self.floors.lower_bound_at((step.partition, step.entered), step.durable);
+            if floor < min_floor {
+                let expected = format!("a purge watermark of at least {}", describe::stamp(min_floor));
                 return Err(page.mismatch(&expected, &describe::stamp(floor)));
             }
         }
-        let place = |key: &RowKey| (step.partition, step.entered, key.clone());
-        let is_of_it = |(partition, entered, key): &RowId| {
+        let id = |key: &RowKey| (step.partition, step.entered, key.clone());
+        let is_in_page = |(partition, entered, key): &RowId| {
             (*partition, *entered) == (step.partition, step.entered) && page.end().is_none_or(|end| key < end)
         };
-        let read: BTreeMap<&RowKey, &Cell<Omitted>> = step.cells.iter().map(|(key, cell)| (key, cell)).collect();
+        let returned: BTreeMap<&RowKey, &Cell<Omitted>> = step.cells.iter().map(|(key, cell)| (key, cell)).collect();
         let extent = page.extent();
-        let known = self.known.range(place(&step.from)..);
-        for ((_, _, key), known) in known.take_while(|(place, _)| is_of_it(place)) {
-            let Some(since) = visible(known, step.durable).filter(|_| extent.has(key)) else {
+        let history = self.tracked.range(id(&step.from)..);
+        for ((_, _, key), history) in history.take_while(|(id, _)| is_in_page(id)) {
+            let Some(candidates) = visible_states(history, step.durable).filter(|_| extent.has(key)) else {
                 continue;
             };
-            let read = read.get(key).map(|cell| (cell.promised, cell.ballot()));
-            check_page_row(since, read, &step.of).map_err(|(expected, found)| {
-                let left = describe::cell(&since[0].1.cell);
+            let returned = returned.get(key).map(|cell| (cell.promised, cell.ballot()));
+            check_page_row(candidates, returned, &step.of).map_err(|(expected, found)| {
+                let previous = describe::cell(&candidates[0].1.cell);
                 let key = describe::key(key);
-                page.mismatch(&format!("{expected}, where {key} was: {left}"), &found)
+                page.mismatch(&format!("{expected}, where {key} was: {previous}"), &found)
             })?;
         }
         let PageOf::Scan {
@@ -225,24 +229,24 @@ impl Rows {
         else {
             return Ok(());
         };
-        let known = self.known.get(&place(key));
-        let Some(since) = known.and_then(|known| visible(known, step.durable)) else {
+        let history = self.tracked.get(&id(key));
+        let Some(candidates) = history.and_then(|history| visible_states(history, step.durable)) else {
             return Ok(());
         };
-        let newest = since
+        let newest = candidates
             .iter()
             .map(|(_, state)| state.cell.ballot())
             .max()
             .unwrap_or_default();
-        let is_as_left = since.iter().any(|(_, state)| gate_of(&state.cell) == *gate);
-        if is_as_left || gate.ballot > newest {
+        let is_unchanged = candidates.iter().any(|(_, state)| gate_of(&state.cell) == *gate);
+        if is_unchanged || gate.ballot > newest {
             return Ok(());
         }
-        let left = gate_of(&since[0].1.cell);
+        let previous = gate_of(&candidates[0].1.cell);
         let expected = format!(
             "the gate {:?} under {}, or newer",
-            left.gate,
-            describe::stamp(left.ballot)
+            previous.gate,
+            describe::stamp(previous.ballot)
         );
         Err(page.mismatch(&expected, "another gate"))
     }
@@ -251,19 +255,19 @@ impl Rows {
     fn check_gate(&self, context: &Context<'_>) -> Result<(), Mismatch> {
         let step = context.step;
         let Some(key) = &step.gate_key else { return Ok(()) };
-        let place = (step.partition, step.entered, key.clone());
-        let known = self.known.get(&place);
-        let Some(known) = known.filter(|known| known.certainty() == Certainty::Exact) else {
+        let id = (step.partition, step.entered, key.clone());
+        let history = self.tracked.get(&id);
+        let Some(history) = history.filter(|history| history.certainty() == Certainty::Exact) else {
             return Ok(());
         };
-        let left = gate_of(&known.last().cell);
-        if left == step.gate {
+        let previous = gate_of(&history.last().cell);
+        if previous == step.gate {
             return Ok(());
         }
         let expected = format!(
             "the gate as it was left: {:?} under {}",
-            left.gate,
-            describe::stamp(left.ballot)
+            previous.gate,
+            describe::stamp(previous.ballot)
         );
         let recorded = format!("{:?} under {}", step.gate.gate, describe::stamp(step.gate.ballot));
         Err(context.mismatch(&expected, &recorded))
@@ -271,7 +275,7 @@ impl Rows {
 }
 
 impl State {
-    fn of(cell: Cell<Row>, floor: Stamp, visible_from: u64) -> Self {
+    fn new(cell: Cell<Row>, floor: Stamp, visible_from: u64) -> Self {
         State {
             cell: without_body(cell),
             floor,
@@ -285,7 +289,7 @@ impl State {
     }
 
     /// Returns the lowest purge watermark that is valid if the row is absent.
-    fn floor_without(&self) -> Stamp {
+    fn floor_if_absent(&self) -> Stamp {
         tombstone::tombstone_ballot(&self.cell).unwrap_or(self.floor)
     }
 
@@ -297,7 +301,7 @@ impl State {
 
 /// Interprets a row as a gate.
 fn gate_of(cell: &Cell<Row>) -> GateState {
-    let gate = match cell.accepted.as_ref().and_then(|held| held.content.live()) {
+    let gate = match cell.accepted.as_ref().and_then(|value| value.content.live()) {
         Some(Row::Gate(gate)) => *gate,
         Some(_) | None => Gate::Open,
     };
@@ -309,73 +313,81 @@ fn gate_of(cell: &Cell<Row>) -> GateState {
 
 /// Returns the states of a row that a reader may have seen, if it started when all changes up to `durable` were
 /// durable. The slice is never empty. Returns `None` if the states are unknown.
-fn visible(known: &History<State>, durable: u64) -> Option<&[(u64, State)]> {
-    let states = known.states();
+fn visible_states(history: &History<State>, durable: u64) -> Option<&[(u64, State)]> {
+    let states = history.states();
     let first = states.iter().rposition(|(_, state)| state.visible_from <= durable)?;
-    (known.certainty() == Certainty::Exact).then(|| &states[first..])
+    (history.certainty() == Certainty::Exact).then(|| &states[first..])
 }
 
-/// Checks that a page may show the stamps `read` for a row that was in one of the states `since`. The error describes
-/// the expected and the recorded row.
-fn check_page_row(since: &[(u64, State)], read: Option<(Stamp, Stamp)>, of: &PageOf) -> Result<(), (String, String)> {
-    let states = || since.iter().map(|(_, state)| state);
-    let Some((promised, held)) = read else {
-        let gone = states().filter(|state| state.may_be_absent());
-        let Some(least) = gone.map(State::floor_without).min() else {
+/// Checks that a page may show the stamps `returned` for a row that was in one of the states `candidates`. The error
+/// describes the expected and the recorded row.
+fn check_page_row(
+    candidates: &[(u64, State)],
+    returned: Option<(Stamp, Stamp)>,
+    kind: &PageOf,
+) -> Result<(), (String, String)> {
+    let states = || candidates.iter().map(|(_, state)| state);
+    let Some((promised, ballot)) = returned else {
+        let absent = states().filter(|state| state.may_be_absent());
+        let Some(min_floor) = absent.map(State::floor_if_absent).min() else {
             return Err(("that row, or newer".to_owned(), "it is not among the rows".to_owned()));
         };
-        return match of {
-            PageOf::Pull { floor, .. } if *floor < least => {
-                let expected = format!("the tombstone, or a floor of at least {}", describe::stamp(least));
-                Err((expected, format!("the floor {}", describe::stamp(*floor))))
+        return match kind {
+            PageOf::Pull { floor, .. } if *floor < min_floor => {
+                let expected = format!(
+                    "the tombstone, or a purge watermark of at least {}",
+                    describe::stamp(min_floor)
+                );
+                Err((expected, format!("the purge watermark {}", describe::stamp(*floor))))
             }
             PageOf::Pull { .. } | PageOf::Scan { .. } => Ok(()),
         };
     };
-    let is_as_left = states().any(|state| state.stamps() == (promised, held));
+    let is_unchanged = states().any(|state| state.stamps() == (promised, ballot));
     // A reader can see a change before the change is recorded.
-    let is_newer = states().all(|state| promised >= state.cell.promised && held >= state.cell.ballot());
-    if is_as_left || is_newer {
+    let is_newer = states().all(|state| promised >= state.cell.promised && ballot >= state.cell.ballot());
+    if is_unchanged || is_newer {
         return Ok(());
     }
-    let (promised, held) = (describe::stamp(promised), describe::stamp(held));
+    let (promised, ballot) = (describe::stamp(promised), describe::stamp(ballot));
     Err((
         "that row, or newer".to_owned(),
-        format!("held under {held}, promised {promised}"),
+        format!("a value under {ballot}, promised {promised}"),
     ))
 }
 
 /// Checks that `found` is the row that the previous step left or, after a crash, no older than its durable state.
 fn check_continuity(
-    known: &mut History<State>,
+    history: &mut History<State>,
     context: &Context<'_>,
     found: &Cell<Row>,
-    seen: u64,
+    visible_from: u64,
 ) -> Result<(), Mismatch> {
     let (found, floor) = (without_body(found.clone()), context.step.floor);
-    match known.certainty() {
+    match history.certainty() {
         Certainty::Exact => {
-            let left = known.last();
-            if left.cell != found {
-                return Err(context.differs("as it was left", &left.cell, &found));
+            let previous = history.last();
+            if previous.cell != found {
+                return Err(context.differs("as it was left", &previous.cell, &found));
             }
         }
         Certainty::AtLeast => {
             let State {
                 cell: durable,
-                floor: least,
+                floor: min_floor,
                 ..
-            } = known.first();
-            let held = found.reports(floor);
-            let is_older = found.promised.max(held) < durable.promised || held < durable.reports(*least);
+            } = history.first();
+            let ballot = found.ballot_or_floor(floor);
+            let is_older =
+                found.promised.max(ballot) < durable.promised || ballot < durable.ballot_or_floor(*min_floor);
             let is_other =
                 found.accepted.is_some() && found.ballot() == durable.ballot() && found.accepted != durable.accepted;
             if is_older || is_other {
                 return Err(context.differs("as it was durable before the crash, or newer", durable, &found));
             }
             // The watermark that the step saw may not have been durable.
-            let least = durable.reports(*least);
-            known.found(State::of(found, least, seen));
+            let min_floor = durable.ballot_or_floor(*min_floor);
+            history.reset_to(State::new(found, min_floor, visible_from));
         }
     }
     Ok(())
@@ -391,16 +403,16 @@ impl Context<'_> {
     fn replay<R: Rules>(&self, admitted: &Admitted) -> Result<(), Mismatch> {
         let (step, rows) = (self.step, &self.step.values);
         let stored = StoredRow {
-            cell: rows.read(|mut row| trace::cell(&step.cell, &mut row))?,
+            cell: rows.resolve(|mut row| trace::cell(&step.cell, &mut row))?,
             floor: step.floor,
             gate: step.gate,
         };
-        let request = rows.read(|mut row| trace::request(&step.request, &mut row))?;
+        let request = rows.resolve(|mut row| trace::request(&step.request, &mut row))?;
         let served = serve_row::<Row, R>(admitted, &stored, step.now_us, step.skew_us, &request);
         let mut values = step.values.clone();
-        let mut mention = |row: &Row| values.mention(row);
-        let reply = trace::reply(&served.reply, &mut mention);
-        let changed = served.changed.map(|changed| trace::cell(&changed, &mut mention));
+        let mut name_of = |row: &Row| values.intern(row);
+        let reply = trace::reply(&served.reply, &mut name_of);
+        let changed = served.changed.map(|changed| trace::cell(&changed, &mut name_of));
         if (&reply, &changed) == (&step.reply, &step.changed) {
             return Ok(());
         }
@@ -415,8 +427,8 @@ impl Context<'_> {
     }
 
     /// Checks that the driver passed a change to the store if and only if the rule made one.
-    fn check_stored(&self, kept: Replacement) -> Result<(), Mismatch> {
-        match (&self.step.changed, kept) {
+    fn check_stored(&self, replacement: Replacement) -> Result<(), Mismatch> {
+        match (&self.step.changed, replacement) {
             (None, Replacement::AsItWas) | (Some(_), Replacement::Replaced(_) | Replacement::NotTaken) => Ok(()),
             (None, Replacement::Replaced(_) | Replacement::NotTaken) => {
                 Err(self.mismatch("no change of the row", "one"))
@@ -435,23 +447,26 @@ impl Context<'_> {
             Request::Prepare { .. } => true,
             Request::Write(_) | Request::WriteBack(_) | Request::Accept(_) => false,
         };
-        let is_whole = cell.accepted.as_ref().is_none_or(|held| held.content.is_whole());
+        let is_whole = cell.accepted.as_ref().is_none_or(|value| value.content.is_whole());
         if is_whole || !needs_body {
             return Ok(());
         }
         Err(self.mismatch("the row with its inline body", "only its metadata"))
     }
 
-    fn differs(&self, what: &str, expected: &Cell<Row>, found: &Cell<Row>) -> Mismatch {
-        let (one, other) = describe::differing(expected, found, describe::cell, |_, _| None);
-        self.mismatch(&format!("on the row {what}: {one}"), &format!("on this row: {other}"))
+    fn differs(&self, qualifier: &str, expected: &Cell<Row>, found: &Cell<Row>) -> Mismatch {
+        let (first, second) = describe::differing(expected, found, describe::cell, |_, _| None);
+        self.mismatch(
+            &format!("on the row {qualifier}: {first}"),
+            &format!("on this row: {second}"),
+        )
     }
 
     fn mismatch(&self, expected: &str, recorded: &str) -> Mismatch {
         let step = self.step;
         let describer = Describer(&step.values);
         Mismatch {
-            machine: replica(&step.key, step.partition, self.node),
+            machine: replica_name(&step.key, step.partition, self.node),
             input: format!(
                 "{} when it held {}, gate {:?}, clock {} µs",
                 describer.request(&step.request),
@@ -465,7 +480,7 @@ impl Context<'_> {
     }
 }
 
-fn replica(key: &[u8], partition: Partition, node: NodeId) -> String {
+fn replica_name(key: &[u8], partition: Partition, node: NodeId) -> String {
     let (key, partition, node) = (describe::key(key), partition.0, describe::node(node));
     format!("the replica of {key} in partition {partition} at {node}")
 }
@@ -473,7 +488,7 @@ fn replica(key: &[u8], partition: Partition, node: NodeId) -> String {
 /// Removes the inline body, because whether a row includes it depends on the request.
 fn without_body(cell: Cell<Row>) -> Cell<Row> {
     Cell {
-        accepted: cell.accepted.map(|held| held.head()),
+        accepted: cell.accepted.map(|value| value.head()),
         ..cell
     }
 }

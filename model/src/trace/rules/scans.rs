@@ -1,5 +1,7 @@
 //! Checks the pages that replicas returned. Their rows must be in order and within the requested range, must be
 //! reported as the rule specifies, and must match earlier steps ([`Rows::check_page`]).
+//!
+//! [`trace`](crate::trace) defines *pull*, *gate* and *floor*.
 
 use trellis_spec::digest::leaves::Extent;
 use trellis_spec::peer::scanned_rows;
@@ -48,19 +50,19 @@ impl Context<'_> {
     }
 
     fn check_reported_ballots(&self) -> Result<(), Mismatch> {
-        let PageOf::Scan { told, .. } = &self.step.of else {
+        let PageOf::Scan { told: reported, .. } = &self.step.of else {
             return Ok(());
         };
         let expected = scanned_rows(self.step.cells.iter().cloned());
-        let ballots: Vec<Stamp> = expected.iter().map(|(_, held)| held.ballot).collect();
-        if ballots == *told {
+        let ballots: Vec<Stamp> = expected.iter().map(|(_, value)| value.ballot).collect();
+        if ballots == *reported {
             return Ok(());
         }
         let label = |ballots: &[Stamp]| {
             let ballots: Vec<String> = ballots.iter().map(|ballot| describe::stamp(*ballot)).collect();
             format!("rows under [{}] reported", ballots.join(", "))
         };
-        Err(self.mismatch(&label(&ballots), &label(told)))
+        Err(self.mismatch(&label(&ballots), &label(reported)))
     }
 
     /// Returns which rows of the range were requested.
@@ -81,12 +83,12 @@ impl Context<'_> {
 
     pub(crate) fn mismatch(&self, expected: &str, recorded: &str) -> Mismatch {
         let step = self.step;
-        let (what, context) = match &step.of {
+        let (request, context) = match &step.of {
             PageOf::Scan { gate, .. } => {
                 let ballot = describe::stamp(gate.ballot);
                 ("a scan", format!("gate {:?} under {ballot}", gate.gate))
             }
-            PageOf::Pull { floor, .. } => ("a pull", format!("floor {}", describe::stamp(*floor))),
+            PageOf::Pull { floor, .. } => ("a pull", format!("purge watermark {}", describe::stamp(*floor))),
         };
         let (from, partition, node) = (describe::key(&step.from), step.partition.0, describe::node(self.node));
         let rows = step.cells.len();
@@ -95,7 +97,7 @@ impl Context<'_> {
             .as_ref()
             .map_or("the end".to_owned(), |bound| describe::key(bound));
         Mismatch {
-            machine: format!("what {node} shows of partition {partition} to {what} from {from}"),
+            machine: format!("the page of {node} in partition {partition} for {request} from {from}"),
             input: format!("at most {} rows; found {rows} up to {bound}, {context}", step.limit),
             expected: expected.to_owned(),
             recorded: recorded.to_owned(),

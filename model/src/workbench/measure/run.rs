@@ -20,7 +20,7 @@ pub struct Run<P: Protocol> {
     zones: Zones,
     state: State<P>,
     /// The zone of each operation's client.
-    homes: Vec<usize>,
+    client_zones: Vec<usize>,
     queue: BTreeMap<DeliveryOrder, Envelope<P::Message>>,
     sent: u64,
     payloads: BTreeMap<Party, u64>,
@@ -55,7 +55,7 @@ impl<P: Protocol> Run<P> {
             protocol,
             zones,
             state: State::new(NODES, NODES, 0),
-            homes: Vec::new(),
+            client_zones: Vec::new(),
             queue: BTreeMap::new(),
             sent: 0,
             payloads: BTreeMap::new(),
@@ -73,7 +73,7 @@ impl<P: Protocol> Run<P> {
         self.state.configs.push(next.clone());
         for member in next.members {
             let sent = self.state.inform(&self.protocol, member);
-            self.post((0, 0), Party::Node(member), sent);
+            self.send_all((0, 0), Party::Node(member), sent);
         }
         self.drain(None);
     }
@@ -83,7 +83,7 @@ impl<P: Protocol> Run<P> {
     pub fn perform(&mut self, kind: Kind, zone: usize) -> Option<(Outcome, Measurement)> {
         let op = OpIndex(self.state.ops.len() as u8);
         self.state.ops.push(Progress::Waiting);
-        self.homes.push(zone);
+        self.client_zones.push(zone);
         self.payloads.clear();
         let origin = Origin {
             epoch: self.state.newest().epoch,
@@ -92,7 +92,7 @@ impl<P: Protocol> Run<P> {
             previous: None,
         };
         let sent = self.state.begin(&self.protocol, Request { op, kind }, origin);
-        self.post((0, 0), Party::Client(op), sent);
+        self.send_all((0, 0), Party::Client(op), sent);
         let measurement = self.drain(Some(op))?;
         Some((self.state.outcome(op)?.clone(), measurement))
     }
@@ -105,7 +105,7 @@ impl<P: Protocol> Run<P> {
             messages += 1;
             let to = envelope.to;
             let sent = self.state.receive(&self.protocol, envelope);
-            self.post((time, durable), to, sent);
+            self.send_all((time, durable), to, sent);
             if measurement.is_none() && op.is_some_and(|op| self.state.outcome(op).is_some()) {
                 measurement = Some((time, durable));
             }
@@ -119,7 +119,7 @@ impl<P: Protocol> Run<P> {
         })
     }
 
-    fn post(&mut self, (time, durable): (u64, u32), from: Party, sent: Vec<Sent<P::Message>>) {
+    fn send_all(&mut self, (time, durable): (u64, u32), from: Party, sent: Vec<Sent<P::Message>>) {
         for sent in sent {
             let delay = if from == sent.to {
                 0
@@ -128,15 +128,15 @@ impl<P: Protocol> Run<P> {
             };
             self.sent += 1;
             *self.payloads.entry(from).or_default() += P::payload(&sent.message) as u64;
-            let when = (time + delay, durable + sent.stores, self.sent);
-            self.queue.insert(when, Envelope::of(from, sent));
+            let order = (time + delay, durable + sent.stores, self.sent);
+            self.queue.insert(order, Envelope::of(from, sent));
         }
     }
 
     fn zone(&self, party: Party) -> usize {
         match party {
-            Party::Node(node) => self.zones.home(node),
-            Party::Client(op) => self.homes[usize::from(op.0)],
+            Party::Node(node) => self.zones.zone_of(node),
+            Party::Client(op) => self.client_zones[usize::from(op.0)],
         }
     }
 }

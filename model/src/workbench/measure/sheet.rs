@@ -81,7 +81,7 @@ pub fn sheet<P: Protocol>(protocol: &P, zones: &Zones) -> Sheet {
         write: costs(Kind::Write),
         read: costs(Kind::Read),
         conditional: (P::CONDITIONS == Conditions::Offered).then(|| costs(Kind::Put(Condition::Present))),
-        survives: [1, 2].map(|dead| availability(protocol, dead)),
+        survives: [1, 2].map(|failed| availability(protocol, failed)),
     }
 }
 
@@ -107,20 +107,20 @@ fn run_after_write<P: Protocol>(protocol: &P, zones: Zones) -> Run<P> {
     run
 }
 
-fn availability<P: Protocol>(protocol: &P, dead: u32) -> Availability {
-    let choices: Vec<u8> = (0_u8..8).filter(|nodes| nodes.count_ones() == dead).collect();
-    let finish = |kind: Kind, removal: Removal| {
-        let finishes = choices
+fn availability<P: Protocol>(protocol: &P, failed: u32) -> Availability {
+    let combinations: Vec<u8> = (0_u8..8).filter(|nodes| nodes.count_ones() == failed).collect();
+    let count_finishing = |kind: Kind, removal: Removal| {
+        let finishes = combinations
             .iter()
             .filter(|nodes| finishes(protocol, kind, **nodes, removal));
         finishes.count()
     };
-    let removed = || finish(Kind::Write, Removal::Removed).min(finish(Kind::Read, Removal::Removed));
+    let removed = || count_finishing(Kind::Write, Removal::Removed).min(count_finishing(Kind::Read, Removal::Removed));
     Availability {
-        dead,
-        choices: choices.len(),
-        writes: finish(Kind::Write, Removal::None),
-        reads: finish(Kind::Read, Removal::None),
+        dead: failed,
+        choices: combinations.len(),
+        writes: count_finishing(Kind::Write, Removal::None),
+        reads: count_finishing(Kind::Read, Removal::None),
         removed: (P::MEMBERSHIP != Membership::Fixed).then(removed),
     }
 }
@@ -131,15 +131,15 @@ enum Removal {
     Removed,
 }
 
-/// Whether an operation finishes from the zone of every live node, if the nodes in the bit mask `dead` have failed.
-fn finishes<P: Protocol>(protocol: &P, kind: Kind, dead: u8, removal: Removal) -> bool {
-    let is_dead = |node: &u8| dead & (1 << node) != 0;
-    (0..3).filter(|node| !is_dead(node)).all(|nearest| {
+/// Whether an operation finishes from the zone of every live node, if the nodes in the bit mask `failed` have failed.
+fn finishes<P: Protocol>(protocol: &P, kind: Kind, failed: u8, removal: Removal) -> bool {
+    let has_failed = |node: &u8| failed & (1 << node) != 0;
+    (0..3).filter(|node| !has_failed(node)).all(|nearest| {
         let mut run = run_after_write(protocol, Zones::with_one_node_each(UNIFORM));
-        for node in (0..3).filter(is_dead) {
+        for node in (0..3).filter(has_failed) {
             run.crash(node);
         }
-        for node in (0..3).filter(|node| removal == Removal::Removed && is_dead(node)) {
+        for node in (0..3).filter(|node| removal == Removal::Removed && has_failed(node)) {
             run.remove(node);
         }
         run.perform(kind, usize::from(nearest)).is_some()

@@ -24,7 +24,7 @@ pub struct Zones {
     /// One-way delays, indexed by the sender's zone and then by the recipient's.
     delays_us: Vec<Vec<u64>>,
     /// The zone of each node, in the order of the first configuration.
-    homes: Vec<usize>,
+    node_zones: Vec<usize>,
 }
 
 /// The contents of a JSON file of zones, before validation.
@@ -42,7 +42,7 @@ impl Zones {
         Zones {
             names: ["A", "B", "C"].map(str::to_owned).to_vec(),
             delays_us: delays_us.map(|row| row.to_vec()).to_vec(),
-            homes: (0..delays_us.len()).collect(),
+            node_zones: (0..delays_us.len()).collect(),
         }
     }
 
@@ -64,13 +64,18 @@ impl Zones {
     }
 
     /// The name of each node's zone.
+    pub fn node_zones(&self) -> impl Iterator<Item = &str> {
+        self.node_zones.iter().map(|zone| self.names[*zone].as_str())
+    }
+
+    #[doc(hidden)]
     pub fn homes(&self) -> impl Iterator<Item = &str> {
-        self.homes.iter().map(|zone| self.names[*zone].as_str())
+        self.node_zones()
     }
 
     /// The zone of a node.
-    pub(super) fn home(&self, node: u8) -> usize {
-        self.homes[usize::from(node)]
+    pub(super) fn zone_of(&self, node: u8) -> usize {
+        self.node_zones[usize::from(node)]
     }
 
     /// The one-way delay between two zones, in microseconds.
@@ -85,7 +90,12 @@ impl Zones {
 
     /// The node that a client in `zone` contacts: one in the same zone, or else the one with the shortest round trip.
     pub fn nearest(&self, zone: usize) -> u8 {
-        let distance = |node: &u8| (self.home(*node) != zone, self.round_trip_us(zone, self.home(*node)));
+        let distance = |node: &u8| {
+            (
+                self.zone_of(*node) != zone,
+                self.round_trip_us(zone, self.zone_of(*node)),
+            )
+        };
         (0..NODES).min_by_key(distance).expect("there is at least one node")
     }
 }
@@ -123,15 +133,15 @@ impl ZonesFile {
         if self.nodes.len() != usize::from(NODES) {
             return Err(format!("there are {NODES} nodes, and zones for {}", self.nodes.len()));
         }
-        let home = |name: &String| {
+        let zone_of = |name: &String| {
             let zone = self.zones.iter().position(|zone| zone == name);
             zone.ok_or_else(|| format!("a node is in {name}, but the zones are {}", self.zones.join(", ")))
         };
-        let homes = self.nodes.iter().map(home).collect::<Result<Vec<usize>, String>>()?;
+        let node_zones = self.nodes.iter().map(zone_of).collect::<Result<Vec<usize>, String>>()?;
         Ok(Zones {
             names: self.zones,
             delays_us,
-            homes,
+            node_zones,
         })
     }
 }

@@ -1,8 +1,11 @@
 //! The invariants of a block world, and the search for violations.
+//!
+//! [`blocks`](crate::worlds::blocks) defines *reference* and *mark*.
 
 use std::sync::{Arc, OnceLock};
 
 use stateright::Path;
+
 use trellis_spec::block::Data;
 use trellis_spec::flaw::Sound;
 use trellis_spec::layout::{Admitted, Knowledge, Member, Partition, initial};
@@ -11,26 +14,29 @@ use trellis_spec::register::Accepted;
 use trellis_spec::row::{Row, VersionId};
 
 use super::bucket::is_deleted;
-use super::state::State;
+use super::state::{Node, State};
 use super::{Action, BlockWorld, Verdict};
 use crate::search::check::{Report, Search, explore};
 use crate::story::walk::Replayable;
 
-/// C10, in a stronger form: it covers every version that a read can return, whether or not it was acknowledged.
-pub(super) fn covered(state: &State) -> bool {
-    readable(state).into_iter().all(|version| is_covered(state, version))
+/// Whether claim C10 holds, in a stronger form: the block is stored for every version that a read can return, whether
+/// or not it was acknowledged.
+pub(super) fn all_readable_are_stored(state: &State) -> bool {
+    readable_versions(state)
+        .into_iter()
+        .all(|version| is_stored(state, version))
 }
 
 /// The versions that a read from some majority would return. Reads in a deleted bucket fail.
-fn readable(state: &State) -> Vec<VersionId> {
+fn readable_versions(state: &State) -> Vec<VersionId> {
     let replicas = state.row_nodes();
     if is_deleted(replicas.iter()) {
         return Vec::new();
     }
-    let newest_without = |left_out: usize| {
-        let others = replicas.iter().enumerate().filter(|(at, _)| *at != left_out);
-        let held = others.filter_map(|(_, node)| node.object.accepted.as_ref());
-        held.max_by_key(|accepted| accepted.ballot).and_then(version)
+    let newest_without = |excluded: usize| {
+        let others = replicas.iter().enumerate().filter(|(index, _)| *index != excluded);
+        let rows = others.filter_map(|(_, node)| node.object.accepted.as_ref());
+        rows.max_by_key(|accepted| accepted.ballot).and_then(version)
     };
     (0..replicas.len()).filter_map(newest_without).collect()
 }
@@ -41,7 +47,7 @@ pub(super) fn version(accepted: &Accepted<Row>) -> Option<VersionId> {
 
 /// Whether the version's block is on a majority of the oldest active layout, and on every owner that synced after the
 /// block was stored.
-fn is_covered(state: &State, version: VersionId) -> bool {
+fn is_stored(state: &State, version: VersionId) -> bool {
     let oldest = state.nodes.iter().map(|node| node.view.lo.0).max().unwrap_or(1);
     let first = usize::try_from(oldest - 1).unwrap_or(0);
     let holders = state.nodes[first..first + 3].iter().filter(|node| node.has(version));
@@ -50,9 +56,12 @@ fn is_covered(state: &State, version: VersionId) -> bool {
 }
 
 /// Whether every node that has the data also has a reference or a mark, without which it could never collect the data.
-pub(super) fn accounted(state: &State) -> bool {
-    let known = |node: &Arc<super::Node>| !node.references.is_empty() || node.mark.is_some();
-    state.nodes.iter().all(|node| node.data == Data::Absent || known(node))
+pub(super) fn all_data_is_accounted_for(state: &State) -> bool {
+    let is_accounted_for = |node: &Arc<Node>| !node.references.is_empty() || node.mark.is_some();
+    state
+        .nodes
+        .iter()
+        .all(|node| node.data == Data::Absent || is_accounted_for(node))
 }
 
 /// The admission of any request for a row. The partition of the rows never moves, so all requests are admitted.

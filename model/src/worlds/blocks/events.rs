@@ -1,12 +1,15 @@
 //! The steps of a block world as the messages and notes of a sequence diagram.
+//!
+//! [`blocks`](crate::worlds::blocks) defines *process*, *collector*, *reference* and *dead*.
 
 use stateright::{Expectation, Model};
+
 use trellis_spec::block::RelayStep;
 
 use super::relay::RelayOutcome;
-use super::show::{call, data, references, show_reply, version};
+use super::show::{show_call, show_data, show_references, show_reply, version};
 use super::state::State;
-use super::{Action, BlockWorld, Verdict, numbered, rules};
+use super::{Action, BlockWorld, Verdict, rules, version_id};
 use crate::story::walk::Replayable;
 use crate::worlds::rows::{Event, Line, Names, NoteScope, Party, Table};
 
@@ -14,19 +17,19 @@ impl Replayable for BlockWorld {
     type Verdict = Verdict;
 
     fn names(&self) -> Names {
-        Names::plain(self.node_count())
+        Names::letters(self.node_count())
     }
 
     fn parties(&self, first: &State) -> Vec<(Party, String)> {
-        let client = |at: u8| {
-            let name = first.name(at.into());
-            (Party::Client(at), format!("{name} ({})", self.program(at)))
+        let client = |pid: u8| {
+            let name = first.name(pid.into());
+            (Party::Client(pid), format!("{name} ({})", self.program(pid)))
         };
         let mut parties: Vec<(Party, String)> = (0..self.collector()).map(client).collect();
         parties.push((Party::Client(self.collector()), first.name(self.collector().into())));
         parties.push((Party::UnderWay, "sent earlier, not awaited".to_owned()));
         let names = self.names();
-        let node = |at| (Party::Node(names.of(at)), format!("node {}", names.of(at)));
+        let node = |node| (Party::Node(names.of(node)), format!("node {}", names.of(node)));
         parties.extend((0..self.node_count()).map(node));
         parties
     }
@@ -35,11 +38,11 @@ impl Replayable for BlockWorld {
         rules::select(self.missing_guard);
         let mut events = self.action_events(last, action, names);
         let mut next = last.without_results();
-        self.act(&mut next, action);
+        self.apply(&mut next, action);
         let results = (0..)
             .zip(&next.processes)
-            .filter_map(|(at, process)| Some((at, process.result.text()?)));
-        events.extend(results.map(|(at, text)| note(Party::Client(at), text)));
+            .filter_map(|(pid, process)| Some((pid, process.result.text()?)));
+        events.extend(results.map(|(pid, text)| note(Party::Client(pid), text)));
         events
     }
 
@@ -47,7 +50,7 @@ impl Replayable for BlockWorld {
         let events = self.events(last, action, names);
         let lines: Vec<String> = events.iter().map(|event| describe_event(last, event)).collect();
         let mut next = last.clone();
-        self.act(&mut next, action);
+        self.apply(&mut next, action);
         self.drop_obsolete(&mut next);
         let names = if self.sorted {
             names.sorted(&next.nodes)
@@ -76,36 +79,40 @@ impl Replayable for BlockWorld {
 
 impl BlockWorld {
     fn action_events(&self, last: &State, action: Action, names: &Names) -> Vec<Event> {
-        let place = |at: u8| Party::Node(names.of(at));
-        let at_node = |at: u8, text: &str| vec![note(place(at), text)];
+        let party = |node: u8| Party::Node(names.of(node));
+        let at_node = |node: u8, text: &str| vec![note(party(node), text)];
         match action {
             Action::Inquire(number) => {
-                let text = format!("checks whether {} is dead", version(numbered(number)));
+                let text = format!("checks whether {} is dead", version(version_id(number)));
                 vec![note(Party::Client(self.collector()), &text)]
             }
-            Action::Deliver(at, node) => self.exchange(last, (at, node), names, Line::Answer),
-            Action::Lose(at, node) => self.exchange(last, (at, node), names, Line::LostAnswer),
-            Action::Cut(at, node) => {
+            Action::Deliver(pid, node) => self.exchange(last, (pid, node), names, Line::Answer),
+            Action::Lose(pid, node) => self.exchange(last, (pid, node), names, Line::LostAnswer),
+            Action::Cut(pid, node) => {
                 let mut after = last.clone();
-                self.act(&mut after, action);
-                let left = &after.nodes[usize::from(node)];
-                let left = format!("references: {}; data: {}", references(left), data(left));
+                self.apply(&mut after, action);
+                let remaining = &after.nodes[usize::from(node)];
+                let remaining = format!(
+                    "references: {}; data: {}",
+                    show_references(remaining),
+                    show_data(remaining)
+                );
                 let request = self
-                    .exchange(last, (at, node), names, Line::LostAnswer)
+                    .exchange(last, (pid, node), names, Line::LostAnswer)
                     .into_iter()
                     .take(1);
-                let crash = note(place(node), &format!("crashes after its first step, with {left}"));
+                let crash = note(party(node), &format!("crashes after its first step, with {remaining}"));
                 request.chain([crash]).collect()
             }
-            Action::Patience(at) => vec![note(Party::Client(at), "stops waiting for the others")],
+            Action::Patience(pid) => vec![note(Party::Client(pid), "stops waiting for the others")],
             Action::Late(node, index) => {
                 let late = last.nodes[usize::from(node)].late.iter().nth(index.into());
-                let text = late.map(call).unwrap_or_default();
-                vec![message(Party::UnderWay, place(node), Line::Request, text)]
+                let text = late.map(show_call).unwrap_or_default();
+                vec![message(Party::UnderWay, party(node), Line::Request, text)]
             }
             Action::Drop(node, dead) => at_node(
                 node,
-                &format!("drops its reference of {}, which is dead", version(numbered(dead))),
+                &format!("drops its reference of {}, which is dead", version(version_id(dead))),
             ),
             Action::Notice(node) => at_node(node, "sees that the data can be deleted, and holds no lock"),
             Action::Delete(node) => at_node(node, "deletes the data"),
@@ -115,11 +122,11 @@ impl BlockWorld {
                 let text = if from.view.lo > last.nodes[usize::from(node)].view.lo {
                     "the older layout is retired".to_owned()
                 } else {
-                    format!("references: {}; data: {}", references(from), data(from))
+                    format!("references: {}; data: {}", show_references(from), show_data(from))
                 };
                 vec![
-                    message(place(node), place(source), Line::Request, "pull".to_owned()),
-                    message(place(source), place(node), Line::Answer, text),
+                    message(party(node), party(source), Line::Request, "pull".to_owned()),
+                    message(party(source), party(node), Line::Answer, text),
                 ]
             }
             Action::Fetch(node) => at_node(node, "fetches the data"),
@@ -129,9 +136,9 @@ impl BlockWorld {
                 super::transition::LEAVING,
                 "drops everything, because it left the partition",
             ),
-            Action::Relay(at, source, target) => {
+            Action::Relay(pid, source, target) => {
                 let text = format!("store the block from {}", names.of(source));
-                vec![message(Party::Client(at), place(target), Line::Request, text)]
+                vec![message(Party::Client(pid), party(target), Line::Request, text)]
             }
             Action::ContinueRelay => self.relay_events(last, names),
         }
@@ -158,16 +165,16 @@ impl BlockWorld {
     }
 
     /// The request of a process, and the node's reply.
-    fn exchange(&self, last: &State, (at, node): (u8, u8), names: &Names, line: Line) -> Vec<Event> {
-        let Some(request) = &last.processes[usize::from(at)].call else {
+    fn exchange(&self, last: &State, (pid, node): (u8, u8), names: &Names, line: Line) -> Vec<Event> {
+        let Some(request) = &last.processes[usize::from(pid)].call else {
             return Vec::new();
         };
-        let (client, place) = (Party::Client(at), Party::Node(names.of(node)));
+        let (client, server) = (Party::Client(pid), Party::Node(names.of(node)));
         let mut served = (*last.nodes[usize::from(node)]).clone();
         let reply = self.handle(&mut served, request, false).map(|reply| show_reply(&reply));
         vec![
-            message(client, place, Line::Request, call(request)),
-            message(place, client, line, reply.unwrap_or_default()),
+            message(client, server, Line::Request, show_call(request)),
+            message(server, client, line, reply.unwrap_or_default()),
         ]
     }
 }
@@ -182,7 +189,7 @@ fn message(from: Party, to: Party, line: Line, text: String) -> Event {
 
 fn describe_event(state: &State, event: &Event) -> String {
     let name = |party: &Party| match party {
-        Party::Client(at) => state.name(usize::from(*at)),
+        Party::Client(pid) => state.name(usize::from(*pid)),
         Party::UnderWay => "late".to_owned(),
         Party::Node(name) => name.to_string(),
     };

@@ -1,4 +1,6 @@
 //! The results that processes receive, for descriptions of steps and for replays on real nodes.
+//!
+//! [`blocks`](crate::worlds::blocks) defines *process*, *collector* and *dead*.
 
 use std::hash::{Hash, Hasher};
 
@@ -65,8 +67,8 @@ impl Hash for LastResult {
 
 impl LastResult {
     /// The result of a finished attempt.
-    pub(super) fn of(ended: &AttemptEnd) -> Self {
-        match ended {
+    pub(super) fn of(outcome: &AttemptEnd) -> Self {
+        match outcome {
             AttemptEnd::Write(WriteOutcome::Written(_)) | AttemptEnd::Swap(ConditionalOutcome::Written(_)) => {
                 LastResult::Done
             }

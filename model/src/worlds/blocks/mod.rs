@@ -4,6 +4,10 @@
 //! which versions are *dead*, meaning that they can never be current again. Nodes drop the references of dead versions,
 //! and delete unreferenced data. Rows and blocks follow the rules of `spec`.
 //!
+//! A *process* is a client or the collector, and `pid` is its index. A *reference* records that a version uses the
+//! block. A node that drops its last reference leaves a *mark*, which allows it to delete the data. A *view* is the
+//! range of active layouts. See `docs/design/blocks.md`.
+//!
 //! As in [`super::rows`], a node serves a request and the sender receives the reply in one step. A request that is
 //! unserved at the end of its round can arrive at any later time. A coordinator that stalls or crashes is one that
 //! takes no further step.
@@ -12,15 +16,15 @@
 //! such a move, the nodes are interchangeable and are kept sorted. The replies of a round are therefore stored with the
 //! nodes.
 
-mod act;
+mod apply;
 mod bucket;
 mod check;
 mod delivery;
-mod drain;
 mod events;
 mod inquiry;
 mod last_result;
 mod node;
+mod reclamation;
 mod relay;
 mod replay;
 mod rules;
@@ -34,6 +38,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use stateright::{Model, Path, Property};
+
 use trellis_spec::block::Data;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::layout::{LayoutVersion, View};
@@ -42,15 +47,13 @@ use trellis_spec::register::{Cell, OpId};
 use trellis_spec::row::{UploadState, VersionId};
 use trellis_spec::stamp::Stamp;
 
+pub use self::check::search;
+use self::last_result::LastResult;
+use self::state::Stage;
+pub use self::state::{Call, Key, Node, NodeReply, Process, Slot, State};
+pub use super::rows::block_replay::{BlockAction, BlockReplica, BlockScenario, Program};
 use crate::story::svg::picture;
 use crate::story::walk::Replayable;
-
-pub use super::rows::block_replay::{BlockAction, BlockReplica, BlockScenario, Program};
-pub use check::search;
-pub use state::{Call, Key, Node, NodeReply, Process, Slot, State};
-
-use last_result::LastResult;
-use state::Stage;
 
 // Names from earlier releases.
 #[doc(hidden)]
@@ -62,7 +65,7 @@ pub use self::{
 /// The number of nodes that store the rows. They come first among the nodes.
 const ROW_REPLICAS: u8 = 3;
 /// The number of version numbers that are reserved for each client.
-const TRIES_MAX: u8 = 4;
+const VERSIONS_PER_CLIENT: u8 = 4;
 
 /// The clients, faults and bounds of a world.
 #[derive(Clone, Copy, Debug)]
@@ -198,8 +201,8 @@ pub enum Verdict {
 impl Display for Verdict {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Verdict::Fine => f.write_str("nothing is wrong"),
-            Verdict::Violated(what) => write!(f, "this does not hold: {what}"),
+            Verdict::Fine => f.write_str("all invariants hold"),
+            Verdict::Violated(invariant) => write!(f, "violated invariant: {invariant}"),
         }
     }
 }
@@ -237,9 +240,9 @@ pub enum Action {
     Retire(u8),
     /// The node that left the partition drops its references and data.
     Leave,
-    /// A process (first number) asks a node (third number) to fetch the block from another one (second number).
+    /// A process (first number) requests that a node (third number) fetch the block from another one (second number).
     Relay(u8, u8, u8),
-    /// The node that was asked to fetch the block takes its next step.
+    /// The node that is fetching the block takes its next step.
     ContinueRelay,
 }
 
@@ -273,12 +276,12 @@ impl BlockWorld {
         self.relays
     }
 
-    fn moves(&self) -> bool {
+    fn has_layout_change(&self) -> bool {
         self.plan.moves != Moves::Never
     }
 
     fn node_count(&self) -> u8 {
-        if self.moves() { 4 } else { 3 }
+        if self.has_layout_change() { 4 } else { 3 }
     }
 
     fn collector(&self) -> u8 {
@@ -300,22 +303,22 @@ impl BlockWorld {
     }
 
     fn version(client: u8, tries: u8) -> VersionId {
-        numbered(1 + client * TRIES_MAX + tries)
+        version_id(1 + client * VERSIONS_PER_CLIENT + tries)
     }
 
     fn client_of(version: VersionId) -> u8 {
-        (version.0[0] - 1) / TRIES_MAX
+        (version.0[0] - 1) / VERSIONS_PER_CLIENT
     }
 
     /// The initial state, in which every client has sent its first request.
-    fn start(&self, times: Vec<u64>) -> State {
+    fn initial_state(&self, start_times: Vec<u64>) -> State {
         let mut node = Node {
             object: Cell::default(),
-            upload: state::old_upload(UploadState::Open, 0),
+            upload: state::initial_upload(UploadState::Open, 0),
             references: BTreeMap::new(),
             mark: None,
             data: Data::Absent,
-            noticed: false,
+            found_unreferenced: false,
             view: first_view(),
             synced: false,
             slots: vec![Slot::Empty; usize::from(self.collector()) + 1],
@@ -323,26 +326,26 @@ impl BlockWorld {
             gate: Cell::default(),
             bucket: Cell::default(),
         };
-        for (at, program) in (0_u8..).zip(self.plan.programs) {
-            let (version, time) = (Self::version(at, 0), times[usize::from(at)]);
-            let claimed = match program {
+        for (client, program) in (0_u8..).zip(self.plan.programs) {
+            let (version, time) = (Self::version(client, 0), start_times[usize::from(client)]);
+            let upload_state = match program {
                 Program::Resume => UploadState::Aborted,
                 Program::Finish => {
-                    UploadState::Completing(state::completion(version, Stamp::new(time, u64::from(at) + 1)))
+                    UploadState::Completing(state::completion(version, Stamp::new(time, u64::from(client) + 1)))
                 }
                 Program::DropBucket => {
-                    node.bucket = bucket::old_bucket();
+                    node.bucket = bucket::initial_bucket();
                     continue;
                 }
                 Program::Change => {
-                    node.object = state::old_object(version);
+                    node.object = state::initial_object(version);
                     node.references.insert(version, state::reference(version, 0));
                     node.data = Data::Verified;
                     continue;
                 }
                 Program::Put | Program::Copy | Program::Delete | Program::Upload | Program::Abort => continue,
             };
-            node.upload = state::old_upload(claimed, time);
+            node.upload = state::initial_upload(upload_state, time);
             node.references.insert(version, state::reference(version, 0));
             node.data = Data::Verified;
         }
@@ -368,7 +371,7 @@ impl BlockWorld {
             pulling: vec![None; usize::from(self.node_count())],
             relay: None,
             stored_before: BTreeSet::new(),
-            times,
+            start_times,
             inquiries: 0,
             crashes: 0,
             dropped: false,
@@ -380,7 +383,7 @@ impl BlockWorld {
 }
 
 /// The version with this number.
-fn numbered(version: u8) -> VersionId {
+fn version_id(version: u8) -> VersionId {
     VersionId([version; 16])
 }
 
@@ -392,7 +395,7 @@ fn first_view() -> View {
 }
 
 /// Every possible order of the clients' clocks.
-fn orders(clients: usize) -> Vec<Vec<u64>> {
+fn clock_orders(clients: usize) -> Vec<Vec<u64>> {
     let mut orders = vec![vec![]];
     for _ in 0..clients {
         orders = orders
@@ -413,9 +416,9 @@ impl Model for BlockWorld {
 
     fn init_states(&self) -> Vec<State> {
         rules::select(self.missing_guard);
-        orders(self.plan.programs.len())
+        clock_orders(self.plan.programs.len())
             .into_iter()
-            .map(|times| self.start(times))
+            .map(|times| self.initial_state(times))
             .collect()
     }
 
@@ -423,7 +426,7 @@ impl Model for BlockWorld {
         rules::select(self.missing_guard);
         self.process_actions(state, actions);
         self.node_actions(state, actions);
-        if self.moves() {
+        if self.has_layout_change() {
             self.transition_actions(state, actions);
         }
         if self.relays {
@@ -434,7 +437,7 @@ impl Model for BlockWorld {
     fn next_state(&self, state: &State, action: Action) -> Option<State> {
         rules::select(self.missing_guard);
         let mut next = state.clone();
-        self.act(&mut next, action);
+        self.apply(&mut next, action);
         self.normalize(&mut next);
         Some(next)
     }
@@ -449,9 +452,9 @@ impl Model for BlockWorld {
 
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![
-            Property::always("C10", |_, state: &State| check::covered(state)),
+            Property::always("C10", |_, state: &State| check::all_readable_are_stored(state)),
             Property::always("no data without a reference or a mark", |_, state: &State| {
-                check::accounted(state)
+                check::all_data_is_accounted_for(state)
             }),
         ];
         if self.plan.inquiries > 0 {
@@ -465,10 +468,10 @@ impl Model for BlockWorld {
         if self.plan.drains == Drains::Checked {
             properties.push(Property::always(
                 "the space of unreferenced blocks is reclaimed",
-                |world: &Self, state| world.drains(state),
+                |world: &Self, state| world.reclaims_space(state),
             ));
         }
-        if self.moves() {
+        if self.has_layout_change() {
             properties.push(Property::sometimes("the partition moved", |_, state: &State| {
                 state.nodes.iter().any(|node| node.view.lo == LayoutVersion(2))
             }));

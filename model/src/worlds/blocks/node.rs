@@ -1,4 +1,6 @@
 //! The steps of nodes: serving requests, dropping references and deleting data.
+//!
+//! [`blocks`](crate::worlds::blocks) defines *dead*, *reference*, *mark* and *view*.
 
 use std::sync::Arc;
 
@@ -11,30 +13,31 @@ use trellis_spec::row::{BlockReference, Row};
 use trellis_spec::stamp::Stamp;
 
 use super::check::admitted;
-use super::rules::R;
+use super::rules::BlockRules;
 use super::state::{Call, Key, Node, NodeReply, State};
 use super::{Action, BlockWorld, Lock, Moves};
 
 impl BlockWorld {
     pub(super) fn node_actions(&self, state: &State, actions: &mut Vec<Action>) {
-        for (at, node) in (0_u8..).zip(&state.nodes) {
+        for (node_id, node) in (0_u8..).zip(&state.nodes) {
             let dead = node
                 .references
                 .keys()
                 .filter(|version| state.dead.contains_key(version));
-            actions.extend(dead.map(|version| Action::Drop(at, version.0[0])));
-            let may = removable(held(node), 0, 0);
+            actions.extend(dead.map(|version| Action::Drop(node_id, version.0[0])));
+            let is_removable = removable(reference_state(node), 0, 0);
             match self.plan.lock {
-                Lock::Held if may => actions.push(Action::Delete(at)),
-                Lock::NotHeld if may && !node.noticed => actions.push(Action::Notice(at)),
-                Lock::NotHeld if node.noticed => actions.push(Action::Delete(at)),
+                Lock::Held if is_removable => actions.push(Action::Delete(node_id)),
+                Lock::NotHeld if is_removable && !node.found_unreferenced => actions.push(Action::Notice(node_id)),
+                Lock::NotHeld if node.found_unreferenced => actions.push(Action::Delete(node_id)),
                 Lock::Held | Lock::NotHeld => {}
             }
         }
     }
 
-    /// Serves a request. With `cut`, the node crashes after the first step of storing the block, and returns `None`.
-    pub(super) fn handle(&self, node: &mut Node, call: &Call, cut: bool) -> Option<NodeReply> {
+    /// Serves a request. With `crashes`, the node crashes after the first step of storing the block, and returns
+    /// `None`.
+    pub(super) fn handle(&self, node: &mut Node, call: &Call, crashes: bool) -> Option<NodeReply> {
         match call {
             Call::Row(key, request) => {
                 let served = self.serve(node, *key, request);
@@ -52,12 +55,12 @@ impl BlockWorld {
                 if let Err(newer) = self.admit(node, *view) {
                     return Some(NodeReply::Stale(newer));
                 }
-                let brought = if *with_data {
+                let payload = if *with_data {
                     StorePayload::Data
                 } else {
                     StorePayload::Nothing
                 };
-                self.keep(node, reference, brought, cut).map(NodeReply::Kept)
+                self.store(node, reference, payload, crashes).map(NodeReply::Kept)
             }
         }
     }
@@ -71,14 +74,14 @@ impl BlockWorld {
         Ok(())
     }
 
-    pub(super) fn keep(
+    pub(super) fn store(
         &self,
         node: &mut Node,
         reference: &BlockReference,
-        brought: StorePayload,
-        cut: bool,
+        payload: StorePayload,
+        crashes: bool,
     ) -> Option<StoreReply> {
-        let mut storing: Storing<R> = Storing::new(brought);
+        let mut storing: Storing<BlockRules> = Storing::new(payload);
         loop {
             storing = match storing.step() {
                 StoreStep::Refer => {
@@ -90,10 +93,10 @@ impl BlockWorld {
                     node.data = Data::Verified;
                     storing.on_done()
                 }
-                StoreStep::Look => storing.on_look(node.data),
-                StoreStep::Answer(kept) => return Some(kept),
+                StoreStep::Look => storing.on_data_checked(node.data),
+                StoreStep::Answer(reply) => return Some(reply),
             };
-            if cut {
+            if crashes {
                 return None;
             }
         }
@@ -104,21 +107,21 @@ impl BlockWorld {
             Key::Object | Key::Upload => node.gate(),
             Key::Gate | Key::Bucket => GateState::default(),
         };
-        self.serve_behind(gate, node, key, request)
+        self.serve_with_gate(gate, node, key, request)
     }
 
-    fn serve_behind(&self, gate: GateState, node: &Node, key: Key, request: &Request<Row>) -> Served<Row> {
+    fn serve_with_gate(&self, gate: GateState, node: &Node, key: Key, request: &Request<Row>) -> Served<Row> {
         // The rows never move, so every request is admitted.
         let cell = node.cell(key).clone();
         let floor = Stamp::ZERO;
         let stored = StoredRow { cell, floor, gate };
-        serve_row::<Row, R>(&admitted(), &stored, u64::MAX, 0, request)
+        serve_row::<Row, BlockRules>(&admitted(), &stored, u64::MAX, 0, request)
     }
 
     /// Whether the previous node is identical, so that its actions cover this node's by symmetry.
-    pub(super) fn has_twin(&self, state: &State, at: u8) -> bool {
-        let at = usize::from(at);
-        self.sorted && at > 0 && state.nodes[at] == state.nodes[at - 1]
+    pub(super) fn has_twin(&self, state: &State, node_id: u8) -> bool {
+        let node_id = usize::from(node_id);
+        self.sorted && node_id > 0 && state.nodes[node_id] == state.nodes[node_id - 1]
     }
 
     /// Drops the delayed requests that can no longer change anything, and sorts the nodes if they are interchangeable.
@@ -134,7 +137,7 @@ impl BlockWorld {
             let matters = |call: &Call| match call {
                 // A gate that is closed now may be open when the message arrives.
                 Call::Row(key, request) => {
-                    let served = self.serve_behind(GateState::default(), node, *key, request);
+                    let served = self.serve_with_gate(GateState::default(), node, *key, request);
                     served.changed.is_some()
                 }
                 Call::Scan => false,
@@ -151,7 +154,7 @@ impl BlockWorld {
 }
 
 /// The state of a node's references, as the rule for deleting data needs it.
-pub(super) fn held(node: &Node) -> ReferenceState {
+pub(super) fn reference_state(node: &Node) -> ReferenceState {
     match (node.references.is_empty(), node.mark) {
         (false, _) => ReferenceState::Referenced,
         (true, Some(mark)) => ReferenceState::Marked(mark),

@@ -1,19 +1,22 @@
 //! Relaying: a replica fetches the block from another replica instead of receiving it from the coordinator.
 //!
-//! A coordinator may ask any replica that has not replied to fetch the block from any replica that has. Its direct
+//! A coordinator may request any replica that has not replied to fetch the block from any replica that has. Its direct
 //! request stays open and can be served at any time, which covers the fallback after a failed or stalled fetch. One
 //! relay is in progress at a time, and it continues after its coordinator has stopped waiting for the reply.
+//!
+//! [`blocks`](crate::worlds::blocks) defines *process* and *view*.
 
 use std::sync::Arc;
 
 use stateright::Property;
+
 use trellis_spec::block::{Data, RelayStep, StorePayload, relay_steps};
 use trellis_spec::layout::View;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::BlockReference;
 
 use super::last_result::LastResult;
-use super::rules::R;
+use super::rules::BlockRules;
 use super::state::{Call, NodeReply, Slot, Stage, State};
 use super::{Action, BlockWorld};
 
@@ -44,7 +47,7 @@ pub(super) enum RelayOutcome {
 impl Relay {
     /// The target's next step.
     pub(super) fn step(&self) -> RelayStep {
-        relay_steps::<R>()[self.finished]
+        relay_steps::<BlockRules>()[self.finished]
     }
 }
 
@@ -53,34 +56,35 @@ impl BlockWorld {
         if state.relay.is_some() {
             return actions.push(Action::ContinueRelay);
         }
-        for (at, process) in (0_u8..).zip(&state.processes) {
+        for (pid, process) in (0_u8..).zip(&state.processes) {
             if !matches!(process.call, Some(Call::Keep { with_data: true, .. })) {
                 continue;
             }
-            let is_open = |node: &u8| state.nodes[usize::from(*node)].slots[usize::from(at)] == Slot::Open;
+            let is_open = |node: &u8| state.nodes[usize::from(*node)].slots[usize::from(pid)] == Slot::Open;
             for target in (0..self.node_count()).filter(is_open) {
-                let sources = (0..self.node_count()).filter(|source| self.ask(state, at, *source, target).is_some());
-                actions.extend(sources.map(|source| Action::Relay(at, source, target)));
+                let sources = (0..self.node_count())
+                    .filter(|source| self.stage_after_relay(state, pid, *source, target).is_some());
+                actions.extend(sources.map(|source| Action::Relay(pid, source, target)));
             }
         }
     }
 
-    /// The stage of a process after it has asked `target` to fetch from `source`; `None` if it may not ask.
-    fn ask(&self, state: &State, at: u8, source: u8, target: u8) -> Option<Stage> {
-        let (Stage::Placing(mut placing), _) = self.replay_round(state, at, None) else {
+    /// The stage of a process after it has requested `target` to fetch from `source`; `None` if that is not allowed.
+    fn stage_after_relay(&self, state: &State, pid: u8, source: u8, target: u8) -> Option<Stage> {
+        let (Stage::Placing(mut placing), _) = self.replay_round(state, pid, None) else {
             return None;
         };
         let has_block = placing.on_relay(NodeId(source.into()), NodeId(target.into()));
         has_block.then_some(Stage::Placing(placing))
     }
 
-    pub(super) fn start_relay(&self, state: &mut State, at: u8, source: u8, target: u8) {
-        let stage = self.ask(state, at, source, target);
-        let (Some(stage), Some(Call::Keep { reference, view, .. })) = (stage, state.process(at).call.clone()) else {
+    pub(super) fn start_relay(&self, state: &mut State, pid: u8, source: u8, target: u8) {
+        let stage = self.stage_after_relay(state, pid, source, target);
+        let (Some(stage), Some(Call::Keep { reference, view, .. })) = (stage, state.process(pid).call.clone()) else {
             return;
         };
         state.relay = Some(Relay {
-            caller: Some(at),
+            caller: Some(pid),
             source: Some(source),
             target,
             reference,
@@ -89,8 +93,8 @@ impl BlockWorld {
         });
         if let Stage::Placing(placing) = &stage {
             let verdict = placing.verdict();
-            state.process(at).stage = Arc::new(stage);
-            self.on_placing(state, at, verdict);
+            state.process(pid).stage = Arc::new(stage);
+            self.on_placing(state, pid, verdict);
         }
     }
 
@@ -99,7 +103,7 @@ impl BlockWorld {
         let (caller, target) = (relay.caller, relay.target);
         match (self.run_relay_step(state, relay), caller) {
             (RelayOutcome::Continues(relay), _) => state.relay = Some(relay),
-            (RelayOutcome::Replies(reply), Some(at)) => self.receive(state, at, target, reply),
+            (RelayOutcome::Replies(reply), Some(pid)) => self.receive(state, pid, target, reply),
             (RelayOutcome::Replies(_), None) | (RelayOutcome::FetchFailed, _) => {}
         }
     }
@@ -119,11 +123,11 @@ impl BlockWorld {
             }
         }
         relay.finished += 1;
-        if relay.finished < relay_steps::<R>().len() {
+        if relay.finished < relay_steps::<BlockRules>().len() {
             return RelayOutcome::Continues(relay);
         }
-        let kept = self.keep(state.node(relay.target), &relay.reference, StorePayload::Data, false);
-        RelayOutcome::Replies(NodeReply::Kept(kept.expect("a node that does not crash replies")))
+        let reply = self.store(state.node(relay.target), &relay.reference, StorePayload::Data, false);
+        RelayOutcome::Replies(NodeReply::Kept(reply.expect("a node that does not crash replies")))
     }
 
     /// The situations that a world with relays must reach.
@@ -141,7 +145,7 @@ impl BlockWorld {
                 },
             ));
         }
-        if self.moves() {
+        if self.has_layout_change() {
             properties.push(Property::sometimes(
                 "a view is outdated at the end of a fetch",
                 |_, state: &State| {
@@ -154,14 +158,14 @@ impl BlockWorld {
     }
 
     fn relay_completes_quorum(&self, state: &State) -> bool {
-        let Some(at) = state.relay.as_ref().and_then(|relay| relay.caller) else {
+        let Some(pid) = state.relay.as_ref().and_then(|relay| relay.caller) else {
             return false;
         };
         super::rules::select(self.missing_guard);
         let mut next = state.without_results();
         self.continue_relay(&mut next);
         matches!(
-            next.process(at).result,
+            next.process(pid).result,
             LastResult::Stored | LastResult::StoredAndWritten
         )
     }

@@ -3,25 +3,28 @@
 //! Clients, messages and layouts are described as in a row world. The collector is one more operation, after those of
 //! the clients: a read that finds a version unless it is dead. Steps that have no counterpart in a row world are
 //! [`BlockAction`]s.
+//!
+//! [`blocks`](crate::worlds::blocks) defines *process*, *collector* and *dead*.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use stateright::Model;
+
 use trellis_spec::block::StoreReply;
 use trellis_spec::register::WriteMode;
 use trellis_spec::row::VersionId;
 
 use super::state::{Call, Node, NodeReply, Stage, State};
-use super::transition::{ENTERING, LEAVING, NEW, NEWEST, OLD};
-use super::{Action, BlockAction, BlockReplica, BlockScenario, BlockWorld, Key as Row, Program, numbered};
+use super::transition::{ENTERING, LEAVING, NEW_NODES, NEWEST, OLD_NODES};
+use super::{Action, BlockAction, BlockReplica, BlockScenario, BlockWorld, Key as Row, Program, version_id};
 use crate::operations::coordinator::Outcome;
 use crate::operations::script::{Kind, ScriptOp};
 use crate::operations::value::{Key, OpIndex};
 use crate::story::walk::Replayable;
 use crate::worlds::rows::{
     self, Collection, Names, ReplayPlan, ReplayPlanError, ReplayStep, ReplyDelivery, ReplySummary, RequestKind,
-    RequestSummary, number,
+    RequestSummary, node_number,
 };
 
 /// A delayed request, and the name of its recipient.
@@ -35,40 +38,40 @@ impl BlockWorld {
             .into_iter()
             .nth(start)
             .ok_or(ReplayPlanError::NoStart)?;
-        let (mut plan, mut held) = (self.empty_plan(&state), Vec::new());
+        let (mut plan, mut replicas_by_step) = (self.empty_plan(&state), Vec::new());
         let (mut names, mut delayed) = (self.names(), BTreeMap::new());
         for (index, step) in steps.iter().enumerate() {
             if !self.is_possible(&state, *step) {
                 return Err(ReplayPlanError::Impossible(index));
             }
-            let cue = self.replay_action(&state, *step, &names, &delayed);
-            let (line, next, renamed) = self.step(&state.without_results(), *step, &names);
-            self.record_delayed(&next, &renamed, *step, &mut delayed);
+            let action = self.replay_action(&state, *step, &names, &delayed);
+            let (line, next, next_names) = self.step(&state.without_results(), *step, &names);
+            self.record_delayed(&next, &next_names, *step, &mut delayed);
             plan.beats.push(ReplayStep {
-                cue,
+                cue: action,
                 line,
                 told: finished_operations(&next),
                 synced: newly_synced(&state, &next, &names),
             });
-            held.push(self.held(&next, &renamed));
-            (state, names) = (next, renamed);
+            replicas_by_step.push(self.block_replicas(&next, &next_names));
+            (state, names) = (next, next_names);
         }
         plan.block = Some(BlockScenario {
             programs: self.plan.programs.to_vec(),
             valid: self.plan.valid,
-            held,
+            held: replicas_by_step,
         });
         Ok(plan)
     }
 
     fn empty_plan(&self, state: &State) -> ReplayPlan {
-        let (mut layouts, mut syncers) = (vec![OLD.to_vec()], Vec::new());
-        if self.moves() {
-            layouts.push(NEW.to_vec());
-            syncers.extend(NEW.into_iter().filter(|node| self.syncs(*node)));
+        let (mut layouts, mut syncers) = (vec![OLD_NODES.to_vec()], Vec::new());
+        if self.has_layout_change() {
+            layouts.push(NEW_NODES.to_vec());
+            syncers.extend(NEW_NODES.into_iter().filter(|node| self.syncs(*node)));
         }
         ReplayPlan {
-            deeds: self.deeds(),
+            deeds: self.script_ops(),
             keys: 1,
             mode: WriteMode::Available,
             replicas: self.node_count(),
@@ -79,7 +82,7 @@ impl BlockWorld {
             collection: Collection::Off,
             page_limit: usize::MAX,
             // The collector's stamps are derived from those that it sees, so it needs no clock.
-            clocks: state.times.iter().copied().chain([0]).collect(),
+            clocks: state.start_times.iter().copied().chain([0]).collect(),
             beats: Vec::new(),
             verdict: rows::Verdict::AnswersRight,
             block: None,
@@ -87,7 +90,7 @@ impl BlockWorld {
     }
 
     /// The effect of each operation on the object's row.
-    fn deeds(&self) -> Vec<ScriptOp> {
+    fn script_ops(&self) -> Vec<ScriptOp> {
         let kinds = self.plan.programs.iter().map(|program| match program {
             Program::Put | Program::Copy | Program::Upload | Program::Resume | Program::Finish | Program::Change => {
                 Kind::Write
@@ -95,12 +98,12 @@ impl BlockWorld {
             Program::Delete | Program::Abort => Kind::Delete,
             Program::DropBucket => Kind::DropBucket,
         });
-        let deed = |(client, kind)| ScriptOp {
+        let script_op = |(client, kind)| ScriptOp {
             client,
             kind,
             key: Key(0),
         };
-        (0..).zip(kinds.chain([Kind::Head])).map(deed).collect()
+        (0..).zip(kinds.chain([Kind::Head])).map(script_op).collect()
     }
 
     fn replay_action(
@@ -110,54 +113,54 @@ impl BlockWorld {
         names: &Names,
         delayed: &BTreeMap<Delayed, OpIndex>,
     ) -> rows::ReplayAction {
-        let node = |column| number(names.of(column));
+        let node = |node_id| node_number(names.of(node_id));
         let block = rows::ReplayAction::Block;
         match step {
-            Action::Deliver(at, column) => self.message(state, (at, column), names, ReplyDelivery::AtOnce),
-            Action::Lose(at, column) => self.message(state, (at, column), names, ReplyDelivery::NotYet),
-            Action::Patience(at) => rows::ReplayAction::Patience(OpIndex(at)),
-            Action::Late(column, index) => {
-                let late = state.nodes[usize::from(column)].late.iter().nth(index.into());
+            Action::Deliver(pid, node_id) => self.message(state, (pid, node_id), names, ReplyDelivery::AtOnce),
+            Action::Lose(pid, node_id) => self.message(state, (pid, node_id), names, ReplyDelivery::NotYet),
+            Action::Patience(pid) => rows::ReplayAction::Patience(OpIndex(pid)),
+            Action::Late(node_id, index) => {
+                let late = state.nodes[usize::from(node_id)].late.iter().nth(index.into());
                 let call = late.expect("an enabled step refers to an existing message");
                 rows::ReplayAction::Late {
-                    op: delayed.get(&(names.of(column), call.clone())).copied(),
-                    node: node(column),
+                    op: delayed.get(&(names.of(node_id), call.clone())).copied(),
+                    node: node(node_id),
                     asked: summarize(call),
                 }
             }
             Action::Learn => rows::ReplayAction::Learn { node: node(ENTERING) },
-            Action::Pull(column, source) => rows::ReplayAction::Message {
-                op: self.sync(column),
+            Action::Pull(node_id, source) => rows::ReplayAction::Message {
+                op: self.sync_op(node_id),
                 node: node(source),
                 asked: RequestSummary {
                     row: None,
                     deed: RequestKind::Pull,
                 },
-                said: match state.nodes[usize::from(source)].view.lo > state.nodes[usize::from(column)].view.lo {
+                said: match state.nodes[usize::from(source)].view.lo > state.nodes[usize::from(node_id)].view.lo {
                     true => ReplySummary::Refused,
                     false => ReplySummary::Rows,
                 },
                 heard: ReplyDelivery::AtOnce,
             },
             // Real nodes announce their sync automatically; the step's `synced` field records it.
-            Action::Synced(column) => rows::ReplayAction::GoOn(self.sync(column)),
-            Action::Retire(column) => rows::ReplayAction::Retire {
-                node: node(column),
+            Action::Synced(node_id) => rows::ReplayAction::GoOn(self.sync_op(node_id)),
+            Action::Retire(node_id) => rows::ReplayAction::Retire {
+                node: node(node_id),
                 to: u8::try_from(NEWEST.0).unwrap_or(u8::MAX),
             },
             Action::Leave => rows::ReplayAction::Drop { node: node(LEAVING) },
-            Action::Inquire(version) => block(BlockAction::Inquire(writer(numbered(version)))),
-            Action::Cut(at, column) => block(BlockAction::Cut {
-                op: OpIndex(at),
-                node: node(column),
+            Action::Inquire(version) => block(BlockAction::Inquire(writer(version_id(version)))),
+            Action::Cut(pid, node_id) => block(BlockAction::Cut {
+                op: OpIndex(pid),
+                node: node(node_id),
             }),
-            Action::Drop(column, version) => block(BlockAction::Drop {
-                op: writer(numbered(version)),
-                node: node(column),
+            Action::Drop(node_id, version) => block(BlockAction::Drop {
+                op: writer(version_id(version)),
+                node: node(node_id),
             }),
             Action::Notice(_) => block(BlockAction::Notice),
-            Action::Delete(column) => block(BlockAction::Delete { node: node(column) }),
-            Action::Fetch(column) => block(BlockAction::Fetch { node: node(column) }),
+            Action::Delete(node_id) => block(BlockAction::Delete { node: node(node_id) }),
+            Action::Fetch(node_id) => block(BlockAction::Fetch { node: node(node_id) }),
             Action::Relay(..) | Action::ContinueRelay => unreachable!("a world with relays has no replay plan"),
         }
     }
@@ -165,57 +168,61 @@ impl BlockWorld {
     fn message(
         &self,
         state: &State,
-        (at, column): (u8, u8),
+        (pid, node_id): (u8, u8),
         names: &Names,
-        heard: ReplyDelivery,
+        delivery: ReplyDelivery,
     ) -> rows::ReplayAction {
-        let call = state.processes[usize::from(at)].call.as_ref();
+        let call = state.processes[usize::from(pid)].call.as_ref();
         let call = call.expect("a process that is served has a request");
-        let mut served = (*state.nodes[usize::from(column)]).clone();
-        let response = self.handle(&mut served, call, false);
+        let mut served = (*state.nodes[usize::from(node_id)]).clone();
+        let node_reply = self.handle(&mut served, call, false);
         rows::ReplayAction::Message {
-            op: OpIndex(at),
-            node: number(names.of(column)),
+            op: OpIndex(pid),
+            node: node_number(names.of(node_id)),
             asked: summarize(call),
-            said: match response.expect("a node that does not crash replies") {
+            said: match node_reply.expect("a node that does not crash replies") {
                 NodeReply::Row(reply) => ReplySummary::of(&reply),
                 NodeReply::Kept(StoreReply::Both) => ReplySummary::Kept,
                 NodeReply::Kept(StoreReply::NeedData) => ReplySummary::NeedData,
                 NodeReply::Scanned(_) => ReplySummary::Rows,
                 NodeReply::Kept(StoreReply::Neither) | NodeReply::Stale(_) => ReplySummary::Refused,
             },
-            heard,
+            heard: delivery,
         }
     }
 
     /// The operation number of a node's sync. Syncs are numbered after all other operations.
-    fn sync(&self, column: u8) -> OpIndex {
-        let before = NEW.into_iter().filter(|node| self.syncs(*node) && *node < column);
+    fn sync_op(&self, node_id: u8) -> OpIndex {
+        let before = NEW_NODES
+            .into_iter()
+            .filter(|node| self.syncs(*node) && *node < node_id);
         OpIndex(self.collector() + 1 + u8::try_from(before.count()).unwrap_or(u8::MAX))
     }
 
-    fn held(&self, state: &State, names: &Names) -> Vec<BlockReplica> {
-        let nodes = (0..).zip(&state.nodes).filter(|_| !self.moves());
-        let holding = |(column, node): (u8, &Arc<Node>)| BlockReplica {
-            node: number(names.of(column)),
+    fn block_replicas(&self, state: &State, names: &Names) -> Vec<BlockReplica> {
+        let nodes = (0..).zip(&state.nodes).filter(|_| !self.has_layout_change());
+        let replica = |(node_id, node): (u8, &Arc<Node>)| BlockReplica {
+            node: node_number(names.of(node_id)),
             references: node.references.keys().copied().map(writer).collect(),
             data: node.data,
         };
-        nodes.map(holding).collect()
+        nodes.map(replica).collect()
     }
 
     /// Records which process sent each request that this step has left unserved.
     fn record_delayed(&self, state: &State, names: &Names, step: Action, delayed: &mut BTreeMap<Delayed, OpIndex>) {
-        let by = match step {
-            Action::Deliver(at, _) | Action::Lose(at, _) | Action::Cut(at, _) | Action::Patience(at) => at,
+        let sender = match step {
+            Action::Deliver(pid, _) | Action::Lose(pid, _) | Action::Cut(pid, _) | Action::Patience(pid) => pid,
             Action::Inquire(_) => self.collector(),
             Action::Late(..) | Action::Drop(..) | Action::Notice(_) | Action::Delete(_) => return,
             Action::Learn | Action::Pull(..) | Action::Fetch(_) | Action::Synced(_) => return,
             Action::Retire(_) | Action::Leave | Action::Relay(..) | Action::ContinueRelay => return,
         };
-        for (column, node) in (0..).zip(&state.nodes) {
+        for (node_id, node) in (0..).zip(&state.nodes) {
             for call in &node.late {
-                delayed.entry((names.of(column), call.clone())).or_insert(OpIndex(by));
+                delayed
+                    .entry((names.of(node_id), call.clone()))
+                    .or_insert(OpIndex(sender));
             }
         }
     }
@@ -253,10 +260,11 @@ fn summarize(call: &Call) -> RequestSummary {
 
 /// The operations that finish in this step, with their outcomes.
 fn finished_operations(after: &State) -> Vec<(OpIndex, Outcome)> {
-    let over = (0..)
+    let finished = (0..)
         .zip(&after.processes)
         .filter(|(_, process)| *process.stage == Stage::Done);
-    over.filter_map(|(at, process)| Some((OpIndex(at), process.result.outcome(process.version)?)))
+    finished
+        .filter_map(|(pid, process)| Some((OpIndex(pid), process.result.outcome(process.version)?)))
         .collect()
 }
 
@@ -265,9 +273,9 @@ fn newly_synced(before: &State, after: &State, names: &Names) -> Vec<(u8, u8)> {
     let nodes = (0..).zip(before.nodes.iter().zip(&after.nodes));
     let synced = nodes.filter(|(_, (before, after))| !before.synced && after.synced);
     synced
-        .map(|(column, (_, after))| {
+        .map(|(node_id, (_, after))| {
             (
-                number(names.of(column)),
+                node_number(names.of(node_id)),
                 u8::try_from(after.view.hi.0).unwrap_or(u8::MAX),
             )
         })

@@ -6,7 +6,7 @@ use trellis_spec::flaw::{Flaw, Rules};
 
 /// The rules of the world that is running on this thread.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct R;
+pub(super) struct BlockRules;
 
 thread_local! {
     static MISSING_GUARD: Cell<Option<Flaw>> = const { Cell::new(None) };
@@ -17,7 +17,7 @@ pub(super) fn select(missing_guard: Option<Flaw>) {
     MISSING_GUARD.set(missing_guard);
 }
 
-impl Rules for R {
+impl Rules for BlockRules {
     fn lacks(flaw: Flaw) -> bool {
         MISSING_GUARD.get() == Some(flaw)
     }

@@ -1,25 +1,28 @@
 //! The state of a block world.
+//!
+//! [`blocks`](crate::worlds::blocks) defines *process*, *collector*, *reference*, *mark* and *view*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use trellis_spec::block::{Data, Dead, Inquiry, Mark, Placing, Pulling, StoreReply};
+use trellis_spec::block::{Data, Dead, Finding, Inquiry, Mark, Placing, Pulling, StoreReply};
 use trellis_spec::gate::{Deletion, Emptiness};
 use trellis_spec::layout::View;
 use trellis_spec::listing::{Listing, ListingStep, Scanned};
 use trellis_spec::machine::Machine;
+use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{
     Accepted, Cell, Conditional, ConditionalOutcome, Content, Input, OpId, Read, ReadOutcome, Reply, Request, Step,
     Write, WriteOutcome,
 };
 use trellis_spec::row::{
-    Address, BlockName, BlockReference, BucketId, Completion, Row, Swap, Upload, UploadState, VersionId,
+    Address, BlockName, BlockReference, Body, BucketId, Completion, Object, Row, Swap, Upload, UploadState, VersionId,
 };
 use trellis_spec::stamp::Stamp;
 
 use super::last_result::LastResult;
 use super::relay::Relay;
-use super::rules::R;
+use super::rules::BlockRules;
 
 /// Identifies one of the four rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -43,7 +46,7 @@ pub struct Node {
     pub(super) mark: Option<Mark>,
     pub(super) data: Data,
     /// The node has found the data unreferenced without holding the lock.
-    pub(super) noticed: bool,
+    pub(super) found_unreferenced: bool,
     pub(super) view: View,
     pub(super) synced: bool,
     /// The state of each process's current request at this node.
@@ -102,10 +105,10 @@ pub enum Call {
 /// An attempt on a row.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum RowAttempt {
-    Write(Write<Row, R>),
-    Swap(Conditional<Row, Swap, R>),
-    Read(Read<Row, R>),
-    Inquiry(Inquiry<Row, R>),
+    Write(Write<Row, BlockRules>),
+    Swap(Conditional<Row, Swap, BlockRules>),
+    Read(Read<Row, BlockRules>),
+    Inquiry(Inquiry<Row, BlockRules>),
 }
 
 /// The outcome of an attempt or a listing.
@@ -113,7 +116,7 @@ pub(super) enum AttemptEnd {
     Write(WriteOutcome),
     Swap(ConditionalOutcome<Row>),
     Read(ReadOutcome<Row>),
-    Inquiry(trellis_spec::block::Finding<Row>),
+    Inquiry(Finding<Row>),
     /// Whether the bucket is empty; `None` if another deletion took over.
     Listed(Option<Emptiness>),
 }
@@ -122,11 +125,11 @@ pub(super) enum AttemptEnd {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Stage {
     /// Sending the block to its replicas.
-    Placing(Placing<R>),
+    Placing(Placing<BlockRules>),
     /// Running an attempt on a row.
     Row(Key, RowAttempt),
     /// Listing the bucket.
-    Listing(Listing<Key, Row, R>),
+    Listing(Listing<Key, Row, BlockRules>),
     /// Finished, or idle.
     Done,
 }
@@ -166,58 +169,63 @@ pub struct State {
     /// The versions that were proved dead. Any node may act on a proof at any later time.
     pub(super) dead: BTreeMap<VersionId, Dead>,
     /// The progress of each new owner's pull, and the view under which it runs.
-    pub(super) pulling: Vec<Option<(View, Pulling<R>)>>,
+    pub(super) pulling: Vec<Option<(View, Pulling<BlockRules>)>>,
     /// The relay that is in progress.
     pub(super) relay: Option<Relay>,
     /// The versions whose block was stored while only the first layout was active.
     pub(super) stored_before: BTreeSet<VersionId>,
-    pub(super) times: Vec<u64>,
+    /// The clock of each client when it starts.
+    pub(super) start_times: Vec<u64>,
+    /// The number of inquiries so far.
     pub(super) inquiries: u8,
+    /// The number of crashes so far.
     pub(super) crashes: u8,
+    /// Whether any node has dropped a reference.
     pub(super) dropped: bool,
+    /// Whether any node has deleted the data.
     pub(super) deleted: bool,
 }
 
 impl RowAttempt {
     pub(super) fn on(&mut self, input: Input<Row>) -> Step<Row, AttemptEnd> {
         match self {
-            RowAttempt::Write(write) => ended(write.on(input), AttemptEnd::Write),
-            RowAttempt::Swap(swap) => ended(swap.on(input), AttemptEnd::Swap),
-            RowAttempt::Read(read) => ended(read.on(input), AttemptEnd::Read),
-            RowAttempt::Inquiry(inquiry) => ended(inquiry.on(input), AttemptEnd::Inquiry),
+            RowAttempt::Write(write) => wrap_outcome(write.on(input), AttemptEnd::Write),
+            RowAttempt::Swap(swap) => wrap_outcome(swap.on(input), AttemptEnd::Swap),
+            RowAttempt::Read(read) => wrap_outcome(read.on(input), AttemptEnd::Read),
+            RowAttempt::Inquiry(inquiry) => wrap_outcome(inquiry.on(input), AttemptEnd::Inquiry),
         }
     }
 }
 
 /// Passes a replica's page to the listing of a deletion.
 pub(super) fn on_scanned(
-    listing: &mut Listing<Key, Row, R>,
-    from: trellis_spec::quorum::NodeId,
+    listing: &mut Listing<Key, Row, BlockRules>,
+    from: NodeId,
     scanned: Scanned<Key, Row>,
 ) -> Step<Row, AttemptEnd> {
     match listing.on_scanned(from, scanned) {
         ListingStep::Wait => Step::Wait,
-        ListingStep::Done(page) => Step::Done(AttemptEnd::Listed(Some(page.emptiness::<R>()))),
+        ListingStep::Done(page) => Step::Done(AttemptEnd::Listed(Some(page.emptiness::<BlockRules>()))),
         ListingStep::Overtaken => Step::Done(AttemptEnd::Listed(None)),
     }
 }
 
-fn ended<O>(step: Step<Row, O>, wrap: fn(O) -> AttemptEnd) -> Step<Row, AttemptEnd> {
+fn wrap_outcome<O>(step: Step<Row, O>, wrap: fn(O) -> AttemptEnd) -> Step<Row, AttemptEnd> {
     match step {
         Step::Wait => Step::Wait,
-        Step::Ask(ask) => Step::Ask(ask),
+        Step::Ask(round_request) => Step::Ask(round_request),
         Step::Again { above } => Step::Again { above },
         Step::Done(outcome) => Step::Done(wrap(outcome)),
     }
 }
 
 impl State {
-    pub(super) fn node(&mut self, at: u8) -> &mut Node {
-        Arc::make_mut(&mut self.nodes[usize::from(at)])
+    pub(super) fn node(&mut self, node_id: u8) -> &mut Node {
+        Arc::make_mut(&mut self.nodes[usize::from(node_id)])
     }
 
-    pub(super) fn process(&mut self, at: u8) -> &mut Process {
-        &mut self.processes[usize::from(at)]
+    pub(super) fn process(&mut self, pid: u8) -> &mut Process {
+        &mut self.processes[usize::from(pid)]
     }
 
     /// This state, without the last result of any process.
@@ -262,7 +270,7 @@ impl Node {
 }
 
 /// The address of the object's row.
-pub(super) fn owner() -> Address {
+pub(super) fn object_address() -> Address {
     Address::object(BucketId::default(), 1, b"")
 }
 
@@ -270,7 +278,7 @@ pub(super) fn owner() -> Address {
 pub(super) fn reference(version: VersionId, until: u64) -> BlockReference {
     BlockReference {
         block: BlockName::default(),
-        owner: owner(),
+        owner: object_address(),
         version,
         until,
     }
@@ -278,13 +286,13 @@ pub(super) fn reference(version: VersionId, until: u64) -> BlockReference {
 
 /// The value of the object's row for a version.
 pub(super) fn object(version: VersionId) -> Row {
-    Row::Object(trellis_spec::row::Object {
+    Row::Object(Object {
         version,
         modified_ms: 0,
         size: 0,
         etag: String::new(),
         headers: BTreeMap::new(),
-        body: trellis_spec::row::Body::Blocks(Vec::new()),
+        body: Body::Blocks(Vec::new()),
     })
 }
 
@@ -314,16 +322,16 @@ pub(super) fn completion(version: VersionId, stamp: Stamp) -> Completion {
 }
 
 /// An object's row that exists in the initial state.
-pub(super) fn old_object(version: VersionId) -> Cell<Row> {
-    old(object(version))
+pub(super) fn initial_object(version: VersionId) -> Cell<Row> {
+    initial_cell(object(version))
 }
 
 /// An upload's row that exists in the initial state.
-pub(super) fn old_upload(state: UploadState, until: u64) -> Cell<Row> {
-    old(upload(state, until))
+pub(super) fn initial_upload(state: UploadState, until: u64) -> Cell<Row> {
+    initial_cell(upload(state, until))
 }
 
-pub(super) fn old(row: Row) -> Cell<Row> {
+pub(super) fn initial_cell(row: Row) -> Cell<Row> {
     let ballot = Stamp::new(1, 0);
     Cell {
         promised: ballot,

@@ -1,4 +1,6 @@
 //! The coordinators' driver, and the clients that keep tokens and markers between operations.
+//!
+//! [`causal`](crate::worlds::causal) defines *item*, *dot*, *token*, *marker* and *stage*.
 
 use trellis_spec::causal::range::{Changes, Page, RangeOutcome, RangeReport};
 use trellis_spec::causal::{
@@ -10,10 +12,11 @@ use trellis_spec::register::Audience;
 
 use super::history::{Guarantee, Results, Writes};
 use super::script::Kind;
-use super::{Bytes, CausalWorld, Key, Late, Stage, State, id};
+use super::{Bytes, CausalWorld, Key, LateRequest, Stage, State, node_id};
 use crate::worlds::exception::Exception;
 use crate::worlds::rules::MutantRules;
 
+/// The state that a client keeps between its operations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Client {
     /// The token of the last read of each item, and the values that this read returned.
@@ -23,6 +26,7 @@ pub(super) struct Client {
     listed: Writes,
 }
 
+/// The progress of one operation of the script.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Call {
     /// Not started. The coordinator knows this stage.
@@ -32,10 +36,12 @@ pub(super) enum Call {
     Failed,
 }
 
+/// The state of a running operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Coordinator {
     pub(super) stage: Stage,
-    before: Results,
+    /// The results that clients had received when the operation started.
+    results_at_start: Results,
     task: Task,
     range: Option<RangeRead>,
     /// The number by which the task knows the current round.
@@ -44,10 +50,11 @@ pub(super) struct Coordinator {
     rounds: u32,
     /// The replicas whose final response in this round has not arrived, as a bit mask.
     pub(super) outstanding: u8,
-    /// Those of them that are watching.
+    /// The outstanding replicas that have registered the poll, and reply when an item changes.
     pub(super) watching: u8,
 }
 
+/// The state machine that a coordinator is running. A range operation runs several, one after another.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Task {
     /// An operation, and its current request.
@@ -56,13 +63,14 @@ enum Task {
     Watch(RangeWatch<MutantRules>, Marker),
 }
 
+/// The progress of an operation that reads a range, one page at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct RangeRead {
     /// `None` until the first page has arrived.
     changes: Option<Changes>,
     suspects: Vec<(Key, Vec<Value<Bytes>>)>,
     next_page: Option<Key>,
-    new: Writes,
+    new_writes: Writes,
 }
 
 /// An input for whichever task is running.
@@ -75,6 +83,7 @@ pub(super) enum Event {
     Deadline,
 }
 
+/// A step of any [`Task`]: it waits, starts a round, or finishes with a result.
 enum Progress {
     Wait,
     Send(u32),
@@ -88,7 +97,7 @@ fn writes_of(values: &[Value<Bytes>]) -> Writes {
     values.iter().fold(0, |writes, value| writes | 1 << value.entry.time_ms)
 }
 
-fn progress<Q, O>(step: Step<Q, O>, send: impl FnOnce(Q), done: impl FnOnce(O) -> Progress) -> Progress {
+fn to_progress<Q, O>(step: Step<Q, O>, send: impl FnOnce(Q), done: impl FnOnce(O) -> Progress) -> Progress {
     match step {
         Step::Wait => Progress::Wait,
         Step::Send { round, request } => {
@@ -129,7 +138,7 @@ impl Coordinator {
         is_mutation.then_some((*key, request))
     }
 
-    fn in_flight(&self) -> Vec<Late> {
+    fn in_flight(&self) -> Vec<LateRequest> {
         let Some((key, request)) = self.mutation() else {
             return Vec::new();
         };
@@ -169,7 +178,7 @@ impl CausalWorld {
                 let bytes = (line.kind != Kind::Delete).then_some([op as u8]);
                 item(Command::Write(Value::new(dot, &token, bytes, op as u64)))
             }
-            Kind::Read if self.setup.omits_bytes => item(Command::Read(Audience::One(id(op % state.nodes.len())))),
+            Kind::Read if self.setup.omits_bytes => item(Command::Read(Audience::One(node_id(op % state.nodes.len())))),
             Kind::Read => item(Command::Read(Audience::All)),
             Kind::Poll => item(Command::Poll(token)),
             Kind::Purge => item(Command::Purge(u64::MAX)),
@@ -180,11 +189,11 @@ impl CausalWorld {
             changes: None,
             suspects: Vec::new(),
             next_page: Some(0),
-            new: 0,
+            new_writes: 0,
         });
         state.calls[op] = Call::Running(Box::new(Coordinator {
             stage,
-            before: state.history.results,
+            results_at_start: state.history.results,
             task,
             range,
             round: 0,
@@ -199,7 +208,7 @@ impl CausalWorld {
         match event {
             Event::Start => Input::Start,
             Event::Timeout => Input::Timeout,
-            Event::Disconnected(node) => Input::Disconnected(id(node)),
+            Event::Disconnected(node) => Input::Disconnected(node_id(node)),
             Event::View(stage) => Input::View(self.sets[stage as usize].clone()),
             Event::Deadline => Input::Deadline,
         }
@@ -216,19 +225,21 @@ impl CausalWorld {
             Event::Start | Event::Timeout | Event::Deadline => {}
         }
         let next = match &mut coordinator.task {
-            Task::Item(key, operation, request) => progress(
+            Task::Item(key, operation, request) => to_progress(
                 operation.on(self.input(event)),
                 |next| *request = Some(next),
                 |outcome| Progress::Item(*key, outcome),
             ),
-            Task::Scan(start, scan) => progress(scan.on(self.input(event)), drop, |page| Progress::Page(*start, page)),
-            Task::Watch(watch, _) => progress(watch.on(self.input(event)), drop, Progress::Range),
+            Task::Scan(start, scan) => {
+                to_progress(scan.on(self.input(event)), drop, |page| Progress::Page(*start, page))
+            }
+            Task::Watch(watch, _) => to_progress(watch.on(self.input(event)), drop, Progress::Range),
         };
         self.proceed(state, op, next, in_flight);
     }
 
     /// Delivers the operation's request to a replica, starting the operation if necessary.
-    pub(super) fn deliver(&self, state: &mut State, op: usize, to: usize, is_answered: bool) {
+    pub(super) fn deliver(&self, state: &mut State, op: usize, to: usize, is_received: bool) {
         if let Call::Waiting(stage) = state.calls[op] {
             self.start(state, op, stage);
         }
@@ -236,7 +247,7 @@ impl CausalWorld {
             return;
         };
         let admitted = self.admit(node, to, coordinator.stage);
-        if !is_answered {
+        if !is_received {
             if let (Ok(()), Some((key, request))) = (admitted, coordinator.mutation()) {
                 node.serve(to, key, request);
             }
@@ -252,21 +263,25 @@ impl CausalWorld {
             Task::Item(key, operation, request) => {
                 let response = node.serve(to, *key, request.as_ref().expect("the operation has started"));
                 is_watching = response == Response::Watching;
-                progress(
-                    operation.on(Input::Response(round, id(to), response)),
+                to_progress(
+                    operation.on(Input::Response(round, node_id(to), response)),
                     |next| *request = Some(next),
                     |outcome| Progress::Item(*key, outcome),
                 )
             }
             Task::Scan(start, scan) => {
                 let since = (self.omits_seen(op)).then(|| &state.clients[self.script[op].client].marker);
-                let step = scan.on(Input::Response(round, id(to), node.scan(*start, since)));
-                progress(step, drop, |page| Progress::Page(*start, page))
+                let step = scan.on(Input::Response(round, node_id(to), node.scan(*start, since)));
+                to_progress(step, drop, |page| Progress::Page(*start, page))
             }
             Task::Watch(watch, marker) => {
                 let report = node.watch_range(marker);
                 is_watching = report == RangeReport::Watching;
-                progress(watch.on(Input::Response(round, id(to), report)), drop, Progress::Range)
+                to_progress(
+                    watch.on(Input::Response(round, node_id(to), report)),
+                    drop,
+                    Progress::Range,
+                )
             }
         };
         if is_watching {
@@ -278,7 +293,7 @@ impl CausalWorld {
     }
 
     /// Acts on a task's step. If the step ends the round, its requests that are `in_flight` can still arrive.
-    fn proceed(&self, state: &mut State, op: usize, next: Progress, in_flight: Vec<Late>) {
+    fn proceed(&self, state: &mut State, op: usize, next: Progress, in_flight: Vec<LateRequest>) {
         if matches!(next, Progress::Wait) {
             return;
         }
@@ -292,7 +307,8 @@ impl CausalWorld {
                 (coordinator.round, coordinator.rounds) = (round, coordinator.rounds + 1);
                 (coordinator.outstanding, coordinator.watching) = (self.members[coordinator.stage as usize], 0);
                 if let Some((_, Request::Offer(offer))) = coordinator.mutation()
-                    && (self.expected != Some(Exception::PurgedDeletion) || self.expects_returning_tombstone())
+                    && (self.expected_exception != Some(Exception::PurgedDeletion)
+                        || self.expects_returning_tombstone())
                 {
                     let purged = offer.values.iter().filter(|value| offer.gone.contains(&value.dot));
                     purged.for_each(|value| state.history.purged |= 1 << value.entry.time_ms);
@@ -303,8 +319,10 @@ impl CausalWorld {
             Progress::Item(_, Outcome::Written) => state.history.results.acknowledged |= 1 << op,
             Progress::Item(_, Outcome::Purged) => {}
             Progress::Item(_, Outcome::Unchanged) if self.script[op].kind == Kind::Purge => {}
-            Progress::Item(key, Outcome::Found(siblings)) => self.found(state, op, &mut coordinator, key, &siblings),
-            Progress::Page(start, Some(page)) => self.found_page(state, op, &mut coordinator, start, page),
+            Progress::Item(key, Outcome::Found(siblings)) => {
+                self.on_item_read(state, op, &mut coordinator, key, &siblings)
+            }
+            Progress::Page(start, Some(page)) => self.on_page_read(state, op, &mut coordinator, start, page),
             Progress::Range(RangeOutcome::Changed(key, values)) => {
                 let range = coordinator.range.as_mut().expect("it is a range operation");
                 range.suspects.push((key, values));
@@ -314,7 +332,14 @@ impl CausalWorld {
         self.next_task(state, op, coordinator);
     }
 
-    fn found(&self, state: &mut State, op: usize, coordinator: &mut Coordinator, key: Key, siblings: &Siblings<Bytes>) {
+    fn on_item_read(
+        &self,
+        state: &mut State,
+        op: usize,
+        coordinator: &mut Coordinator,
+        key: Key,
+        siblings: &Siblings<Bytes>,
+    ) {
         let found = writes_of(siblings.values());
         self.check_read(state, coordinator, key, found);
         let is_intact = |value: &Value<Bytes>| value.bytes == value.is_live().then_some([value.entry.time_ms as u8]);
@@ -327,12 +352,12 @@ impl CausalWorld {
             if !range.changes.as_mut().is_some_and(|changes| changes.add_item(siblings)) {
                 return;
             }
-            range.new |= found;
+            range.new_writes |= found;
         }
         state.clients[self.script[op].client].reads[key] = (siblings.token::<MutantRules>(), found);
     }
 
-    fn found_page(
+    fn on_page_read(
         &self,
         state: &mut State,
         op: usize,
@@ -347,9 +372,9 @@ impl CausalWorld {
         (range.next_page, range.suspects) = (page.bound, page.suspects.clone().into_iter().collect());
         for key in (start..page.bound.unwrap_or(self.keys)).filter(|key| !page.suspects.contains_key(key)) {
             match page.items.get(&key) {
-                Some(siblings) => self.found(state, op, coordinator, key, siblings),
+                Some(siblings) => self.on_item_read(state, op, coordinator, key, siblings),
                 None if self.omits_seen(op) => {
-                    let acknowledged = coordinator.before.acknowledged & self.writes(|line| line.key == key);
+                    let acknowledged = coordinator.results_at_start.acknowledged & self.writes(|line| line.key == key);
                     let listed = state.clients[self.script[op].client].listed;
                     let holds = state.history.accounts_for(listed, acknowledged);
                     self.check(state, Guarantee::PollMissesNothing, holds);
@@ -367,13 +392,16 @@ impl CausalWorld {
     /// Whether the world must show the part of [`Exception::PurgedDeletion`] that only K3 has: a tombstone that
     /// reappears.
     fn expects_returning_tombstone(&self) -> bool {
-        self.expected == Some(Exception::PurgedDeletion) && self.setup.only == Some(Guarantee::MonotonicReads)
+        self.expected_exception == Some(Exception::PurgedDeletion) && self.setup.only == Some(Guarantee::MonotonicReads)
     }
 
     fn check_read(&self, state: &mut State, coordinator: &Coordinator, key: Key, found: Writes) {
         let item = self.writes(|line| line.key == key);
         let may_return = !self.expects_returning_tombstone();
-        for (guarantee, holds) in state.history.read(coordinator.before, item, found, may_return) {
+        for (guarantee, holds) in state
+            .history
+            .read(coordinator.results_at_start, item, found, may_return)
+        {
             self.check(state, guarantee, holds);
         }
     }
@@ -390,7 +418,7 @@ impl CausalWorld {
         } else {
             let client = &mut state.clients[self.script[op].client];
             client.marker = range.changes.take().expect("a page has arrived").finish();
-            client.listed |= range.new;
+            client.listed |= range.new_writes;
             let covered = self.writes_with_dot(|dot| !client.marker.is_outdated_by([dot]));
             let holds = state.history.accounts_for(client.listed, covered);
             return self.check(state, Guarantee::PollMissesNothing, holds);
@@ -406,8 +434,8 @@ impl CausalWorld {
             return false;
         };
         let client = &state.clients[self.script[op].client];
-        let mut watchers = (state.nodes.iter().enumerate()).filter(|(at, _)| coordinator.watching >> at & 1 == 1);
-        if (watchers.clone()).any(|(at, node)| self.fence(node, at, coordinator.stage).is_err()) {
+        let mut watchers = (state.nodes.iter().enumerate()).filter(|(index, _)| coordinator.watching >> index & 1 == 1);
+        if (watchers.clone()).any(|(index, node)| self.fence(node, index, coordinator.stage).is_err()) {
             return false;
         }
         match &coordinator.task {

@@ -1,4 +1,6 @@
 //! The guarantees K1 to K5, evaluated on what clients sent and received rather than on the protocol's own metadata.
+//!
+//! [`causal`](crate::worlds::causal) defines *item*.
 
 /// A set of writes, with one bit for each line of the script.
 pub(super) type Writes = u16;
@@ -6,15 +8,15 @@ pub(super) type Writes = u16;
 /// A property of K2V items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Guarantee {
-    /// K1.
+    /// K1: a read includes every acknowledged write, or its replacement.
     AcknowledgedIsRead,
-    /// K2.
+    /// K2: a read includes nothing that an acknowledged write replaced.
     ReplacedIsNotRead,
-    /// K3.
+    /// K3: a read is not older than an earlier read.
     MonotonicReads,
-    /// K4.
+    /// K4: a poll misses no acknowledged write.
     PollMissesNothing,
-    /// K5.
+    /// K5: a value is discarded only after a client that saw it replaced it.
     OnlySeenIsReplaced,
 }
 
@@ -40,6 +42,7 @@ pub(super) struct Results {
     omitted: Writes,
 }
 
+/// The writes and results so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct History {
     pub(super) results: Results,
@@ -67,9 +70,9 @@ impl History {
         writes | self.replaced_by(writes)
     }
 
-    /// Whether every one of `writes` is among `known`, was replaced by one of those, or belongs to a purged deletion.
-    pub(super) fn accounts_for(&self, known: Writes, writes: Writes) -> bool {
-        writes & !self.with_ancestors(known | self.purged) == 0
+    /// Whether every one of `writes` is among `seen`, was replaced by one of those, or belongs to a purged deletion.
+    pub(super) fn accounts_for(&self, seen: Writes, writes: Writes) -> bool {
+        writes & !self.with_ancestors(seen | self.purged) == 0
     }
 
     /// The writes that a replica may have discarded.

@@ -1,4 +1,4 @@
-//! The index of a bucket's items and the emptiness check of its deletion, on the three replicas of one partition.
+//! The index of a bucket's K2V items and the emptiness check of its deletion, on the three replicas of one partition.
 //!
 //! There are two partition keys with one item each. Messages are lost, duplicated and delayed as in the
 //! [world of items](super), whose [scripts](super::script) have the same `B`, `W`, `D` and `R`. A script ends with one
@@ -8,10 +8,13 @@
 //! |---|---|
 //! | `I` | Read the index, with one partition key per page. |
 //! | `X` | Check that the bucket is empty. Each gate closes at any time, even after the check has started. |
+//!
+//! A *gate* is a row that makes a replica reject writes during the deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use stateright::{Model, Path, Property};
+
 use trellis_spec::causal::index::{EmptinessCheck, IndexPage, IndexReport, IndexScan, Occupancy, Totals};
 use trellis_spec::causal::{
     Batch, Command, Counts, Dot, Input, Item, ItemRows, Operation, Outcome, Replica, Request, Response, Step, Token,
@@ -25,9 +28,9 @@ use trellis_spec::register::Audience;
 use trellis_spec::stamp::{Incarnation, Stamp};
 
 use super::history::{History, Writes, lines};
-use super::{Bytes, Key, id, select_rules};
+use super::{Bytes, Key, node_id};
 use crate::search::check::{Report, Search, explore};
-use crate::worlds::rules::MutantRules;
+use crate::worlds::rules::{MutantRules, select_rules};
 
 const NODES: usize = 3;
 const KEYS: usize = 2;
@@ -46,6 +49,7 @@ enum Kind {
     CheckEmptiness,
 }
 
+/// One operation of the script.
 #[derive(Clone, Copy, Debug)]
 struct Line {
     client: usize,
@@ -75,6 +79,7 @@ pub struct State {
     was_miscounted: bool,
 }
 
+/// One replica of the partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Node {
     replica: Replica<Key>,
@@ -82,6 +87,7 @@ struct Node {
     gate: GateState,
 }
 
+/// The progress of one operation of the script.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Call {
     Waiting,
@@ -90,6 +96,7 @@ enum Call {
     Finished,
 }
 
+/// The state machine that a coordinator is running.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Task {
     /// An operation, and its current request.
@@ -131,7 +138,7 @@ impl Kind {
 }
 
 fn sets() -> ReplicaSets {
-    ReplicaSets::new(vec![(0..NODES).map(id).collect()])
+    ReplicaSets::new(vec![(0..NODES).map(node_id).collect()])
 }
 
 /// The counts of an item whose values are distinct and have these lengths. `None` is a tombstone.
@@ -287,8 +294,8 @@ impl IndexWorld {
                 }
             }
             Task::Emptiness(check) => {
-                if let Step::Done(found) = check.on(input(round, from, |node| state.nodes[node].occupancy())) {
-                    state.was_found_empty = found == Some(Emptiness::Empty);
+                if let Step::Done(emptiness) = check.on(input(round, from, |node| state.nodes[node].occupancy())) {
+                    state.was_found_empty = emptiness == Some(Emptiness::Empty);
                     state.calls[op] = Call::Finished;
                     return;
                 }
@@ -327,17 +334,17 @@ impl IndexWorld {
     fn check_page(&self, state: &mut State, start: Key, acknowledged: Writes, page: &IndexPage<Key>) {
         for key in start..page.bound.unwrap_or(KEYS) {
             // The items of a key without counts are read, which K1 and K2 cover.
-            let Some(found) = page.counts.get(&key).copied().unwrap_or(Some(Counts::default())) else {
+            let Some(page_counts) = page.counts.get(&key).copied().unwrap_or(Some(Counts::default())) else {
                 continue;
             };
             let started = self.writes(|op, line| line.key == key && state.calls[op] != Call::Waiting);
             let is_expected = |concurrent: Writes| {
                 let applied = (acknowledged | concurrent) & started;
-                let kept = lines(applied & !state.history.replaced_by(applied));
-                counts(&Vec::from_iter(kept.map(|op| self.script[op].kind.length()))) == found
+                let surviving = lines(applied & !state.history.replaced_by(applied));
+                counts(&Vec::from_iter(surviving.map(|op| self.script[op].kind.length()))) == page_counts
             };
             state.was_miscounted |= !(0..=started).any(is_expected);
-            state.was_counted |= found.entries > 0;
+            state.was_counted |= page_counts.entries > 0;
         }
     }
 
@@ -348,7 +355,9 @@ impl IndexWorld {
 }
 
 fn input<T>(round: u32, from: Option<usize>, respond: impl FnOnce(usize) -> T) -> Input<T> {
-    from.map_or(Input::Timeout, |node| Input::Response(round, id(node), respond(node)))
+    from.map_or(Input::Timeout, |node| {
+        Input::Response(round, node_id(node), respond(node))
+    })
 }
 
 impl Model for IndexWorld {
@@ -434,8 +443,8 @@ impl Model for IndexWorld {
 }
 
 /// Searches a world. A counterexample is returned as text, one action per line.
-pub(crate) fn search(world: IndexWorld, by: Search) -> Report<String> {
-    explore(world, by, |path: Path<State, Action>| {
+pub(crate) fn search(world: IndexWorld, strategy: Search) -> Report<String> {
+    explore(world, strategy, |path: Path<State, Action>| {
         let steps: Vec<String> = path.into_actions().iter().map(|action| format!("{action:?}")).collect();
         steps.join("\n")
     })

@@ -1,5 +1,10 @@
 //! One partition with up to two K2V items, with the replicas and coordinators of [`trellis_spec::causal`].
 //!
+//! An *item* is a set of concurrent values. Each write has a unique *dot*, and a *token* lists the dots that a read
+//! returned. A *marker* is the equivalent for a range. A replica's *vector* holds the dots that have arrived, and an
+//! *early* dot is one that was replaced before it arrived. A *stage* is a step of the layout transition, in which new
+//! replicas *sync* the items. See `docs/design/k2v.md`.
+//!
 //! A request can be lost, delayed beyond the end of its operation, or served with its response lost and then served
 //! again. A replica serves a request and the coordinator receives the response in one step: a response that arrives
 //! later is equivalent to a coordinator that pauses. The two are separate steps in a sync, because the receiver keeps
@@ -19,6 +24,7 @@ mod walk;
 use std::fmt;
 
 use stateright::{Model, Path, Property};
+
 use trellis_spec::causal::{Dot, DotIssuer, Request};
 use trellis_spec::flaw::Flaw;
 use trellis_spec::layout::{Knowledge, Layout, LayoutVersion, Member, View, initial};
@@ -32,17 +38,18 @@ use self::node::Node;
 use self::script::Line;
 pub use self::steps::Action;
 use super::exception::Exception;
-use super::rules::{MutantRules, PARTITION, sound, without};
+use super::rules::{MutantRules, PARTITION, select_rules};
 use crate::search::check::{Report, Search, explore};
 
 /// The situation that must be reachable for a size to be meaningful.
 const WITNESS: &str = "every operation succeeds, and every transition finishes";
 
+/// The index of an item.
 type Key = usize;
 /// The content of a value is the script line that wrote it.
 type Bytes = [u8; 1];
 /// A request of a finished round: its destination, the stage of its view, and its item.
-type Late = (usize, Stage, Key, Request<Bytes>);
+type LateRequest = (usize, Stage, Key, Request<Bytes>);
 
 /// The layouts, faults and bounds of a world.
 #[derive(Clone, Copy, Debug)]
@@ -87,7 +94,7 @@ pub struct CausalWorld {
     setup: Setup,
     missing_guard: Option<Flaw>,
     /// The exception that this world does not tolerate.
-    expected: Option<Exception>,
+    expected_exception: Option<Exception>,
     nodes: usize,
     keys: usize,
     /// The dot of each line that is a write. One process coordinates all writes.
@@ -104,7 +111,7 @@ pub struct State {
     nodes: Vec<Node>,
     clients: Vec<Client>,
     calls: Vec<Call>,
-    late: Vec<Late>,
+    late: Vec<LateRequest>,
     /// The most advanced stage that anyone can learn of.
     stage: Stage,
     crashes: u8,
@@ -114,7 +121,7 @@ pub struct State {
     violated: Option<Guarantee>,
 }
 
-fn id(node: usize) -> NodeId {
+fn node_id(node: usize) -> NodeId {
     NodeId(node as u64)
 }
 
@@ -150,7 +157,7 @@ impl fmt::Display for Setup {
 /// Returns the knowledge of each stage.
 fn stages(layouts: &[Vec<usize>], nodes: usize) -> Vec<Knowledge> {
     let member = |node: usize| Member {
-        id: id(node),
+        id: node_id(node),
         ..Member::storage([node as u8; 32], [node as u8; 16], node.to_string(), 1 << 30)
     };
     let template = initial((0..nodes).map(member).collect(), 1, 1).expect("one replica can be placed");
@@ -185,7 +192,9 @@ impl CausalWorld {
         let layouts: Vec<Vec<usize>> = setup.layouts.iter().map(|names| script::nodes(names)).collect();
         let nodes = layouts.iter().flatten().max().map_or(0, |last| last + 1);
         let knowledge = stages(&layouts, nodes);
-        let sets_of = |known: &Knowledge| known.replica_sets::<MutantRules>(PARTITION, known.view(PARTITION));
+        let sets_of = |stage_knowledge: &Knowledge| {
+            stage_knowledge.replica_sets::<MutantRules>(PARTITION, stage_knowledge.view(PARTITION))
+        };
         let sets: Vec<ReplicaSets> = knowledge.iter().map(sets_of).collect();
         let mask = |sets: &ReplicaSets| sets.members().iter().map(|node| 1 << node.0).sum();
         let mut issuer = DotIssuer::new(Incarnation(1));
@@ -197,7 +206,7 @@ impl CausalWorld {
             script,
             setup,
             missing_guard,
-            expected: None,
+            expected_exception: None,
             nodes,
             knowledge,
             sets,
@@ -205,9 +214,12 @@ impl CausalWorld {
     }
 
     /// The same world, which does not tolerate this exception.
-    pub(crate) fn expecting(mut self, expected: Option<Exception>) -> Self {
-        self.setup.loses_row |= expected == Some(Exception::LostItemRow);
-        CausalWorld { expected, ..self }
+    pub(crate) fn expecting(mut self, expected_exception: Option<Exception>) -> Self {
+        self.setup.loses_row |= expected_exception == Some(Exception::LostItemRow);
+        CausalWorld {
+            expected_exception,
+            ..self
+        }
     }
 
     fn initial_state(&self) -> State {
@@ -276,11 +288,6 @@ impl CausalWorld {
     }
 }
 
-/// Selects the rules for the current thread.
-fn select_rules(missing_guard: Option<Flaw>) {
-    missing_guard.map_or_else(sound, without).take_effect();
-}
-
 impl Model for CausalWorld {
     type State = State;
     type Action = Action;
@@ -330,12 +337,12 @@ impl Model for CausalWorld {
 }
 
 /// Searches a world.
-pub(crate) fn search(world: CausalWorld, by: Search) -> Report<String> {
+pub(crate) fn search(world: CausalWorld, strategy: Search) -> Report<String> {
     select_rules(world.missing_guard);
-    if let Search::Biased { seed, walks } = by {
+    if let Search::Biased { seed, walks } = strategy {
         return walk::search(&world, seed, walks);
     }
-    explore(world.clone(), by, |path: Path<State, Action>| {
+    explore(world.clone(), strategy, |path: Path<State, Action>| {
         world.describe(&path.into_actions())
     })
 }

@@ -1,4 +1,6 @@
-//! The replicas' driver: epoch fencing, storage, syncs and faults.
+//! The replicas' driver: *epoch fencing* (the rejection of requests from an older stage), storage, syncs and faults.
+//!
+//! [`causal`](crate::worlds::causal) defines *item*, *dot*, *marker*, *vector*, *stage* and *sync*.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +12,13 @@ use trellis_spec::gate::Gate;
 use trellis_spec::layout::{Certificate, Health, LayoutVersion, Refusal, Sources};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 
-use super::{Bytes, CausalWorld, Key, Stage, State, id};
+use super::{Bytes, CausalWorld, Key, Stage, State, node_id};
 use crate::worlds::rules::{MutantRules, PARTITION};
 
+/// The stored rows of both items.
 type Rows = [ItemRows<Bytes>; 2];
 
+/// One replica of the partition, with the sync that it is running.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Node {
     pub(super) replica: Replica<Key>,
@@ -41,13 +45,13 @@ pub(super) enum PullMessage {
 }
 
 impl Node {
-    pub(super) fn serve(&mut self, me: usize, key: Key, request: &Request<Bytes>) -> Response<Bytes> {
+    pub(super) fn serve(&mut self, node_index: usize, key: Key, request: &Request<Bytes>) -> Response<Bytes> {
         let (mut response, batch) = self.evaluate(key, request);
         self.commit(batch);
         if let Response::Values(values) = &mut response {
             for value in values
                 .iter_mut()
-                .filter(|value| !request.needs_bytes(id(me), value.dot))
+                .filter(|value| !request.needs_bytes(node_id(node_index), value.dot))
             {
                 value.bytes = None;
             }
@@ -63,13 +67,13 @@ impl Node {
     /// Returns a page with at most one item, which is omitted if it does not outdate the marker.
     pub(super) fn scan(&self, start: Key, since: Option<&Marker>) -> Scanned<Key, Bytes> {
         let mut keys = (start..self.rows.len()).filter(|key| !self.rows[*key].item.entries.is_empty());
-        let is_wanted =
+        let is_included =
             |key: &Key| since.is_none_or(|since| since.is_outdated_by(self.rows[*key].item.entries.keys().copied()));
         Scanned {
             vector: self.replica.vector().clone(),
             items: BTreeMap::from_iter(
                 keys.next()
-                    .filter(is_wanted)
+                    .filter(is_included)
                     .map(|key| (key, self.rows[key].to_values())),
             ),
             bound: keys.next(),
@@ -129,7 +133,7 @@ impl Node {
     /// Handles a summary. If the source's items were identical to this node's, the import needs no page.
     fn import_summary(&mut self, request: u64, source: usize, summary: Summary, rows: Option<Rows>) -> SyncStep<Key> {
         let page = summary.page_without_differences();
-        match self.replica.on_summary(request, id(source), summary) {
+        match self.replica.on_summary(request, node_id(source), summary) {
             SyncStep::Send(request, _) if rows.as_ref() == Some(&self.rows) => {
                 self.join(request, source, &page, &BTreeMap::new())
             }
@@ -142,9 +146,11 @@ impl Node {
         request: u64,
         source: usize,
         page: &SourcePage<Key, Bytes>,
-        own: &BTreeMap<Key, ItemRows<Bytes>>,
+        own_rows: &BTreeMap<Key, ItemRows<Bytes>>,
     ) -> SyncStep<Key> {
-        let (step, batch) = self.replica.on_page::<_, MutantRules>(request, id(source), page, own);
+        let (step, batch) = self
+            .replica
+            .on_page::<_, MutantRules>(request, node_id(source), page, own_rows);
         self.commit(batch);
         step
     }
@@ -158,49 +164,60 @@ impl Node {
 
 impl CausalWorld {
     /// Applies epoch fencing to a request. Returns the stage that the node adopts, or that it reports in its rejection.
-    pub(super) fn fence(&self, node: &Node, me: usize, requested: Stage) -> Result<Stage, Stage> {
+    pub(super) fn fence(&self, node: &Node, node_index: usize, requested: Stage) -> Result<Stage, Stage> {
         // A node that does not know the request's layout fetches it first.
-        let known = &self.knowledge[node.stage.max(requested.min(Stage::Transition)) as usize];
+        let stage_knowledge = &self.knowledge[node.stage.max(requested.min(Stage::Transition)) as usize];
         let stage_of = |view| {
             let mut stages = Stage::ALL.into_iter().zip(&self.knowledge);
             let found = stages.find(|(_, knowledge)| knowledge.view(PARTITION) == view);
             found.expect("every view belongs to a stage").0
         };
-        match known.admit::<MutantRules>(id(me), PARTITION, self.knowledge[requested as usize].view(PARTITION)) {
+        match stage_knowledge.admit::<MutantRules>(
+            node_id(node_index),
+            PARTITION,
+            self.knowledge[requested as usize].view(PARTITION),
+        ) {
             Ok(admitted) => Ok(stage_of(admitted.view())),
             Err(Refusal::Stale(view) | Refusal::NotOwner(view)) => Err(stage_of(view)),
             Err(refusal @ (Refusal::NeedLayout(_) | Refusal::Entering)) => unreachable!("{refusal:?}"),
         }
     }
 
-    pub(super) fn admit(&self, node: &mut Node, me: usize, requested: Stage) -> Result<(), Stage> {
-        self.fence(node, me, requested).map(|stage| node.advance_to(stage))
+    pub(super) fn admit(&self, node: &mut Node, node_index: usize, requested: Stage) -> Result<(), Stage> {
+        self.fence(node, node_index, requested)
+            .map(|stage| node.advance_to(stage))
     }
 
-    pub(super) fn start_sync(&self, node: &mut Node, me: usize) {
+    pub(super) fn start_sync(&self, node: &mut Node, node_index: usize) {
         node.advance_to(Stage::Transition);
-        let sources =
-            Sources::of::<MutantRules>(&self.knowledge[node.stage as usize], id(me), PARTITION, Health::Whole);
+        let sources = Sources::of::<MutantRules>(
+            &self.knowledge[node.stage as usize],
+            node_id(node_index),
+            PARTITION,
+            Health::Whole,
+        );
         node.start_sync(sources.pulled_sets().clone());
         node.is_entering = true;
     }
 
     pub(super) fn start_repair(node: &mut Node, source: usize) {
-        node.start_sync(ReplicaSets::new(vec![vec![id(source)]]));
+        node.start_sync(ReplicaSets::new(vec![vec![node_id(source)]]));
     }
 
     /// Delivers the message that is in flight between a syncing node and one of its sources.
-    pub(super) fn deliver_pull(&self, state: &mut State, me: usize, source: usize) {
-        let node = &mut state.nodes[me];
+    pub(super) fn deliver_pull(&self, state: &mut State, node_index: usize, source: usize) {
+        let node = &mut state.nodes[node_index];
         let (request, message) = node.pulls.remove(&source).expect("the action was enabled");
         let step = match message {
-            PullMessage::Request(pull, own) => return self.serve_pull(state, me, source, request, pull, own),
+            PullMessage::Request(pull, own_rows) => {
+                return self.serve_pull(state, node_index, source, request, pull, own_rows);
+            }
             PullMessage::Summary(summary, rows) => node.import_summary(request, source, summary, rows),
             PullMessage::Page(key, mut page, omitted) => {
-                let mut own = BTreeMap::from([(key, node.rows[key].clone())]);
+                let mut own_rows = BTreeMap::from([(key, node.rows[key].clone())]);
                 match omitted {
                     None => {}
-                    Some(earlier) if earlier == node.rows[key] => own.clear(),
+                    Some(earlier) if earlier == node.rows[key] => own_rows.clear(),
                     // The item has changed since the request. A real node has kept its earlier rows without their
                     // content.
                     Some(mut earlier) => {
@@ -208,22 +225,23 @@ impl CausalWorld {
                         page.rows.insert(key, earlier.export::<MutantRules>());
                     }
                 }
-                node.join(request, source, &page, &own)
+                node.join(request, source, &page, &own_rows)
             }
         };
         match step {
             SyncStep::Wait => {}
             SyncStep::Send(request, pull) => {
-                let own = match pull {
+                let own_rows = match pull {
                     Pull::Page(start) if self.setup.omits_identical => Some(node.rows[start.unwrap_or(0)].clone()),
                     Pull::Page(_) | Pull::Summary => None,
                 };
-                node.pulls.insert(source, (request, PullMessage::Request(pull, own)));
+                node.pulls
+                    .insert(source, (request, PullMessage::Request(pull, own_rows)));
             }
             SyncStep::Done => {
                 node.is_synced |= node.is_entering;
                 node.abandon_sync();
-                if self.may_retire(state, me) {
+                if self.may_retire(state, node_index) {
                     state.stage = Stage::Retired;
                 }
             }
@@ -233,17 +251,17 @@ impl CausalWorld {
     fn serve_pull(
         &self,
         state: &mut State,
-        me: usize,
+        node_index: usize,
         from: usize,
         request: u64,
         pull: Pull<Key>,
-        own: Option<ItemRows<Bytes>>,
+        own_rows: Option<ItemRows<Bytes>>,
     ) {
-        let requested = state.nodes[me].stage;
+        let requested = state.nodes[node_index].stage;
         match self.fence(&state.nodes[from], from, requested) {
             Ok(_) if MutantRules::lacks(Flaw::PullDoesNotWedge) => {}
             Ok(stage) => state.nodes[from].advance_to(stage),
-            Err(stage) => return state.nodes[me].advance_to(stage),
+            Err(stage) => return state.nodes[node_index].advance_to(stage),
         }
         let source = &state.nodes[from];
         let response = match pull {
@@ -253,7 +271,7 @@ impl CausalWorld {
             ),
             Pull::Page(start) => {
                 let key = start.unwrap_or(0);
-                let omitted = own.filter(|own| *own == source.rows[key]);
+                let omitted = own_rows.filter(|own_rows| *own_rows == source.rows[key]);
                 let page = SourcePage {
                     rows: BTreeMap::from_iter(
                         omitted
@@ -266,14 +284,21 @@ impl CausalWorld {
                 PullMessage::Page(key, page, omitted)
             }
         };
-        state.nodes[me].pulls.insert(from, (request, response));
+        state.nodes[node_index].pulls.insert(from, (request, response));
     }
 
-    fn may_retire(&self, state: &State, me: usize) -> bool {
+    fn may_retire(&self, state: &State, node_index: usize) -> bool {
         let synced = |node: NodeId| LayoutVersion(1 + u64::from(state.nodes[node.0 as usize].is_synced));
         let knowledge = self.knowledge.get(Stage::Transition as usize);
-        knowledge.is_some_and(|known| {
-            Certificate::of::<MutantRules>(known, id(me), PARTITION, LayoutVersion(2), synced).is_some()
+        knowledge.is_some_and(|stage_knowledge| {
+            Certificate::of::<MutantRules>(
+                stage_knowledge,
+                node_id(node_index),
+                PARTITION,
+                LayoutVersion(2),
+                synced,
+            )
+            .is_some()
         })
     }
 }

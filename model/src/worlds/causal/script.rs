@@ -15,9 +15,12 @@
 //!
 //! An operation with a suffix such as `@AB` runs before the search starts, and reaches only those replicas. Its
 //! requests to the others stay in flight.
+//!
+//! [`causal`](crate::worlds::causal) defines *item*, *token* and *marker*.
 
 use super::Key;
 
+/// The kind of an operation, as in the table above.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Insert,

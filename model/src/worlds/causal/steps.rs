@@ -1,4 +1,6 @@
 //! The actions of the world: when they are enabled, what they do, and how they are described.
+//!
+//! [`causal`](crate::worlds::causal) defines *item*, *dot*, *vector*, *early*, *stage* and *sync*.
 
 use std::fmt::Write;
 
@@ -40,11 +42,11 @@ pub enum Action {
     Crash(usize),
 }
 
-fn name(node: usize) -> char {
+fn node_name(node: usize) -> char {
     char::from(b'A' + node as u8)
 }
 
-fn show(writes: Writes) -> String {
+fn show_writes(writes: Writes) -> String {
     let names: Vec<String> = lines(writes).map(|op| format!("#{op}")).collect();
     format!("[{}]", names.join(" "))
 }
@@ -78,32 +80,34 @@ impl CausalWorld {
         actions.extend((stage < state.stage).then_some(Action::Learn(op)));
     }
 
-    pub(super) fn sync_actions(&self, state: &State, me: usize, actions: &mut Vec<Action>) {
-        let node = &state.nodes[me];
+    pub(super) fn sync_actions(&self, state: &State, node_index: usize, actions: &mut Vec<Action>) {
+        let node = &state.nodes[node_index];
         if !node.pulls.is_empty() {
-            return actions.extend(node.pulls.keys().map(|source| Action::DeliverPull(me, *source)));
+            return actions.extend(node.pulls.keys().map(|source| Action::DeliverPull(node_index, *source)));
         }
-        let is_in = |stage: Stage| (self.members.get(stage as usize)).is_some_and(|members| members >> me & 1 == 1);
+        let is_in =
+            |stage: Stage| (self.members.get(stage as usize)).is_some_and(|members| members >> node_index & 1 == 1);
         if is_in(Stage::Retired) && !node.is_synced {
             actions.push(match state.stage {
                 Stage::Initial => Action::Elect,
-                Stage::Transition | Stage::Retired => Action::StartSync(me),
+                Stage::Transition | Stage::Retired => Action::StartSync(node_index),
             });
         }
         if is_in(node.stage) && state.repairs < self.setup.repairs {
-            let sources = self.nodes_in(self.members[node.stage as usize] & !(1 << me));
-            actions.extend(sources.map(|source| Action::StartRepair(me, source)));
+            let sources = self.nodes_in(self.members[node.stage as usize] & !(1 << node_index));
+            actions.extend(sources.map(|source| Action::StartRepair(node_index, source)));
         }
     }
 
     pub(super) fn background_actions(&self, state: &State, actions: &mut Vec<Action>) {
         actions.extend((0..state.late.len()).map(Action::DeliverLate));
-        for (me, node) in state.nodes.iter().enumerate() {
-            actions.extend((state.crashes < self.setup.crashes).then_some(Action::Crash(me)));
+        for (node_index, node) in state.nodes.iter().enumerate() {
+            actions.extend((state.crashes < self.setup.crashes).then_some(Action::Crash(node_index)));
             for (key, rows) in node.rows.iter().enumerate().filter(|(_, rows)| !rows.item.is_empty()) {
                 let can_prune = self.setup.prunes && !rows.item.early.is_empty() && !node.prune(key).is_empty();
-                actions.extend(can_prune.then_some(Action::Prune(me, key)));
-                actions.extend((self.setup.loses_row && !state.has_lost_row).then_some(Action::LoseRow(me, key)));
+                actions.extend(can_prune.then_some(Action::Prune(node_index, key)));
+                actions
+                    .extend((self.setup.loses_row && !state.has_lost_row).then_some(Action::LoseRow(node_index, key)));
             }
         }
     }
@@ -126,21 +130,23 @@ impl CausalWorld {
                 }
             }
             Action::Elect => state.stage = Stage::Transition,
-            Action::StartSync(me) => self.start_sync(&mut state.nodes[me], me),
-            Action::StartRepair(me, source) => {
+            Action::StartSync(node_index) => self.start_sync(&mut state.nodes[node_index], node_index),
+            Action::StartRepair(node_index, source) => {
                 state.repairs += 1;
-                Self::start_repair(&mut state.nodes[me], source);
+                Self::start_repair(&mut state.nodes[node_index], source);
             }
-            Action::DeliverPull(me, source) => self.deliver_pull(state, me, source),
-            Action::Prune(me, key) => {
-                let batch = state.nodes[me].prune(key);
-                state.nodes[me].commit(batch);
+            Action::DeliverPull(node_index, source) => self.deliver_pull(state, node_index, source),
+            Action::Prune(node_index, key) => {
+                let batch = state.nodes[node_index].prune(key);
+                state.nodes[node_index].commit(batch);
             }
-            Action::LoseRow(me, key) => (state.nodes[me].rows[key].item, state.has_lost_row) = (Item::default(), true),
-            Action::Crash(me) => {
+            Action::LoseRow(node_index, key) => {
+                (state.nodes[node_index].rows[key].item, state.has_lost_row) = (Item::default(), true)
+            }
+            Action::Crash(node_index) => {
                 state.crashes += 1;
-                state.nodes[me].restart();
-                (0..self.script.len()).for_each(|op| self.notify(state, op, Event::Disconnected(me)));
+                state.nodes[node_index].restart();
+                (0..self.script.len()).for_each(|op| self.notify(state, op, Event::Disconnected(node_index)));
             }
         }
         self.drop_obsolete(state);
@@ -180,14 +186,16 @@ impl CausalWorld {
     /// Lists the actions of a path, each with the state of the nodes that it changed.
     pub(super) fn describe(&self, path: &[Action]) -> String {
         let (mut state, mut text) = (self.initial_state(), String::new());
-        let all = (0..self.nodes).map(|me| self.show_node(&state, me));
+        let all = (0..self.nodes).map(|node_index| self.show_node(&state, node_index));
         let _ = writeln!(text, "initially {}", all.collect::<Vec<_>>().join("; "));
         for (step, action) in path.iter().enumerate() {
             let before = state.clone();
             self.apply(&mut state, *action);
             let _ = write!(text, "{:>3}. {}", step + 1, self.show_action(&before, *action));
-            for me in (0..self.nodes).filter(|me| self.show_node(&before, *me) != self.show_node(&state, *me)) {
-                let _ = write!(text, "; {}", self.show_node(&state, me));
+            for node_index in (0..self.nodes)
+                .filter(|node_index| self.show_node(&before, *node_index) != self.show_node(&state, *node_index))
+            {
+                let _ = write!(text, "; {}", self.show_node(&state, node_index));
             }
             for (op, line) in self.script.iter().enumerate() {
                 if state.calls[op] == Call::Succeeded && before.calls[op] != Call::Succeeded {
@@ -195,8 +203,8 @@ impl CausalWorld {
                         true => write!(text, "; #{op} is acknowledged"),
                         false => write!(
                             text,
-                            "; #{op} ends, its client has {}",
-                            show(state.clients[line.client].seen())
+                            "; #{op} returns, its client has {}",
+                            show_writes(state.clients[line.client].seen())
                         ),
                     };
                 }
@@ -209,40 +217,50 @@ impl CausalWorld {
         text
     }
 
-    fn show_node(&self, state: &State, me: usize) -> String {
-        let node = &state.nodes[me];
+    fn show_node(&self, state: &State, node_index: usize) -> String {
+        let node = &state.nodes[node_index];
         let in_rows = |has: fn(&Item, &Dot) -> bool| {
-            show(self.writes_with_dot(|dot| node.rows.iter().any(|rows| has(&rows.item, &dot))))
+            show_writes(self.writes_with_dot(|dot| node.rows.iter().any(|rows| has(&rows.item, &dot))))
         };
         format!(
             "{} has {}, early {}, vector {}",
-            name(me),
+            node_name(node_index),
             in_rows(|item, dot| item.entries.contains_key(dot)),
             in_rows(|item, dot| item.early.contains(dot)),
-            show(self.writes_with_dot(|dot| node.replica.vector().contains(dot))),
+            show_writes(self.writes_with_dot(|dot| node.replica.vector().contains(dot))),
         )
     }
 
     fn show_action(&self, state: &State, action: Action) -> String {
         let call = |op: usize| format!("#{op} ({})", self.script[op].text);
         match action {
-            Action::Deliver(op, node) => format!("{} responds to {}", name(node), call(op)),
-            Action::LoseResponse(op, node) => format!("{} serves {}, and the response is lost", name(node), call(op)),
+            Action::Deliver(op, node) => format!("{} responds to {}", node_name(node), call(op)),
+            Action::LoseResponse(op, node) => {
+                format!("{} serves {}, and the response is lost", node_name(node), call(op))
+            }
             Action::Timeout(op) => format!("{} stops waiting for stragglers", call(op)),
             Action::Deadline(op) => format!("{} reaches its deadline", call(op)),
             Action::Learn(op) => format!("{} learns of the next view", call(op)),
-            Action::DeliverLate(index) => format!("a delayed request reaches {}", name(state.late[index].0)),
+            Action::DeliverLate(index) => format!("a delayed request reaches {}", node_name(state.late[index].0)),
             Action::Elect => "the second layout is elected".to_owned(),
-            Action::StartSync(me) => format!("{} starts its sync", name(me)),
-            Action::StartRepair(me, source) => format!("{} starts a repair from {}", name(me), name(source)),
-            Action::DeliverPull(me, source) => match &state.nodes[me].pulls[&source].1 {
-                PullMessage::Request(pull, _) => format!("{} serves {pull:?} for {}", name(source), name(me)),
-                PullMessage::Summary(..) => format!("{} receives the summary of {}", name(me), name(source)),
-                PullMessage::Page(..) => format!("{} joins a page of {}", name(me), name(source)),
+            Action::StartSync(node_index) => format!("{} starts its sync", node_name(node_index)),
+            Action::StartRepair(node_index, source) => {
+                format!("{} starts a repair from {}", node_name(node_index), node_name(source))
+            }
+            Action::DeliverPull(node_index, source) => match &state.nodes[node_index].pulls[&source].1 {
+                PullMessage::Request(pull, _) => {
+                    format!("{} serves {pull:?} for {}", node_name(source), node_name(node_index))
+                }
+                PullMessage::Summary(..) => format!(
+                    "{} receives the summary of {}",
+                    node_name(node_index),
+                    node_name(source)
+                ),
+                PullMessage::Page(..) => format!("{} joins a page of {}", node_name(node_index), node_name(source)),
             },
-            Action::Prune(me, key) => format!("{} prunes item {key}", name(me)),
-            Action::LoseRow(me, key) => format!("{} loses the row of item {key}", name(me)),
-            Action::Crash(me) => format!("{} crashes and restarts", name(me)),
+            Action::Prune(node_index, key) => format!("{} prunes item {key}", node_name(node_index)),
+            Action::LoseRow(node_index, key) => format!("{} loses the row of item {key}", node_name(node_index)),
+            Action::Crash(node_index) => format!("{} crashes and restarts", node_name(node_index)),
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Random walks that run one actor at a time, in bursts.
 //!
-//! An actor is an operation, the sync of a node, or the network and the faults. Most defects need one actor to stall
-//! while others run to completion on a particular quorum, so a burst has a random length and one unreachable replica.
+//! In the [K2V world](super), an *actor* is an operation, the sync of a node, or the network and the faults. Most
+//! defects need one actor to stall while others run to completion on a particular quorum, so a burst has a random
+//! length and one unreachable replica.
 //!
 //! Walk *k* of a search uses the seed `seed + k`, so a search that starts at the seed of a failing walk replays it
 //! first.
@@ -21,11 +22,11 @@ const ACTOR_WEIGHTS: [u64; 3] = [1, 6, 24];
 /// Runs `walks` walks, or stops at the first violation. Only the states at the end of a burst are counted.
 pub(super) fn search(world: &CausalWorld, seed: u64, walks: usize) -> Report<String> {
     let (initial, mut visited) = (world.initial_state(), HashSet::new());
-    let (mut met, mut depth, mut failure, mut is_witnessed) = (0, 0, None, false);
+    let (mut visits, mut depth, mut failure, mut is_witnessed) = (0, 0, None, false);
     for seed in (seed..).take(walks) {
         let mut state = initial.clone();
         let path = walk(world, &mut Rng(seed), &mut state, &mut visited);
-        (met, depth) = (met + path.len(), depth.max(path.len()));
+        (visits, depth) = (visits + path.len(), depth.max(path.len()));
         is_witnessed |= world.is_witness(&state);
         if let Some(guarantee) = state.violated {
             failure = Some(Failure {
@@ -37,7 +38,7 @@ pub(super) fn search(world: &CausalWorld, seed: u64, walks: usize) -> Report<Str
     }
     Report {
         unique: visited.len(),
-        met,
+        met: visits,
         depth,
         failure,
         never: Vec::from_iter((!is_witnessed).then_some(WITNESS)),

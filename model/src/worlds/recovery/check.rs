@@ -1,4 +1,6 @@
 //! What must hold in every state, and what must be reachable.
+//!
+//! [`recovery`](crate::worlds::recovery) defines *force*, *shard*, *map*, *fence* and *gate*.
 
 use trellis_spec::row::BucketState;
 use trellis_spec::shard::ShardMap;
@@ -11,7 +13,7 @@ use super::state::{OBJECT, State, VERSION, default_map, is_locked, live};
 pub(super) type Witness = (&'static str, fn(&RecoveryWorld, &State) -> bool);
 
 /// A rebuilt map skips many versions, so only such a map can reach this one.
-const REBUILT: u64 = 100;
+const REBUILT_VERSION_MIN: u64 = 100;
 
 impl State {
     /// The first guarantee that this state violates. Every read that a reconciled node could start is checked.
@@ -19,12 +21,12 @@ impl State {
         if self.failure.is_some() {
             return None;
         }
-        let (row, has_item) = (self.row(), self.items.now.rows[OBJECT].is_some());
+        let (row, has_item) = (self.row(), self.items.current.rows[OBJECT].is_some());
         let objects = [OBJECT, VERSION].map(|row| live(self.expected[row]));
         let is_collected = (objects.iter().flatten()).any(|value| self.collected & 1 << value.write != 0);
         let is_deleted = row.state == BucketState::Deleted;
         let has_lost_lock = self.is_audited && objects.iter().any(is_locked) && !row.record.has_object_lock;
-        let lasting = first_of([
+        let permanent = first_of([
             (self.has_replaced_lock, "a locked version was replaced"),
             (is_collected, "the blocks of a surviving object were collected"),
             (
@@ -34,15 +36,15 @@ impl State {
             (is_deleted && has_item, "a bucket with an item was deleted"),
             (has_lost_lock, "a bucket with a locked version has no Object Lock"),
         ]);
-        if lasting.is_some() || is_deleted || !self.is_reconciled {
-            return lasting;
+        if permanent.is_some() || is_deleted || !self.is_reconciled {
+            return permanent;
         }
         let is_versioned = row.record.gate.gate.is_versioned();
         let gates = self
             .route(&row.map)
             .into_iter()
-            .map(|shard| self.shards[shard].now.gate);
-        let is_gated = (gates.chain([self.items.now.gate]))
+            .map(|shard| self.shards[shard].current.gate);
+        let is_gated = (gates.chain([self.items.current.gate]))
             .any(|gate| gate.ballot > row.record.gate.ballot || (gate.gate.is_versioned() && !is_versioned));
         let hidden = first_of([
             (objects[VERSION].is_some() && !is_versioned, "a version is hidden"),
@@ -51,22 +53,23 @@ impl State {
         ]);
         let reconciled = self.nodes.iter().filter(|node| !node.recovery.is_pending());
         let mut maps = reconciled.map(|node| node.map.clone()).chain([default_map()]);
-        hidden.or_else(|| maps.find_map(|cached| self.wrong_read(&cached)))
+        hidden.or_else(|| maps.find_map(|cached| self.read_violation(&cached)))
     }
 
-    /// What goes wrong with a read that starts with a cached map.
-    fn wrong_read(&self, cached: &ShardMap) -> Option<&'static str> {
-        let accepted = |map: &ShardMap| {
+    /// The guarantee that a read violates if it starts with this cached map.
+    fn read_violation(&self, cached: &ShardMap) -> Option<&'static str> {
+        let accepted_route = |map: &ShardMap| {
             let route = self.route(map);
             route.iter().all(|shard| self.accepts(map, *shard)).then_some(route)
         };
-        let Some(route) = accepted(&self.row().map).map(|current| accepted(cached).unwrap_or(current)) else {
+        let Some(route) = accepted_route(&self.row().map).map(|current| accepted_route(cached).unwrap_or(current))
+        else {
             return Some("a fence rejects all requests");
         };
         let mut rows = self.read(&route).into_iter().zip(self.expected);
-        rows.find_map(|(found, expected)| {
-            let is_lost = found < expected && live(expected).is_some();
-            let is_different = live(found) != live(expected);
+        rows.find_map(|(value, expected)| {
+            let is_lost = value < expected && live(expected).is_some();
+            let is_different = live(value) != live(expected);
             first_of([
                 (is_lost, "a surviving or acknowledged value is lost"),
                 (is_different, "a lost or deleted value has reappeared"),
@@ -114,14 +117,14 @@ impl RecoveryWorld {
 
 fn has_finished(world: &RecoveryWorld, state: &State) -> bool {
     let mut clients = state.clients.iter().zip(&world.clients);
-    clients.all(|(client, operations)| client.done == operations.len())
+    clients.all(|(client, operations)| client.finished_count == operations.len())
         && state.nodes.iter().all(|node| !node.recovery.is_pending())
         && state.was_rolled_back
-        && (state.forces, state.moves, state.row().map.moving()) == (0, 0, None)
+        && (state.forces, state.moves, state.row().map.current_move()) == (0, 0, None)
 }
 
 fn is_rebuilt(_: &RecoveryWorld, state: &State) -> bool {
-    state.row().map.version() >= REBUILT
+    state.row().map.version() >= REBUILT_VERSION_MIN
 }
 
 fn creates_shard(world: &RecoveryWorld, state: &State) -> bool {
@@ -131,7 +134,7 @@ fn creates_shard(world: &RecoveryWorld, state: &State) -> bool {
 fn hides_version(_: &RecoveryWorld, state: &State) -> bool {
     (state.has_survivor(VERSION) || state.has_survivor(OBJECT))
         && !state.row().record.gate.gate.is_versioned()
-        && state.shards.iter().any(|shard| shard.now.gate.gate.is_versioned())
+        && state.shards.iter().any(|shard| shard.current.gate.gate.is_versioned())
 }
 
 fn hides_lock(_: &RecoveryWorld, state: &State) -> bool {
@@ -139,7 +142,7 @@ fn hides_lock(_: &RecoveryWorld, state: &State) -> bool {
 }
 
 fn hides_item(_: &RecoveryWorld, state: &State) -> bool {
-    state.failure.is_none() && state.items.now.rows[OBJECT].is_some() && !state.row().record.has_items
+    state.failure.is_none() && state.items.current.rows[OBJECT].is_some() && !state.row().record.has_items
 }
 
 fn has_collected(_: &RecoveryWorld, state: &State) -> bool {
@@ -147,6 +150,6 @@ fn has_collected(_: &RecoveryWorld, state: &State) -> bool {
 }
 
 fn has_orphaned_gate(_: &RecoveryWorld, state: &State) -> bool {
-    let gate = state.shards[0].now.gate;
+    let gate = state.shards[0].current.gate;
     state.failure.is_none() && gate.gate.is_closed() && gate.ballot > state.row().record.gate.ballot
 }

@@ -1,4 +1,6 @@
 //! The operations of clients and of the block collector. A step that returns `None` waits.
+//!
+//! [`recovery`](crate::worlds::recovery) defines *shard*, *map* and *gate*.
 
 use trellis_spec::gate::{Deletion, DeletionDecision, DeletionStep, Emptiness, Gate, GateOutcome, SwapOutcome};
 use trellis_spec::recovery::{Recovery, must_check_null_lock, must_search_versions};
@@ -10,13 +12,13 @@ use super::RecoveryWorld;
 use super::state::{Kind, LOG, OBJECT, Rows, State, VERSION, Value, index, is_locked, live};
 use crate::worlds::rules::MutantRules;
 
-/// A script has at most one deletion of the bucket.
+/// The bucket's state during its deletion. A script has at most one, so the ID is constant.
 const DELETING: BucketState = BucketState::Deleting {
     by: OpId([1; 16]),
     since_ms: 0,
 };
 
-/// A gate distinguishes only the kinds of requests.
+/// Stands for any write, because a gate distinguishes only the kinds of requests.
 const WRITE: Request<()> = Request::Write(Accepted {
     ballot: Stamp::ZERO,
     op: OpId([1; 16]),
@@ -24,6 +26,7 @@ const WRITE: Request<()> = Request::Write(Accepted {
     content: Content::Value(()),
 });
 
+/// An operation of the script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
     Write,
@@ -37,10 +40,11 @@ pub(super) enum Operation {
     Drop,
 }
 
+/// A client's progress in its operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Client {
     /// The number of finished operations.
-    pub(super) done: usize,
+    pub(super) finished_count: usize,
     /// The node's recovery state and the number of writes when the current operation started.
     started: Option<(Recovery, u8)>,
     deletion: Deletion,
@@ -64,9 +68,12 @@ impl Operation {
 }
 
 impl RecoveryWorld {
-    pub(super) fn run_client(&self, state: &mut State, at: usize) -> Option<()> {
-        let (mut client, node) = (state.clients[at], at.saturating_sub(1) % state.nodes.len());
-        let (operation, recovery) = (*self.clients[at].get(client.done)?, state.nodes[node].recovery);
+    pub(super) fn run_client(&self, state: &mut State, index: usize) -> Option<()> {
+        let (mut client, node) = (state.clients[index], index.saturating_sub(1) % state.nodes.len());
+        let (operation, recovery) = (
+            *self.clients[index].get(client.finished_count)?,
+            state.nodes[node].recovery,
+        );
         let has_finished = match (operation, client.started) {
             _ if state.row().state == BucketState::Deleted => true,
             (Operation::Write, _) => state.write(node, Kind::Live)?,
@@ -84,10 +91,10 @@ impl RecoveryWorld {
             (Operation::Drop, Some(_)) => state.delete_bucket(node, &mut client.deletion)?,
         };
         let next = Client {
-            done: client.done + 1,
+            finished_count: client.finished_count + 1,
             ..Client::default()
         };
-        state.clients[at] = if has_finished { next } else { client };
+        state.clients[index] = if has_finished { next } else { client };
         Some(())
     }
 }
@@ -106,14 +113,14 @@ impl State {
         recovery
             .allows_write::<MutantRules>(is_rolled_back && is_unfenced)
             .then_some(())?;
-        let (route, carried) = (self.send_request(node)?, self.row().carried_gate());
+        let (route, carried_gate) = (self.send_request(node)?, self.row().carried_gate());
         let mut is_rejected = false;
         for shard in &route {
-            let shard = &mut self.shards[*shard].now;
-            shard.adopt(carried);
+            let shard = &mut self.shards[*shard].current;
+            shard.adopt(carried_gate);
             is_rejected |= shard.gate.gate.is_closed()
-                || match carried.gate.is_versioned() {
-                    true => shard.gate.refuses_versioned::<_, MutantRules>(carried, &WRITE),
+                || match carried_gate.gate.is_versioned() {
+                    true => shard.gate.refuses_versioned::<_, MutantRules>(carried_gate, &WRITE),
                     false => shard.gate.gate.refuses_unversioned::<_, MutantRules>(&WRITE),
                 };
         }
@@ -123,7 +130,8 @@ impl State {
         }
     }
 
-    /// A row that was rolled back and then settled would outbid the versioned gates.
+    /// Writes the gates from the bucket's row. It waits while that row may have been rolled back, because the row, once
+    /// settled, would have a higher ballot than the versioned gates.
     fn reopen_gates(&mut self, node: usize) -> Option<()> {
         let is_allowed = self.nodes[node]
             .recovery
@@ -136,7 +144,7 @@ impl State {
 
     fn acknowledge(&mut self, route: Vec<usize>, row: usize, value: Value) {
         for shard in &route {
-            self.shards[*shard].now.rows[row] = Some(value);
+            self.shards[*shard].current.rows[row] = Some(value);
         }
         self.expected[row] = Some(value);
         if !self.is_reconciled {
@@ -210,11 +218,11 @@ impl State {
             (self.row().state == BucketState::Active).then(|| self.write_record(node, record))?;
             return Some(false);
         }
-        if self.items.now.gate.gate.is_closed() {
+        if self.items.current.gate.gate.is_closed() {
             return self.reopen_gates(node).map(|()| false);
         }
         let (write, kind) = (0, Kind::Live);
-        self.items.now.rows[OBJECT] = Some(Value { write, kind });
+        self.items.current.rows[OBJECT] = Some(Value { write, kind });
         Some(true)
     }
 
@@ -223,9 +231,9 @@ impl State {
         let route = self.send_request(node)?;
         let rows = self.read(&route);
         for write in 1..=writes {
-            let names = |row: usize| rows[row].is_some_and(|value| value.write == write);
+            let refers_to = |row: usize| rows[row].is_some_and(|value| value.write == write);
             let searches = must_search_versions::<MutantRules>(write <= self.writes_at_force);
-            let is_alive = names(OBJECT) || names(LOG) || (searches && names(VERSION));
+            let is_alive = refers_to(OBJECT) || refers_to(LOG) || (searches && refers_to(VERSION));
             self.collected |= u16::from(!is_alive) << write;
         }
         Some(true)
@@ -246,12 +254,12 @@ impl State {
             }
             DeletionStep::List(ballot) => {
                 let route = self.send_request(node)?;
-                let counts = |shard: &usize| self.shards[*shard].now.gate.counts_for::<MutantRules>(ballot);
-                route.iter().all(counts).then_some(())?;
-                let mut found: Rows = self.read(&route);
-                found[VERSION] = found[VERSION].filter(|_| record.gate.gate.is_versioned());
-                let item = self.items.now.rows[OBJECT].filter(|_| record.has_items);
-                deletion.on_listed(match live(found[OBJECT]).or(found[VERSION]).or(item) {
+                let is_counted = |shard: &usize| self.shards[*shard].current.gate.counts_for::<MutantRules>(ballot);
+                route.iter().all(is_counted).then_some(())?;
+                let mut rows: Rows = self.read(&route);
+                rows[VERSION] = rows[VERSION].filter(|_| record.gate.gate.is_versioned());
+                let item = self.items.current.rows[OBJECT].filter(|_| record.has_items);
+                deletion.on_listed(match live(rows[OBJECT]).or(rows[VERSION]).or(item) {
                     Some(_) => Emptiness::Live,
                     None => Emptiness::Empty,
                 })
@@ -268,7 +276,7 @@ impl State {
     }
 
     fn swap_state(&mut self, node: usize, state: BucketState) -> SwapOutcome {
-        self.system.now.state = state;
+        self.system.current.state = state;
         self.write_record(node, self.row().record);
         SwapOutcome::Under(self.row().record.gate.ballot)
     }

@@ -1,4 +1,6 @@
 //! A counterexample as text: each step, and the partitions that it changed.
+//!
+//! [`recovery`](crate::worlds::recovery) defines *shard*, *map*, *fence* and *gate*.
 
 use trellis_spec::row::RowKey;
 use trellis_spec::shard::{KeySpan, ShardId};
@@ -25,10 +27,10 @@ impl RecoveryWorld {
 
 fn partitions(state: &State) -> Vec<String> {
     let shards = state.shards.iter().enumerate();
-    let shards = shards.map(|(at, shard)| (name(state.id(at)), contents(&shard.now)));
+    let shards = shards.map(|(position, shard)| (name(state.id(position)), contents(&shard.current)));
     let others = [
         ("bucket".to_owned(), bucket(state.row())),
-        ("item".to_owned(), contents(&state.items.now)),
+        ("item".to_owned(), contents(&state.items.current)),
         ("expected".to_owned(), rows(&state.expected)),
     ];
     let all = others.into_iter().chain(shards);
@@ -37,10 +39,10 @@ fn partitions(state: &State) -> Vec<String> {
 
 fn bucket(BucketRow { state, record, map, .. }: &BucketRow) -> String {
     let shards = map.shards().iter().enumerate();
-    let shards = shards.map(|(at, shard)| format!("{} {}", name(shard.id), span(&map.span(at))));
+    let shards = shards.map(|(position, shard)| format!("{} {}", name(shard.id), span(&map.span(position))));
     let mut parts = vec![format!("map {}", map.version())];
     parts.extend(shards);
-    parts.extend(map.moving().map(|moving| {
+    parts.extend(map.current_move().map(|moving| {
         let (source, destination) = (name(moving.source), name(moving.destination));
         format!(
             "{:?} {} from {source} to {destination}",

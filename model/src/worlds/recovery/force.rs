@@ -1,4 +1,8 @@
 //! The loss of nodes, and the forced layout that follows.
+//!
+//! [`recovery`](crate::worlds::recovery) defines *shard*, *map*, *fence*, *gate*, *header* and *mover*.
+//!
+//! An *owner* is a shard that served the object key.
 
 use std::sync::Arc;
 
@@ -9,7 +13,7 @@ use trellis_spec::stamp::Stamp;
 
 use super::RecoveryWorld;
 use super::client::Operation;
-use super::pass::Pass;
+use super::reconciliation::Reconciliation;
 use super::state::{LOG, OBJECT, Partition, Rows, Shard, State, VERSION, default_map, index};
 use crate::worlds::rules::MutantRules;
 
@@ -19,9 +23,9 @@ const ITEMS: usize = 1;
 const SHARDS: usize = 2;
 
 /// Settling the bucket's row raises its ballot by this much, which exceeds every gate.
-const SETTLED: u64 = 100;
+const SETTLE_BALLOT_GAP: u64 = 100;
 
-/// The progress in deciding the fate of each partition.
+/// The progress in deciding which partitions survive a failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Failure {
     /// The next partition.
@@ -35,10 +39,15 @@ impl Partition<Shard> {
     /// request before its row, so no row is newer than the fence and the gate.
     fn survivors(&self) -> Vec<Shard> {
         let mut survivors = Vec::new();
-        for (at, header) in self.history.iter().enumerate() {
+        for (position, header) in self.history.iter().enumerate() {
             let mut choices = vec![Rows::default()];
             for row in [OBJECT, VERSION, LOG] {
-                let mut values = Vec::from_iter(self.history[..=at].iter().map(|shard| shard.rows[row]).chain([None]));
+                let mut values = Vec::from_iter(
+                    self.history[..=position]
+                        .iter()
+                        .map(|shard| shard.rows[row])
+                        .chain([None]),
+                );
                 values.sort();
                 values.dedup();
                 for mut rows in std::mem::take(&mut choices) {
@@ -60,9 +69,9 @@ impl Partition<Shard> {
 }
 
 impl<T> Partition<T> {
-    /// A survivor may have missed any change, but the new owners start from its contents.
+    /// Replaces the contents with those of a survivor, which may have missed any change.
     fn roll_back(&mut self, survivor: T) {
-        (self.now, self.history) = (survivor, Arc::default());
+        (self.current, self.history) = (survivor, Arc::default());
     }
 }
 
@@ -90,7 +99,7 @@ impl RecoveryWorld {
                 let mut row = rows[choice % rows.len()].clone();
                 if choice >= rows.len() {
                     let force = state.nodes[0].recovery.forced.0 + 1;
-                    row.record.gate.ballot = Stamp::new(SETTLED * force, force);
+                    row.record.gate.ballot = Stamp::new(SETTLE_BALLOT_GAP * force, force);
                 }
                 state.system.roll_back(row);
             }
@@ -128,7 +137,7 @@ impl State {
         for node in &mut self.nodes {
             let cached = node.recovery.forced;
             node.recovery.forced.0 += 1;
-            node.pass = Pass::default();
+            node.reconciliation = Reconciliation::default();
             if is_damaged(SYSTEM) && !node.recovery.trusts_cache::<MutantRules>(cached) {
                 (node.map, node.has_items) = (default_map(), false);
             }
@@ -146,15 +155,15 @@ impl State {
     /// Reduces the expected values to those that the shards which served the key still hold.
     fn lower_expectations(&mut self) {
         let (map, is_rolled_back) = (&self.row().map, self.system.damaged_for != 0);
-        let fence = |shard: usize| self.shards[shard].now.fence.as_deref();
+        let fence = |shard: usize| self.shards[shard].current.fence.as_deref();
         // A proposal to abandon a move counts as chosen if it survives, unless the destination has seen its rival.
-        let abandoned = map.moving().filter(|moving| moving.stage == Stage::Abandoned);
+        let abandoned = map.current_move().filter(|moving| moving.stage == Stage::Abandoned);
         let is_abandoned = |shard: usize| {
             let is_proposed = abandoned.is_some_and(|moving| index(moving.destination) == shard);
             fence(shard)
                 .is_some_and(|fence| fence.end == KeySpan::EMPTY.to || (is_proposed && fence.version < map.version()))
         };
-        let kept = Vec::from_iter(self.owners.iter().copied().filter(|shard| !is_abandoned(*shard)));
+        let remaining_owners = Vec::from_iter(self.owners.iter().copied().filter(|shard| !is_abandoned(*shard)));
         // Without the owner's claim, a rebuild cannot detect that a damaged former owner has rows whose tombstones were
         // purged.
         let is_claimed = fence(self.owners[0])
@@ -164,14 +173,15 @@ impl State {
         if self.row().state == BucketState::Deleted {
             self.expected = Rows::default();
         } else if self.owners.iter().any(|shard| is_damaged(*shard)) || may_merge_former_owner {
-            let surviving = self.read(&kept);
+            let surviving = self.read(&remaining_owners);
             self.expected = [OBJECT, VERSION, LOG].map(|row| self.expected[row].min(surviving[row]));
         }
     }
 
     pub(super) fn restart(&mut self, node: usize) {
         let restarted = &mut self.nodes[node];
-        (restarted.map, restarted.has_items, restarted.pass) = (default_map(), false, Pass::default());
+        (restarted.map, restarted.has_items, restarted.reconciliation) =
+            (default_map(), false, Reconciliation::default());
         self.may_restart = false;
     }
 }

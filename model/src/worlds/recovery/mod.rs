@@ -6,11 +6,16 @@
 //! which can be on either side of every boundary, and one K2V item. The shard map, the fences, the gates and the
 //! reconciliation are those of `spec`.
 //!
+//! A bucket's index is divided into *shards*, which its *map* lists. Each shard stores a *fence* (its range and a
+//! version of the map) and a *gate* (whether the bucket is versioned or being deleted), and a request's *header*
+//! carries both. The *mover* transfers a range between shards, after which the source's rows have *departed*. See
+//! `docs/design/sharding.md` and `docs/design/forced-layouts.md`.
+//!
 //! All nodes learn of a force at once. A request under the new view makes its replicas reject the old one, so the steps
 //! of a node that learns of the force later can be reordered to precede it.
 //!
 //! In a script, `;` separates the operations of one client, `|` separates clients, and the operations before a `:` run
-//! first. Clients take turns among the nodes. A force can occur between any two steps.
+//! first. Clients are assigned to the nodes round-robin. A force can occur between any two steps.
 //!
 //! | Operation | Meaning |
 //! |---|---|
@@ -26,19 +31,20 @@ mod client;
 mod describe;
 mod force;
 mod mover;
-mod pass;
 mod rebuild;
+mod reconciliation;
 mod state;
 mod walk;
 
 use std::fmt;
 
 use stateright::{Model, Path, Property};
+
 use trellis_spec::flaw::Flaw;
 
 use self::client::Operation;
 pub use self::state::State;
-use super::rules::{sound, without};
+use super::rules::select_rules;
 use crate::search::check::{Report, Search, explore};
 
 const PROPERTY: &str = "reconciliation preserves the surviving data";
@@ -96,7 +102,7 @@ pub enum Action {
     Remove(usize),
     /// A shard purges the object's tombstone.
     Purge(usize),
-    /// Nodes fail permanently. The next steps decide the fate of each partition, and the last one forces a layout.
+    /// Nodes fail permanently. The next steps decide whether each partition survives, and the last one forces a layout.
     Fail,
     /// The next partition keeps its majority.
     Survive,
@@ -142,7 +148,7 @@ impl RecoveryWorld {
 
     /// Selects this world's rules for the current thread.
     fn select_rules(&self) {
-        self.missing_guard.map_or_else(sound, without).take_effect();
+        select_rules(self.missing_guard);
     }
 
     fn has(&self, operation: Operation) -> bool {
@@ -215,7 +221,7 @@ impl Model for RecoveryWorld {
             actions.push(Action::Survive);
             return actions.extend((0..self.rollbacks(state, failure.next)).map(Action::RollBack));
         }
-        let has_work = |client: &usize| state.clients[*client].done < self.clients[*client].len();
+        let has_work = |client: &usize| state.clients[*client].finished_count < self.clients[*client].len();
         actions.extend((1..self.clients.len()).filter(has_work).map(Action::Client));
         state.background_actions(self.setup.keys, actions);
         for (index, node) in state.nodes.iter().enumerate() {
@@ -238,17 +244,17 @@ impl Model for RecoveryWorld {
             state.violation().is_none()
         })];
         let witnesses = self.witnesses().into_iter();
-        properties.extend(witnesses.map(|(name, is_seen)| Property::sometimes(name, is_seen)));
+        properties.extend(witnesses.map(|(name, is_reached)| Property::sometimes(name, is_reached)));
         properties
     }
 }
 
 /// Searches a world.
-pub(crate) fn search(world: RecoveryWorld, by: Search) -> Report<String> {
-    if let Search::Biased { seed, walks } = by {
+pub(crate) fn search(world: RecoveryWorld, strategy: Search) -> Report<String> {
+    if let Search::Biased { seed, walks } = strategy {
         return walk::search(&world, seed, walks);
     }
-    explore(world.clone(), by, |path: Path<State, Action>| {
+    explore(world.clone(), strategy, |path: Path<State, Action>| {
         let steps = path.into_vec();
         let actions: Vec<Action> = steps.iter().filter_map(|(_, action)| *action).collect();
         world.describe(steps[0].0.clone(), &actions)

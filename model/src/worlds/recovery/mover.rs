@@ -1,4 +1,6 @@
 //! The background work of the first node: moving ranges, removing departed rows, and purging tombstones.
+//!
+//! [`recovery`](crate::worlds::recovery) defines *shard*, *map*, *fence*, *header*, *mover* and *departed*.
 
 use std::sync::Arc;
 
@@ -11,7 +13,7 @@ use crate::worlds::rules::MutantRules;
 
 impl State {
     pub(super) fn background_actions(&self, keys: usize, actions: &mut Vec<Action>) {
-        let moving = self.row().map.moving();
+        let moving = self.row().map.current_move();
         let shards = moving.iter().flat_map(|moving| [moving.source, moving.destination]);
         actions.extend(shards.map(index).map(Action::Fence));
         if !self.nodes[0].recovery.allows_deletion::<MutantRules>() {
@@ -85,28 +87,28 @@ impl State {
 
     /// Replaces the map in the bucket's row. Claim S1 covers movers that continue under the previous map.
     pub(super) fn write_map(&mut self, node: usize, map: ShardMap) {
-        (self.system.now.map, self.mover) = (Arc::new(map), 0);
+        (self.system.current.map, self.mover) = (Arc::new(map), 0);
         self.read_row(node);
     }
 
     pub(super) fn drive_move(&mut self) -> Option<()> {
         let map = self.row().map.clone();
-        let moving = map.moving()?;
+        let moving = map.current_move()?;
         let (source, destination) = (index(moving.source), index(moving.destination));
         match moving.stage.steps::<MutantRules>().get(self.mover) {
             Some(MoverStep::FenceDestination) => self.send_header(&map, destination)?,
             Some(MoverStep::FenceSource) => self.send_header(&map, source)?,
             Some(MoverStep::Precopy | MoverStep::Transfer) => {
                 self.send_header(&map, source)?;
-                if moving.keys.contains(self.key()) && self.shards[source].now.rows != Rows::default() {
+                if moving.keys.contains(self.key()) && self.shards[source].current.rows != Rows::default() {
                     self.send_header(&map, destination)?;
-                    self.shards[destination].now.rows = self.read(&[source, destination]);
+                    self.shards[destination].current.rows = self.read(&[source, destination]);
                 }
                 // A merge brings the rows of another object, so that a rebuild also replaces the shard that owns this
                 // one.
                 if map.route::<MutantRules>(self.key()).shard == moving.destination {
                     self.send_header(&map, destination)?;
-                    self.shards[destination].now.other_key = KEYS.iter().position(|key| **key == *moving.keys.from);
+                    self.shards[destination].current.other_key = KEYS.iter().position(|key| **key == *moving.keys.from);
                 }
             }
             Some(MoverStep::AwaitRemoval) if self.has_departed_rows(source) => return None,
@@ -125,29 +127,34 @@ impl State {
     }
 
     fn has_departed_rows(&self, shard: usize) -> bool {
-        let shard = &self.shards[shard].now;
-        let departed = shard.fence.as_ref().and_then(|fence| fence.departed::<MutantRules>());
+        let shard = &self.shards[shard].current;
+        let departed = shard
+            .fence
+            .as_ref()
+            .and_then(|fence| fence.removable_keys::<MutantRules>());
         shard.rows != Rows::default() && departed.is_some_and(|keys| keys.contains(self.key()))
     }
 
     pub(super) fn remove_departed(&mut self, shard: usize) {
         if self.has_departed_rows(shard) {
-            self.shards[shard].now.rows = Rows::default();
+            self.shards[shard].current.rows = Rows::default();
         }
     }
 
     fn may_purge(&self, shard: usize) -> bool {
-        let Shard { fence, rows, .. } = &self.shards[shard].now;
+        let Shard { fence, rows, .. } = &self.shards[shard].current;
         let is_tombstone = rows[OBJECT] != live(rows[OBJECT]);
         is_tombstone
             && (fence.as_ref()).is_none_or(|fence| fence.allows_purge::<MutantRules>(fence.version, self.key()))
     }
 
-    /// Every replica has reported the tombstone, so none can return to an earlier value.
+    /// Purges the object's tombstone. Every replica has reported it, so none can return to an earlier value.
     pub(super) fn purge(&mut self, shard: usize) {
-        let Partition { now, history, .. } = &mut self.shards[shard];
-        self.purged = self.purged.max(now.rows[OBJECT].map_or(0, |tombstone| tombstone.write));
-        for contents in Arc::make_mut(history).iter_mut().chain([now]) {
+        let Partition { current, history, .. } = &mut self.shards[shard];
+        self.purged = self
+            .purged
+            .max(current.rows[OBJECT].map_or(0, |tombstone| tombstone.write));
+        for contents in Arc::make_mut(history).iter_mut().chain([current]) {
             contents.rows[OBJECT] = None;
         }
     }

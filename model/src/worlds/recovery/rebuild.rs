@@ -1,4 +1,8 @@
 //! The rebuild of a shard map, which is part of a reconciliation.
+//!
+//! A rebuild *freezes* each shard by raising its fence, and then merges their rows into the shards of a new map.
+//!
+//! [`recovery`](crate::worlds::recovery) defines *shard*, *map*, *fence* and *header*.
 
 use std::sync::Arc;
 
@@ -7,7 +11,7 @@ use trellis_spec::row::{BucketState, RowKey};
 use trellis_spec::shard::{Fence, FrozenShard, Header, KeySpan, Merge, RebuildContext, Rebuilt, ShardId, ShardMap};
 use trellis_spec::stamp::Stamp;
 
-use super::pass::Pass;
+use super::reconciliation::Reconciliation;
 use super::state::{BucketRow, KEYS, Rows, State, Value, index};
 use crate::worlds::rules::MutantRules;
 
@@ -42,8 +46,8 @@ fn ballot(write: u8) -> Stamp {
 }
 
 impl State {
-    /// Returns `None` if a shard rejects the step, or the bucket's row has changed.
-    pub(super) fn continue_rebuild(&mut self, node: usize, mut rebuild: Rebuild) -> Option<Pass> {
+    /// Takes the next step of a rebuild. Returns `None` if a shard rejects the step, or the bucket's row has changed.
+    pub(super) fn continue_rebuild(&mut self, node: usize, mut rebuild: Rebuild) -> Option<Reconciliation> {
         if let Some(fence) = rebuild.fences.get(rebuild.frozen.len()) {
             self.deliver(Header::from(fence.clone()))?;
             rebuild.frozen.push(FrozenShard {
@@ -51,34 +55,34 @@ impl State {
                 lowest_unclaimed: self.lowest_key(fence.shard, &fence.unclaimed()),
                 is_damaged: self.shards[index(fence.shard)].is_damaged(node),
             });
-            return Some(Pass::Rebuilding(Box::new(rebuild)));
+            return Some(Reconciliation::Rebuilding(Box::new(rebuild)));
         }
         let mut rebuilt = rebuild.rebuilt.take().unwrap_or_else(|| self.plan(&rebuild));
         if let Some(merge) = rebuilt.merges.pop() {
             self.merge(&rebuilt.map, &merge)?;
             rebuild.rebuilt = Some(rebuilt);
-            return Some(Pass::Rebuilding(Box::new(rebuild)));
+            return Some(Reconciliation::Rebuilding(Box::new(rebuild)));
         }
         (*self.row() == rebuild.row).then_some(())?;
-        self.system.now.state = BucketState::Active;
+        self.system.current.state = BucketState::Active;
         self.write_record(node, rebuild.record);
         self.write_map(node, rebuilt.map);
         if !self.is_reconciled {
             // The key is handed over, and the other shards become former owners.
             self.owners = self.route(&self.row().map);
         }
-        Some(Pass::fencing(self.row().map.clone(), &rebuild.fences))
+        Some(Reconciliation::fencing(self.row().map.clone(), &rebuild.fences))
     }
 
     /// The lowest of these keys for which a shard has a row.
     pub(super) fn lowest_key(&self, shard: ShardId, keys: &KeySpan) -> Option<RowKey> {
-        let shard = &self.shards[index(shard)].now;
-        let own = (shard.rows != Rows::default()).then_some(self.key);
-        let held = own.into_iter().chain(shard.other_key).map(|key| KEYS[key]);
-        held.filter(|key| keys.contains(key)).min().map(<[u8]>::to_vec)
+        let shard = &self.shards[index(shard)].current;
+        let object_key = (shard.rows != Rows::default()).then_some(self.key);
+        let stored_keys = object_key.into_iter().chain(shard.other_key).map(|key| KEYS[key]);
+        stored_keys.filter(|key| keys.contains(key)).min().map(<[u8]>::to_vec)
     }
 
-    /// Omits the merges that do not concern the object.
+    /// Computes the new map. Omits the merges that do not concern the object.
     fn plan(&mut self, rebuild: &Rebuild) -> Rebuilt {
         let context = RebuildContext {
             floor: ballot(self.purged),
@@ -111,11 +115,11 @@ impl State {
         };
         self.deliver(header(&merge.source))?;
         let is_copied = |value: &Value| ballot(value.write) > merge.cutoff;
-        let rows = self.shards[index(merge.source.shard)].now.rows;
+        let rows = self.shards[index(merge.source.shard)].current.rows;
         let rows = rows.map(|value| value.filter(is_copied));
         if rows != Rows::default() {
             self.deliver(header(&merge.destination))?;
-            let stored = &mut self.shards[index(merge.destination.shard)].now.rows;
+            let stored = &mut self.shards[index(merge.destination.shard)].current.rows;
             for (stored, value) in stored.iter_mut().zip(rows) {
                 *stored = value.max(*stored);
             }

@@ -1,4 +1,6 @@
 //! The partitions and nodes of the world, and the routing of requests.
+//!
+//! [`recovery`](crate::worlds::recovery) defines *shard*, *map*, *fence*, *gate*, *header* and *mover*.
 
 use std::sync::Arc;
 
@@ -11,7 +13,7 @@ use trellis_spec::stamp::Stamp;
 use super::RecoveryWorld;
 use super::client::Client;
 use super::force::Failure;
-use super::pass::Pass;
+use super::reconciliation::Reconciliation;
 use crate::worlds::rules::MutantRules;
 
 /// The possible object keys, which are also the keys at which a move can start.
@@ -26,6 +28,7 @@ pub(super) const VERSION: usize = 1;
 /// The attempt log of that version.
 pub(super) const LOG: usize = 2;
 
+/// The rows [`OBJECT`], [`VERSION`] and [`LOG`] of the key.
 pub(super) type Rows = [Option<Value>; 3];
 
 /// The value of a row. A later value is greater.
@@ -53,6 +56,7 @@ pub(super) struct Shard {
     pub(super) other_key: Option<usize>,
 }
 
+/// The bucket's row, which is stored in the system partition.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct BucketRow {
     pub(super) state: BucketState,
@@ -60,23 +64,26 @@ pub(super) struct BucketRow {
     pub(super) map: Arc<ShardMap>,
 }
 
+/// The contents of a partition, and the earlier contents to which a *force* (a forced layout) can roll it back. A
+/// partition that is rolled back is *damaged*.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Partition<T> {
-    pub(super) now: T,
+    pub(super) current: T,
     /// The contents that a minority may hold, oldest first. Empty after the last force.
     pub(super) history: Arc<Vec<T>>,
     /// The nodes that have not reconciled the bucket since a force damaged the partition, as a bit set.
     pub(super) damaged_for: u8,
 }
 
+/// A node that serves clients, with its caches and its progress in reconciling the bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Node {
     pub(super) recovery: Recovery,
     /// The cached map.
     pub(super) map: Arc<ShardMap>,
-    /// The cached K2V mark.
+    /// The cached flag that the bucket has K2V items.
     pub(super) has_items: bool,
-    pub(super) pass: Pass,
+    pub(super) reconciliation: Reconciliation,
 }
 
 /// A state of the world.
@@ -84,8 +91,11 @@ pub(super) struct Node {
 pub struct State {
     /// The index of the object key.
     pub(super) key: usize,
+    /// Whether later shards have lower IDs.
     pub(super) ids_descend: bool,
+    /// The partition of the bucket's row.
     pub(super) system: Partition<BucketRow>,
+    /// The partition of the K2V item.
     pub(super) items: Partition<Shard>,
     pub(super) shards: Vec<Partition<Shard>>,
     /// The first node also runs the mover and the other background work.
@@ -93,11 +103,15 @@ pub struct State {
     pub(super) clients: Vec<Client>,
     /// The index of the mover's next step in the current stage.
     pub(super) mover: usize,
+    /// The failure of nodes whose effect on each partition is being decided.
     pub(super) failure: Option<Failure>,
-    /// The remaining numbers of moves and forces, and the remaining faults.
+    /// The number of moves that can still start.
     pub(super) moves: u8,
+    /// The number of forces that can still occur.
     pub(super) forces: u8,
+    /// Whether a node can still restart.
     pub(super) may_restart: bool,
+    /// Whether a map can still be proposed without being chosen.
     pub(super) may_propose: bool,
     /// The number of writes so far, and at the last force.
     pub(super) writes: u8,
@@ -116,7 +130,7 @@ pub struct State {
     pub(super) has_replaced_lock: bool,
     /// The newest write whose tombstone was purged. It stands for the purge watermarks, which claim S1 covers.
     pub(super) purged: u8,
-    /// The shards that rebuilds have created, by era and range.
+    /// The shards that rebuilds have created, by era (a number that identifies the rebuild) and range.
     pub(super) created: Arc<Vec<((u64, KeySpan), ShardId)>>,
 }
 
@@ -140,10 +154,10 @@ pub(super) fn is_locked(value: &Option<Value>) -> bool {
 }
 
 impl<T: Clone + PartialEq> Partition<T> {
-    pub(super) fn new(now: T) -> Self {
+    pub(super) fn new(current: T) -> Self {
         Partition {
-            history: Arc::new(vec![now.clone()]),
-            now,
+            history: Arc::new(vec![current.clone()]),
+            current,
             damaged_for: 0,
         }
     }
@@ -155,8 +169,8 @@ impl<T: Clone + PartialEq> Partition<T> {
     fn record(&mut self, is_needed: bool) {
         if !is_needed && !self.history.is_empty() {
             self.history = Arc::default();
-        } else if is_needed && !self.history.contains(&self.now) {
-            Arc::make_mut(&mut self.history).push(self.now.clone());
+        } else if is_needed && !self.history.contains(&self.current) {
+            Arc::make_mut(&mut self.history).push(self.current.clone());
         }
     }
 }
@@ -185,7 +199,7 @@ impl State {
             recovery: Recovery::default(),
             map: map.clone(),
             has_items: false,
-            pass: Pass::default(),
+            reconciliation: Reconciliation::default(),
         };
         let (state, record) = (BucketState::Active, BucketRecord::default());
         State {
@@ -232,7 +246,7 @@ impl State {
     }
 
     pub(super) fn row(&self) -> &BucketRow {
-        &self.system.now
+        &self.system.current
     }
 
     pub(super) fn is_forced(&self) -> bool {
@@ -241,7 +255,7 @@ impl State {
 
     /// Reads the bucket's row, which updates the node's caches.
     pub(super) fn read_row(&mut self, node: usize) {
-        let (row, node) = (&self.system.now, &mut self.nodes[node]);
+        let (row, node) = (&self.system.current, &mut self.nodes[node]);
         if row.map.version() > node.map.version() {
             node.map = row.map.clone();
         }
@@ -251,16 +265,16 @@ impl State {
     /// Replaces the record in the bucket's row. The new ballot is as low as possible, as with a slow clock.
     pub(super) fn write_record(&mut self, node: usize, mut record: BucketRecord) {
         record.gate.ballot = Stamp::new(record.gate.ballot.time + 1, self.nodes[node].recovery.forced.0);
-        self.system.now.record = record;
+        self.system.current.record = record;
         self.read_row(node);
     }
 
-    /// Writes the gates of all shards, and of the item if the bucket is marked, under the ballot of the bucket's row.
+    /// Writes the gates of all shards, and of the item if the bucket has items, under the ballot of the bucket's row.
     pub(super) fn write_gates(&mut self, gate: Gate) {
-        let BucketRow { record, map, .. } = &self.system.now;
+        let BucketRow { record, map, .. } = &self.system.current;
         let gate = GateState { gate, ..record.gate };
         for shard in map.gates() {
-            self.shards[index(shard)].now.adopt(gate);
+            self.shards[index(shard)].current.adopt(gate);
         }
         if record.has_items {
             let gate = GateState {
@@ -271,7 +285,7 @@ impl State {
                 },
                 ..gate
             };
-            self.items.now.adopt(gate);
+            self.items.current.adopt(gate);
         }
     }
 
@@ -282,7 +296,7 @@ impl State {
     }
 
     pub(super) fn accepts(&self, map: &ShardMap, shard: usize) -> bool {
-        let stored = self.shards[shard].now.fence.as_ref();
+        let stored = self.shards[shard].current.fence.as_ref();
         !stored.is_some_and(|stored| stored.rejects::<MutantRules>(map.fence(stored.shard).version))
     }
 
@@ -295,9 +309,9 @@ impl State {
         }
     }
 
-    /// The same for any header.
+    /// Delivers any header to its shard; `None` if the shard rejects it.
     pub(super) fn deliver(&mut self, header: Header) -> Option<()> {
-        let shard = &mut self.shards[index(header.fence.shard)].now;
+        let shard = &mut self.shards[index(header.fence.shard)].current;
         if (shard.fence.as_ref()).is_some_and(|stored| stored.rejects::<MutantRules>(header.fence.version)) {
             return None;
         }
@@ -323,7 +337,12 @@ impl State {
 
     /// The newest value of each row in these shards.
     pub(super) fn read(&self, route: &[usize]) -> Rows {
-        let newest = |row: usize| route.iter().filter_map(|shard| self.shards[*shard].now.rows[row]).max();
+        let newest = |row: usize| {
+            route
+                .iter()
+                .filter_map(|shard| self.shards[*shard].current.rows[row])
+                .max()
+        };
         [OBJECT, VERSION, LOG].map(newest)
     }
 

@@ -1,5 +1,5 @@
-//! Random walks, in each of which the kinds of steps have different weights, so that some work stalls while the rest
-//! completes.
+//! Random walks through the [recovery world](super), in each of which the kinds of steps have different weights, so
+//! that some work stalls while the rest completes.
 //!
 //! Walk *k* of a search uses the seed `seed + k`, so a search that starts at the seed of a failing walk replays it
 //! first.
@@ -18,8 +18,8 @@ const WEIGHTS: [u64; 4] = [2, 8, 32, 128];
 
 /// Runs `walks` walks, or stops at the first violation. Only the final states are counted.
 pub(super) fn search(world: &RecoveryWorld, seed: u64, walks: usize) -> Report<String> {
-    let (initial, mut unseen) = (world.init_states(), world.witnesses());
-    let (mut ends, mut met, mut depth, mut failure) = (HashSet::new(), 0, 0, None);
+    let (initial, mut unreached) = (world.init_states(), world.witnesses());
+    let (mut final_states, mut visits, mut depth, mut failure) = (HashSet::new(), 0, 0, None);
     for seed in (seed..).take(walks) {
         let rng = &mut Rng(seed);
         let start = &initial[rng.below(initial.len() as u64) as usize];
@@ -31,12 +31,12 @@ pub(super) fn search(world: &RecoveryWorld, seed: u64, walks: usize) -> Report<S
         {
             state = next;
             path.push(action);
-            unseen.retain(|(_, is_seen)| !is_seen(world, &state));
+            unreached.retain(|(_, is_reached)| !is_reached(world, &state));
         }
         let mut hasher = DefaultHasher::new();
         state.hash(&mut hasher);
-        ends.insert(hasher.finish());
-        (met, depth) = (met + path.len(), depth.max(path.len()));
+        final_states.insert(hasher.finish());
+        (visits, depth) = (visits + path.len(), depth.max(path.len()));
         if state.violation().is_some() {
             failure = Some(Failure {
                 property: PROPERTY,
@@ -46,11 +46,11 @@ pub(super) fn search(world: &RecoveryWorld, seed: u64, walks: usize) -> Report<S
         }
     }
     Report {
-        unique: ends.len(),
-        met,
+        unique: final_states.len(),
+        met: visits,
         depth,
         failure,
-        never: unseen.into_iter().map(|(name, _)| name).collect(),
+        never: unreached.into_iter().map(|(name, _)| name).collect(),
         complete: false,
     }
 }

@@ -1,4 +1,6 @@
 //! The parts of a [`ReplayPlan`](super::ReplayPlan) that concern a block.
+//!
+//! The [block world](crate::worlds::blocks) describes versions, references and the collector.
 
 use trellis_spec::block::Data;
 

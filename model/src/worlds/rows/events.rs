@@ -1,6 +1,8 @@
 //! The steps of a row world as the messages and notes of a sequence diagram.
+//!
+//! [`rows`](crate::worlds::rows) defines *column*, *slot*, *seat*, *sync* and *late request*.
 
-use super::show::{show_answer, show_late, show_layout_changes, show_response};
+use super::show::{show_late, show_layout_changes, show_reply, show_response};
 use super::{Action, Fusion, Slot, State, Verdict, World};
 use crate::story::elements::{Event, Line, Names, NoteScope, Party, Table};
 use crate::story::walk::Replayable;
@@ -11,13 +13,13 @@ impl World {
         let clients = (0..).map(Party::Client).zip(self.script.clients());
         let mut parties: Vec<(Party, String)> = clients.collect();
         parties.push((Party::UnderWay, "sent earlier, not awaited".to_owned()));
-        let names = Names::plain(self.replicas);
+        let names = Names::letters(self.replicas);
         for (index, column) in first.columns.iter().enumerate() {
             let name = names.of(index as u8);
             let sync = (0..first.ops.len()).find(|op| self.sync_column(*op) == Some(index));
             let sync = sync.map_or_else(String::new, |op| format!(" (#{op} sync)"));
-            let dead = if column.dead { " (dead)" } else { "" };
-            parties.push((Party::Node(name), format!("replica {name}{sync}{dead}")));
+            let failed_note = if column.dead { " (failed)" } else { "" };
+            parties.push((Party::Node(name), format!("replica {name}{sync}{failed_note}")));
         }
         parties
     }
@@ -43,7 +45,7 @@ impl World {
     fn party(&self, op: usize, names: &Names) -> Party {
         match self.sync_column(op) {
             Some(column) => Party::Node(names.of(column as u8)),
-            None => Party::Client(self.script.deeds[op].client),
+            None => Party::Client(self.script.ops()[op].client),
         }
     }
 
@@ -62,19 +64,19 @@ impl World {
                 format!("to #{op}: {text}"),
             )
         };
-        let note = |over| vec![Event::Note(over, self.describe_action(last, action, names))];
+        let note = |scope| vec![Event::Note(scope, self.describe_action(last, action, names))];
         match action {
             Action::Deliver { op, column } => {
-                let response = self.describe_reply(last, op, column);
-                vec![request(op, column), reply(op, column, Line::Answer, response)]
+                let reply_text = self.describe_reply(last, op, column);
+                vec![request(op, column), reply(op, column, Line::Answer, reply_text)]
             }
             Action::Serve { op, column } if self.fusion == Fusion::Apart => vec![request(op, column)],
             Action::Serve { op, column } => {
-                let response = self.describe_reply(last, op, column);
-                vec![request(op, column), reply(op, column, Line::LostAnswer, response)]
+                let reply_text = self.describe_reply(last, op, column);
+                vec![request(op, column), reply(op, column, Line::LostAnswer, reply_text)]
             }
             Action::Hear { op, column } => match &last.columns[usize::from(column)].slots[usize::from(op)] {
-                Slot::Replying(response) => vec![reply(op, column, Line::Answer, show_answer(response))],
+                Slot::Replying(in_flight) => vec![reply(op, column, Line::Answer, show_reply(in_flight))],
                 Slot::Open | Slot::Served | Slot::Answered(_) => Vec::new(),
             },
             Action::Late { column, index } => {
@@ -107,7 +109,7 @@ impl Replayable for World {
     type Verdict = Verdict;
 
     fn names(&self) -> Names {
-        Names::plain(self.replicas)
+        Names::letters(self.replicas)
     }
 
     fn parties(&self, first: &State) -> Vec<(Party, String)> {

@@ -1,6 +1,9 @@
 //! The properties that the [exceptions](Exception) to the claims about rows violate.
+//!
+//! [`rows`](crate::worlds::rows) defines *column*.
 
 use stateright::Property;
+
 use trellis_spec::register::WriteMode;
 
 use super::{State, World};
@@ -10,8 +13,10 @@ use crate::worlds::exception::Exception;
 
 impl World {
     /// The same world, which checks for this exception instead of its other properties.
-    pub(crate) fn expecting(self, expected: Option<Exception>) -> Self {
-        let Some(exception) = expected else { return self };
+    pub(crate) fn expecting(self, expected_exception: Option<Exception>) -> Self {
+        let Some(exception) = expected_exception else {
+            return self;
+        };
         let holds = match exception {
             Exception::RepeatedPut => is_linearizable,
             Exception::ForceDuringTransition | Exception::RunningLostNodes => reads_surviving_write,
@@ -25,25 +30,25 @@ impl World {
         };
         World {
             claims: vec![Property::always(exception.title(), holds)],
-            expected,
+            expected_exception,
             ..self
         }
     }
 }
 
 fn is_linearizable(world: &World, state: &State) -> bool {
-    history::holds(&world.entries(state), world.script.keys(), WriteMode::Strict)
+    history::is_valid(&world.entries(state), world.script.keys(), WriteMode::Strict)
 }
 
 /// For the script `W;R`: the read returns the write if that was acknowledged and a survivor holds it.
 fn reads_surviving_write(world: &World, state: &State) -> bool {
     let is_lost = |column: u8| world.force.as_ref().is_some_and(|force| force.lost.contains(&column));
     let mut survivors = (0..).zip(&state.columns).filter(|(column, _)| !is_lost(*column));
-    let is_held = survivors.any(|(_, at)| {
-        at.rows[0]
+    let survivor_has_write = survivors.any(|(_, replica)| {
+        replica.rows[0]
             .accepted
             .as_ref()
             .is_some_and(|row| row.content.live().is_some())
     });
-    !(is_held && state.outcomes().eq(&[Outcome::Wrote, Outcome::Found(None)]))
+    !(survivor_has_write && state.outcomes().eq(&[Outcome::Wrote, Outcome::Found(None)]))
 }

@@ -1,8 +1,19 @@
 //! The main world: clients, coordinators, replicas and faults around the register, listing and layout protocols.
 //!
 //! A world is a [`stateright::Model`] over the code that nodes run: a replica calls `serve_row`, and a coordinator is
-//! one of the attempts of `spec`. No part of the protocol is reimplemented here. A *column* is the state of one
-//! replica, together with the messages between it and the coordinators. A *floor* is a purge watermark.
+//! one of the attempts of `spec`. No part of the protocol is reimplemented here.
+//!
+//! | Term | Meaning |
+//! |---|---|
+//! | Column | The state of one replica, together with the messages between it and the coordinators. |
+//! | Slot | The state of one operation's current request at one replica. |
+//! | Late request | A request of a finished round, which can still arrive. |
+//! | Stamp | A unique, totally ordered version number, which also serves as a Paxos ballot. |
+//! | View | The oldest active layout (`lo`) and the newest known one (`hi`). Every request carries one. |
+//! | Seat | A replica's [`LayoutState`]: its view, and its progress in the partition. |
+//! | Sync | The process in which a replica of a new layout (a *new owner*) *pulls* the rows of the partition. |
+//! | Floor | A replica's purge watermark, above which it has purged no tombstone. |
+//! | Gate | A row that makes replicas reject writes while the bucket is being deleted. |
 //!
 //! Four reductions keep the state spaces small:
 //!
@@ -34,19 +45,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use stateright::{Model, Path, Property};
+
 use trellis_spec::flaw::Sound;
 use trellis_spec::layout::{Admitted, Knowledge, View};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::WriteMode;
+use trellis_spec::stamp::Stamp;
 
 pub use config::{
     AntiEntropy, Clocks, Collection, Comparing, Deadlines, DiskLoss, Disks, Entrance, Faults, Fusion, Learning, Resend,
     Restamp, Settlers, Snapshots, Stamps, Witness,
 };
 pub use replay::{ReplayAction, ReplayPlan, ReplayStep, ReplyDelivery};
-pub(crate) use replay::{ReplayPlanError, number};
+pub(crate) use replay::{ReplayPlanError, node_number};
 pub use state::{Column, Disk, Ghost, LayoutState, Op, Progress, Slot, State, Verdict};
-pub use steps::act::Action;
+pub use steps::apply::Action;
 pub use steps::force::Force;
 pub(crate) use steps::layouts::knowledge as layout_knowledge;
 pub use steps::layouts::oldest_needed;
@@ -150,17 +163,17 @@ pub struct World {
     /// The properties that are checked in addition to the specification.
     pub claims: Vec<Property<World>>,
     /// The exception that this world does not tolerate.
-    expected: Option<Exception>,
+    expected_exception: Option<Exception>,
     admitted: Admitted,
-    known: Arc<BTreeMap<View, Knowledge>>,
+    knowledge_by_view: Arc<BTreeMap<View, Knowledge>>,
 }
 
 impl World {
     /// A world with the correct rules, one layout, and the simplest value of every option.
     pub fn new(script: Script, replicas: u8) -> Self {
         let layouts = vec![(0..replicas).collect()];
-        let known = steps::layouts::knowledge(replicas, &layouts, None);
-        let admitted = admitted(&known);
+        let knowledge_by_view = steps::layouts::knowledge(replicas, &layouts, None);
+        let admitted = admitted(&knowledge_by_view);
         World {
             protocol: sound(),
             script,
@@ -200,25 +213,30 @@ impl World {
             page_limit: usize::MAX,
             sorted: true,
             claims: Vec::new(),
-            expected: None,
+            expected_exception: None,
             admitted,
-            known: Arc::new(known),
+            knowledge_by_view: Arc::new(knowledge_by_view),
         }
     }
 
     /// Sets a sequence of layouts, of which the first two are already decided. Replicas are then no longer
     /// interchangeable, so columns are not sorted.
-    pub fn transit(&mut self, layouts: &[&[u8]]) {
+    pub fn set_layouts(&mut self, layouts: &[&[u8]]) {
         let highest = layouts.iter().flat_map(|nodes| nodes.iter()).max();
         self.replicas = highest.map_or(1, |highest| highest + 1);
         self.layouts = layouts.iter().map(|nodes| nodes.to_vec()).collect();
         self.decided = self.layouts.len().min(2) as u8;
-        self.known = Arc::new(steps::layouts::knowledge(
+        self.knowledge_by_view = Arc::new(steps::layouts::knowledge(
             self.replicas,
             &self.layouts,
             self.force.as_ref(),
         ));
         self.sorted = false;
+    }
+
+    #[doc(hidden)]
+    pub fn transit(&mut self, layouts: &[&[u8]]) {
+        self.set_layouts(layouts)
     }
 
     /// The same world without symmetry reduction, so that every replica keeps its column and its name.
@@ -227,11 +245,16 @@ impl World {
     }
 
     /// The same world, unsorted and with replies received in separate steps, as a [search] in strides requires.
-    pub fn apart(self) -> Self {
+    pub fn with_separate_replies(self) -> Self {
         World {
             fusion: Fusion::Apart,
             ..self.unsorted()
         }
+    }
+
+    #[doc(hidden)]
+    pub fn apart(self) -> Self {
+        self.with_separate_replies()
     }
 
     /// The node ID of a column in an unsorted state.
@@ -239,12 +262,13 @@ impl World {
         NodeId(column as u64 + 1)
     }
 
-    pub(crate) fn rows(&self) -> usize {
+    /// The number of rows on each replica: the objects and, if the bucket can be deleted, its gate and its own row.
+    pub(crate) fn row_count(&self) -> usize {
         usize::from(self.script.keys()) + if self.script.has_gate() { 2 } else { 0 }
     }
 
-    fn initial(&self, clocks: &[u64]) -> State {
-        self.protocol.take_effect();
+    fn initial_state(&self, clocks: &[u64]) -> State {
+        self.protocol.activate();
         let op = |clock, is_sync| Op {
             clock,
             spent: 0,
@@ -257,7 +281,7 @@ impl World {
         let column = |index| {
             let dead = self.dead.contains(&index);
             Arc::new(Column::new(
-                self.rows(),
+                self.row_count(),
                 ops.len(),
                 dead,
                 self.first_layout_state(),
@@ -267,7 +291,7 @@ impl World {
         let mut state = State {
             columns: (0..self.replicas).map(column).collect(),
             ops: ops.clone(),
-            answered: trellis_spec::stamp::Stamp::ZERO,
+            answered: Stamp::ZERO,
             crashes: 0,
             decided: self.decided,
             lost: 0,
@@ -276,15 +300,15 @@ impl World {
             ghost: Ghost::default(),
             verdict: Verdict::AnswersRight,
         };
-        self.make_ready(&mut state);
+        self.prepare_next_operations(&mut state);
         self.normalize(&mut state);
         state
     }
 }
 
 /// With a single layout, epoch fencing gives the same result for every request, so it is evaluated only once.
-fn admitted(known: &BTreeMap<View, Knowledge>) -> Admitted {
-    let (view, knowledge) = known.iter().next().expect("there is a layout");
+fn admitted(knowledge_by_view: &BTreeMap<View, Knowledge>) -> Admitted {
+    let (view, knowledge) = knowledge_by_view.iter().next().expect("there is a layout");
     knowledge
         .admit::<Sound>(World::node(0), PARTITION, *view)
         .expect("a member is admitted under its own view")
@@ -295,19 +319,24 @@ impl Model for World {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let stamped = self.script.deeds.iter().filter(|deed| deed.kind.is_stamped()).count();
+        let stamped = self
+            .script
+            .ops()
+            .iter()
+            .filter(|script_op| script_op.kind.is_stamped())
+            .count();
         let orders = match self.clocks {
             Clocks::InOrder => vec![(0..stamped).collect()],
             Clocks::AnyOrder => permutations(stamped),
         };
         orders
             .iter()
-            .map(|order| self.after_prelude(self.initial(&self.clocks_of(order))))
+            .map(|order| self.after_prelude(self.initial_state(&self.clocks_of(order))))
             .collect()
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        self.possible(state, actions);
+        self.enabled_actions(state, actions);
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
@@ -325,7 +354,7 @@ impl Model for World {
     }
 
     fn format_step(&self, last: &State, action: Action) -> Option<String> {
-        Some(self.narrate(last, action, &Names::plain(self.replicas)))
+        Some(self.narrate(last, action, &Names::letters(self.replicas)))
     }
 
     fn as_svg(&self, path: Path<State, Action>) -> Option<String> {
@@ -337,7 +366,7 @@ impl Model for World {
             Property::always("the specification holds", |_, state: &State| {
                 state.verdict == Verdict::AnswersRight
             }),
-            Property::sometimes("every request has a response", |_, state: &State| state.is_over()),
+            Property::sometimes("every request has a response", |_, state: &State| state.has_finished()),
         ];
         properties.extend(self.claims.iter().cloned());
         properties
@@ -348,7 +377,7 @@ impl World {
     fn after_prelude(&self, first: State) -> State {
         self.prelude.iter().fold(first, |state, action| {
             let mut possible = Vec::new();
-            self.possible(&state, &mut possible);
+            self.enabled_actions(&state, &mut possible);
             assert!(possible.contains(action), "{action:?} cannot happen here:\n{state:?}");
             self.next_state(&state, *action).unwrap_or(state)
         })
@@ -360,9 +389,9 @@ impl World {
         let mut order = order.iter();
         let mut rank = || order.next().map_or(0, |rank| (*rank as u64 + 1) * GAP);
         self.script
-            .deeds
+            .ops()
             .iter()
-            .map(|deed| if deed.kind.is_stamped() { rank() } else { 0 })
+            .map(|script_op| if script_op.kind.is_stamped() { rank() } else { 0 })
             .collect()
     }
 }
@@ -372,9 +401,9 @@ fn permutations(count: usize) -> Vec<Vec<usize>> {
         return vec![Vec::new()];
     }
     let insert = |shorter: Vec<usize>| {
-        (0..count).map(move |place| {
+        (0..count).map(move |position| {
             let mut longer = shorter.clone();
-            longer.insert(place, count - 1);
+            longer.insert(position, count - 1);
             longer
         })
     };

@@ -3,10 +3,13 @@
 //! An [`Action`] identifies a replica by its column, which changes when columns are sorted, and a message by its
 //! position in the model's state. A [`ReplayPlan`] instead gives, for each step, the node's name, the operation, the
 //! request, the reply, and the outcomes that clients receive.
+//!
+//! [`rows`](crate::worlds::rows) defines *column*, *view*, *seat* and *sync*.
 
 use std::collections::BTreeMap;
 
 use stateright::Model;
+
 use trellis_spec::layout::View;
 use trellis_spec::register::{Request, WriteMode};
 
@@ -189,29 +192,29 @@ impl World {
             .nth(start)
             .ok_or(ReplayPlanError::NoStart)?;
         let mut plan = world.empty_plan(&state);
-        let (mut names, mut delayed) = (Names::plain(self.replicas), BTreeMap::new());
+        let (mut names, mut delayed) = (Names::letters(self.replicas), BTreeMap::new());
         for (index, step) in self.prelude.iter().chain(steps).enumerate() {
             if !world.is_possible(&state, *step) {
                 return Err(ReplayPlanError::Impossible(index));
             }
-            let cue = world.replay_action(&state, *step, &names, &delayed);
-            let (line, next, renamed) = world.step(&state, *step, &names);
-            let (told, synced) = (finished_operations(&state, &next), newly_synced(&state, &next, &names));
-            record_delayed(&next, &renamed, operation(*step), &mut delayed);
+            let action = world.replay_action(&state, *step, &names, &delayed);
+            let (line, next, next_names) = world.step(&state, *step, &names);
+            let (finished, synced) = (finished_operations(&state, &next), newly_synced(&state, &next, &names));
+            record_delayed(&next, &next_names, advanced_operation(*step), &mut delayed);
             plan.beats.push(ReplayStep {
-                cue,
+                cue: action,
                 line,
-                told,
+                told: finished,
                 synced,
             });
-            (state, names) = (next, renamed);
+            (state, names) = (next, next_names);
         }
         plan.verdict = state.verdict;
         Ok(plan)
     }
 
     fn empty_plan(&self, state: &State) -> ReplayPlan {
-        let deeds = self.script.deeds.clone();
+        let ops = self.script.ops().to_vec();
         ReplayPlan {
             keys: self.script.keys(),
             mode: self.mode,
@@ -222,8 +225,8 @@ impl World {
             syncers: self.syncers(),
             collection: self.collection,
             page_limit: self.page_limit,
-            clocks: state.ops.iter().take(deeds.len()).map(|op| op.clock).collect(),
-            deeds,
+            clocks: state.ops.iter().take(ops.len()).map(|op| op.clock).collect(),
+            deeds: ops,
             beats: Vec::new(),
             verdict: state.verdict,
             block: None,
@@ -242,14 +245,14 @@ impl World {
             Action::Serve { op, column } => self.message(state, (op, column), names, ReplyDelivery::NotYet),
             Action::Hear { op, column } => ReplayAction::Hear {
                 op: OpIndex(op),
-                node: number(names.of(column)),
+                node: node_number(names.of(column)),
             },
             Action::Late { column, index } => {
                 let (view, key, request) = &state.columns[usize::from(column)].late[usize::from(index)];
                 let name = names.of(column);
                 ReplayAction::Late {
                     op: delayed.get(&(name, *view, *key, request.clone())).copied(),
-                    node: number(name),
+                    node: node_number(name),
                     asked: summarize(&Call::Row(*key, request.clone())),
                 }
             }
@@ -258,30 +261,30 @@ impl World {
             Action::Decide if self.is_forced(state.decided + 1) => ReplayAction::Force,
             Action::Decide => ReplayAction::Decide,
             Action::Learn { column } => ReplayAction::Learn {
-                node: number(names.of(column)),
+                node: node_number(names.of(column)),
             },
             Action::Retire { column, to } => ReplayAction::Retire {
-                node: number(names.of(column)),
+                node: node_number(names.of(column)),
                 to,
             },
             Action::Drop { column } => ReplayAction::Drop {
-                node: number(names.of(column)),
+                node: node_number(names.of(column)),
             },
             Action::Inform { op, column } => ReplayAction::Inform {
                 op: OpIndex(op),
-                node: number(names.of(column)),
+                node: node_number(names.of(column)),
             },
             Action::GoOn { op } => ReplayAction::GoOn(OpIndex(op)),
             Action::Report { column, row } => ReplayAction::Report {
-                node: number(names.of(column)),
+                node: node_number(names.of(column)),
                 row: Key(row),
             },
             Action::Forget { column, row } => ReplayAction::Forget {
-                node: number(names.of(column)),
+                node: node_number(names.of(column)),
                 row: Key(row),
             },
             Action::Crash { column } => ReplayAction::Crash {
-                node: number(names.of(column)),
+                node: node_number(names.of(column)),
             },
             Action::Restamp { .. }
             | Action::Flush { .. }
@@ -292,20 +295,20 @@ impl World {
         }
     }
 
-    fn message(&self, state: &State, (op, column): (u8, u8), names: &Names, heard: ReplyDelivery) -> ReplayAction {
+    fn message(&self, state: &State, (op, column): (u8, u8), names: &Names, delivery: ReplyDelivery) -> ReplayAction {
         let call = state.running(op.into()).and_then(|running| running.call.as_ref());
-        self.protocol.take_effect();
-        let response = self.handle(&mut state.clone(), op, column);
+        self.protocol.activate();
+        let reply = self.serve_current_request(&mut state.clone(), op, column);
         ReplayAction::Message {
             op: OpIndex(op),
-            node: number(names.of(column)),
+            node: node_number(names.of(column)),
             asked: summarize(call.expect("an operation that is served has a request")),
-            said: match &response {
-                CallReply::Row(reply) => ReplySummary::of(reply),
+            said: match &reply {
+                CallReply::Row(row_reply) => ReplySummary::of(row_reply),
                 CallReply::Scanned(_) | CallReply::Pulled(_) => ReplySummary::Rows,
                 CallReply::Refused(_) => ReplySummary::Refused,
             },
-            heard,
+            heard: delivery,
         }
     }
 }
@@ -320,7 +323,7 @@ pub(crate) enum ReplayPlanError {
 }
 
 /// The number of the node with this name.
-pub(crate) fn number(name: char) -> u8 {
+pub(crate) fn node_number(name: char) -> u8 {
     (name as u8).saturating_sub(b'A')
 }
 
@@ -346,7 +349,7 @@ fn summarize(call: &Call) -> RequestSummary {
 }
 
 /// The operation that a step advances.
-fn operation(step: Action) -> Option<OpIndex> {
+fn advanced_operation(step: Action) -> Option<OpIndex> {
     match step {
         Action::Deliver { op, .. } | Action::Serve { op, .. } | Action::Hear { op, .. } => Some(OpIndex(op)),
         Action::Patience { op } | Action::Restamp { op, .. } | Action::GiveUp { op } => Some(OpIndex(op)),
@@ -359,11 +362,11 @@ fn operation(step: Action) -> Option<OpIndex> {
 }
 
 fn record_delayed(state: &State, names: &Names, op: Option<OpIndex>, delayed: &mut BTreeMap<Delayed, OpIndex>) {
-    for (column, at) in state.columns.iter().enumerate() {
-        for (view, key, request) in &at.late {
+    for (column, replica) in state.columns.iter().enumerate() {
+        for (view, key, request) in &replica.late {
             if let Some(op) = op {
-                let straggler = (names.of(column as u8), *view, *key, request.clone());
-                delayed.entry(straggler).or_insert(op);
+                let delayed_request = (names.of(column as u8), *view, *key, request.clone());
+                delayed.entry(delayed_request).or_insert(op);
             }
         }
     }
@@ -385,6 +388,6 @@ fn newly_synced(before: &State, after: &State, names: &Names) -> Vec<(u8, u8)> {
     let columns = (0u8..).zip(before.columns.iter().zip(&after.columns));
     columns
         .filter(|(_, (before, after))| before.seat.synced < after.seat.synced)
-        .map(|(column, (_, after))| (number(names.of(column)), after.seat.synced.0 as u8))
+        .map(|(column, (_, after))| (node_number(names.of(column)), after.seat.synced.0 as u8))
         .collect()
 }

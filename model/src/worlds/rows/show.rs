@@ -1,4 +1,6 @@
-//! States and steps as text.
+//! Describes the states and steps of a row world as text.
+//!
+//! [`show_rows`](crate::worlds::rows) defines *column*, *slot*, *seat*, *view*, *floor* and *late request*.
 
 use std::fmt;
 
@@ -8,7 +10,7 @@ use trellis_spec::register::{Accepted, Cell, Content, OpId, Reply, Request};
 use trellis_spec::stamp::Stamp;
 
 use super::state::Running;
-use super::{Action, Column, LayoutState, Op, Progress, Slot, State, World};
+use super::{Action, Column, DiskLoss, LayoutState, Op, Progress, Slot, State, World};
 use crate::operations::coordinator::{Call, CallReply, Outcome, Pull, PullReply};
 use crate::operations::value::{Body, Bucket, Key, OpIndex, RowValue};
 use crate::story::elements::Names;
@@ -21,7 +23,7 @@ impl World {
         let mut text = self.describe_action(last, action, names);
         for (index, (before, after)) in last.columns.iter().zip(&next.columns).enumerate() {
             if (&before.rows, before.floor) != (&after.rows, after.floor) {
-                text += &format!("; {} now holds {}", names.of(index as u8), rows(after));
+                text += &format!("; {} now holds {}", names.of(index as u8), show_rows(after));
             }
             for change in show_layout_changes(names.of(index as u8), before.seat, after.seat) {
                 text += &format!("; {change}");
@@ -40,11 +42,11 @@ impl World {
         let text = self.narrate(last, action, names);
         let mut next = last.clone();
         self.apply(&mut next, action);
-        let sorted = World {
+        let unsorted = World {
             sorted: false,
             ..self.clone()
         };
-        sorted.normalize(&mut next);
+        unsorted.normalize(&mut next);
         let names = if self.sorted {
             names.sorted(&next.columns)
         } else {
@@ -61,7 +63,7 @@ impl World {
         let request = call.map_or_else(|| "nothing".to_owned(), show_call);
         match running {
             Some(running) if running.after.is_none() => {
-                format!("#{op} starts to {}: {request}", self.script.deeds[usize::from(op)].kind)
+                format!("#{op} starts to {}: {request}", self.script.ops()[usize::from(op)].kind)
             }
             Some(_) | None => format!("#{op} {request}"),
         }
@@ -71,17 +73,13 @@ impl World {
     pub(super) fn describe_action(&self, last: &State, action: Action, names: &Names) -> String {
         match action {
             Action::Deliver { op, column } => {
-                let response = self.describe_reply(last, op, column);
-                format!(
-                    "{} at {} -> {response}",
-                    self.describe_request(last, op),
-                    names.of(column)
-                )
+                let reply = self.describe_reply(last, op, column);
+                format!("{} at {} -> {reply}", self.describe_request(last, op), names.of(column))
             }
             Action::Serve { op, column } => {
-                let response = self.describe_reply(last, op, column);
+                let reply = self.describe_reply(last, op, column);
                 format!(
-                    "{} at {} -> {response}, not received",
+                    "{} at {} -> {reply}, not received",
                     self.describe_request(last, op),
                     names.of(column)
                 )
@@ -107,7 +105,7 @@ impl World {
             Action::Inform { op, column } => format!("#{op}'s coordinator learns the layouts of {}", names.of(column)),
             Action::Decide => "the next layout is elected".to_owned(),
             Action::Snapshot { column } => format!("{} reads its rows for a later reply", names.of(column)),
-            Action::LoseDisk { column } if self.disk_loss == super::DiskLoss::CorruptRow => {
+            Action::LoseDisk { column } if self.disk_loss == DiskLoss::CorruptRow => {
                 format!("the row of {} becomes corrupt", names.of(column))
             }
             Action::LoseDisk { column } => format!("the disk of {} loses everything", names.of(column)),
@@ -120,8 +118,8 @@ impl World {
 
     /// Describes the reply that a replica would send to an operation.
     pub(super) fn describe_reply(&self, last: &State, op: u8, column: u8) -> String {
-        self.protocol.take_effect();
-        show_answer(&self.handle(&mut last.clone(), op, column))
+        self.protocol.activate();
+        show_reply(&self.serve_current_request(&mut last.clone(), op, column))
     }
 }
 
@@ -157,18 +155,18 @@ fn show_new_round(op: usize, before: &Op, after: &Op) -> Option<String> {
     }
 }
 
-pub(crate) fn show_answer(response: &CallReply) -> String {
-    match response {
-        CallReply::Row(Reply::Row { accepted, .. }) => show_held(accepted.as_ref()),
+pub(crate) fn show_reply(reply: &CallReply) -> String {
+    match reply {
+        CallReply::Row(Reply::Row { accepted, .. }) => show_value(accepted.as_ref()),
         CallReply::Row(Reply::Accept) => "accepted".to_owned(),
-        CallReply::Row(Reply::Promise { accepted, .. }) => format!("promised, holds {}", show_held(accepted.as_ref())),
+        CallReply::Row(Reply::Promise { accepted, .. }) => format!("promised, holds {}", show_value(accepted.as_ref())),
         CallReply::Row(Reply::Nack { seen }) => format!("rejected for {}", show_stamp(*seen)),
         CallReply::Row(Reply::Gated) => "the gate is closed".to_owned(),
         CallReply::Row(Reply::TooFarAhead) => "too far ahead".to_owned(),
         CallReply::Refused(refusal) => show_refusal(refusal),
         CallReply::Pulled(PullReply::Summary(summary)) => {
-            let Digest([one, two, ..]) = summary.tree.root();
-            format!("their digest is {one:02x}{two:02x}")
+            let Digest([first, second, ..]) = summary.tree.root();
+            format!("the digest is {first:02x}{second:02x}")
         }
         CallReply::Pulled(PullReply::Rows(pulled)) => {
             let rows = pulled
@@ -181,7 +179,7 @@ pub(crate) fn show_answer(response: &CallReply) -> String {
             let rows: Vec<String> = scanned
                 .rows
                 .iter()
-                .map(|(key, held)| format!("{}: {}", key.0, show_held(Some(held))))
+                .map(|(key, value)| format!("{}: {}", key.0, show_value(Some(value))))
                 .collect();
             let bound = scanned
                 .bound
@@ -220,23 +218,25 @@ fn show_refusal(refusal: &Refusal) -> String {
 
 fn show_op(op: OpId) -> String {
     match op.0 {
-        [0, ..] => "nobody".to_owned(),
+        [0, ..] => "no operation".to_owned(),
         [op, 0, ..] => format!("#{}", op - 1),
         [op, step, ..] => format!("#{}/{step}", op - 1),
     }
 }
 
-fn show_held(held: Option<&Accepted<RowValue>>) -> String {
-    let Some(held) = held else { return "nothing".to_owned() };
-    let content = match &held.content {
-        Content::Tombstone => format!("tombstone of {}", show_op(held.op)),
-        Content::Value(RowValue::Object(OpIndex(by), Body::Detached)) => format!("metadata of #{by}'s"),
-        Content::Value(RowValue::Object(OpIndex(by), Body::Absent | Body::Here)) => format!("#{by}'s"),
+fn show_value(value: Option<&Accepted<RowValue>>) -> String {
+    let Some(value) = value else {
+        return "nothing".to_owned();
+    };
+    let content = match &value.content {
+        Content::Tombstone => format!("tombstone of {}", show_op(value.op)),
+        Content::Value(RowValue::Object(OpIndex(writer), Body::Detached)) => format!("metadata of #{writer}'s"),
+        Content::Value(RowValue::Object(OpIndex(writer), Body::Absent | Body::Here)) => format!("#{writer}'s"),
         Content::Value(RowValue::Gate(gate)) => format!("gate {gate:?}"),
-        Content::Value(RowValue::Bucket(Bucket::Deleting(by))) => format!("bucket claimed by {}", show_op(*by)),
+        Content::Value(RowValue::Bucket(Bucket::Deleting(writer))) => format!("bucket claimed by {}", show_op(*writer)),
         Content::Value(RowValue::Bucket(bucket @ (Bucket::Active | Bucket::Deleted))) => format!("bucket {bucket:?}"),
     };
-    format!("{content} @{}", show_stamp(held.ballot))
+    format!("{content} @{}", show_stamp(value.ballot))
 }
 
 pub(super) fn show_request(key: Key, request: &Request<RowValue>) -> String {
@@ -247,10 +247,10 @@ pub(super) fn show_request(key: Key, request: &Request<RowValue>) -> String {
     };
     match request {
         Request::Read(fetch) => format!("read {fetch:?}{row}"),
-        Request::Write(new) => format!("write {}{row}", show_held(Some(new))),
-        Request::WriteBack(new) => format!("write back {}{row}", show_held(Some(new))),
+        Request::Write(new) => format!("write {}{row}", show_value(Some(new))),
+        Request::WriteBack(new) => format!("write back {}{row}", show_value(Some(new))),
         Request::Prepare { ballot, .. } => format!("prepare {}{row}", show_stamp(*ballot)),
-        Request::Accept(new) => format!("accept {}{row}", show_held(Some(new))),
+        Request::Accept(new) => format!("accept {}{row}", show_value(Some(new))),
     }
 }
 
@@ -258,19 +258,23 @@ pub(crate) fn show_call(call: &Call) -> String {
     match call {
         Call::Row(key, request) => show_request(*key, request),
         Call::Scan(from) => format!("scan from {}", from.0),
-        Call::Pull(Pull::Summary) => "compute a digest of their rows".to_owned(),
+        Call::Pull(Pull::Summary) => "compute a digest of the rows".to_owned(),
         Call::Pull(Pull::Rows(from)) => format!("pull from {}", from.0),
     }
 }
 
 pub(crate) fn show_outcome(outcome: &Outcome) -> String {
-    let object = |by: &Option<OpIndex>| by.map_or_else(|| "nothing".to_owned(), |by| format!("#{}'s", by.0));
+    let object =
+        |writer: &Option<OpIndex>| writer.map_or_else(|| "nothing".to_owned(), |writer| format!("#{}'s", writer.0));
     match outcome {
         Outcome::Wrote => "done".to_owned(),
         Outcome::Refused(found) => format!("rejected, there is {}", object(found)),
         Outcome::Found(found) => format!("found {}", object(found)),
         Outcome::Listed(rows) => {
-            let rows: Vec<String> = rows.iter().map(|(key, by)| format!("{}: #{}'s", key.0, by.0)).collect();
+            let rows: Vec<String> = rows
+                .iter()
+                .map(|(key, writer)| format!("{}: #{}'s", key.0, writer.0))
+                .collect();
             format!("[{}]", rows.join(", "))
         }
         Outcome::Synced => "synced".to_owned(),
@@ -281,37 +285,42 @@ pub(crate) fn show_outcome(outcome: &Outcome) -> String {
 }
 
 pub(crate) fn show_cell(cell: &Cell<RowValue>) -> String {
-    let held = show_held(cell.accepted.as_ref());
+    let value = show_value(cell.accepted.as_ref());
     if cell.promised > cell.ballot() {
-        format!("{held}, promised {}", show_stamp(cell.promised))
+        format!("{value}, promised {}", show_stamp(cell.promised))
     } else {
-        held
+        value
     }
 }
 
-fn rows(column: &Column) -> String {
+fn show_rows(column: &Column) -> String {
     let cells: Vec<String> = column.rows.iter().map(show_cell).collect();
     let cells = cells.join(" | ");
     if column.floor == Stamp::ZERO {
         cells
     } else {
-        format!("{cells}, floor {}", show_stamp(column.floor))
+        format!("{cells}, purge watermark {}", show_stamp(column.floor))
     }
 }
 
 impl fmt::Debug for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (column, name) in self.columns.iter().zip('A'..) {
-            write!(f, "{name}: {}", rows(column))?;
+            write!(f, "{name}: {}", show_rows(column))?;
             if column.dead {
-                write!(f, " (dead)")?;
+                write!(f, " (failed)")?;
             }
             if !column.durable.is_empty() && column.durable != column.rows {
                 write!(f, " (not durable)")?;
             }
-            let seat = column.seat;
-            if seat.view.hi.0 > 1 {
-                write!(f, " ({}, synced {})", show_view(seat.view), seat.synced.0)?;
+            let layout_state = column.seat;
+            if layout_state.view.hi.0 > 1 {
+                write!(
+                    f,
+                    " ({}, synced {})",
+                    show_view(layout_state.view),
+                    layout_state.synced.0
+                )?;
             }
             for (_, key, request) in &column.late {
                 write!(f, "\n   late: {}", show_request(*key, request))?;
@@ -338,7 +347,7 @@ impl State {
                 after,
                 ..
             }) => {
-                let slots = self.columns.iter().map(|column| slot(&column.slots[index]));
+                let slots = self.columns.iter().map(|column| show_slot(&column.slots[index]));
                 let slots: Vec<String> = names
                     .iter()
                     .zip(slots)
@@ -352,7 +361,7 @@ impl State {
 }
 
 /// Describes the state of a request at a node.
-fn slot(slot: &Slot) -> &'static str {
+fn show_slot(slot: &Slot) -> &'static str {
     match slot {
         Slot::Open => "has not handled it",
         Slot::Served => "handled it",

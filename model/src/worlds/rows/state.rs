@@ -1,4 +1,6 @@
-//! The state of a world.
+//! The state of a row world.
+//!
+//! [`rows`](crate::worlds::rows) defines *column*, *slot*, *view*, *seat*, *floor* and *sync*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
@@ -208,12 +210,12 @@ pub struct Running {
 }
 
 impl Column {
-    pub(super) fn new(rows: usize, ops: usize, dead: bool, seat: LayoutState, disks: Disks) -> Self {
+    pub(super) fn new(rows: usize, ops: usize, dead: bool, layout_state: LayoutState, disks: Disks) -> Self {
         let durable = if disks == Disks::Immediate { 0 } else { rows };
         Column {
             dead,
-            seat,
-            durable_seat: (disks != Disks::Immediate).then_some(seat),
+            seat: layout_state,
+            durable_seat: (disks != Disks::Immediate).then_some(layout_state),
             snapshot: None,
             rows: vec![Cell::default(); rows],
             floor: Stamp::ZERO,
@@ -228,9 +230,14 @@ impl Column {
 
 impl State {
     /// Whether every operation of the script has returned.
+    pub fn has_finished(&self) -> bool {
+        let is_finished = |op: &Op| matches!(op.progress, Progress::Told { .. }) || op.is_sync;
+        self.ops.iter().all(is_finished)
+    }
+
+    #[doc(hidden)]
     pub fn is_over(&self) -> bool {
-        let over = |op: &Op| matches!(op.progress, Progress::Told { .. }) || op.is_sync;
-        self.ops.iter().all(over)
+        self.has_finished()
     }
 
     /// The outcomes of the operations that have returned.

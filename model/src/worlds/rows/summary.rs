@@ -1,4 +1,6 @@
 //! Requests and replies without stamps and bodies, so that those of the model and of real nodes can be compared.
+//!
+//! A *new owner* is a replica that copies its partition after a layout change.
 
 use trellis_spec::register::{Accepted, Purpose, Reply, Request, Value};
 
@@ -114,7 +116,7 @@ impl ReplySummary {
 
 impl RowContent {
     fn of<V: Value>(accepted: Option<&Accepted<V>>) -> Self {
-        match accepted.map(|held| held.content.live()) {
+        match accepted.map(|value| value.content.live()) {
             None => RowContent::Nothing,
             Some(None) => RowContent::Tombstone,
             Some(Some(_)) => RowContent::Value,

@@ -1,4 +1,6 @@
 //! A state as a table, with one line per node and one column per row, followed by the messages and operations.
+//!
+//! [`rows`](crate::worlds::rows) defines *view*, *seat*, *floor* and *late request*.
 
 use trellis_spec::stamp::Stamp;
 
@@ -12,23 +14,27 @@ impl World {
         let rows = state.columns.iter().map(|column| column.rows.len()).max();
         let mut head = vec!["node".to_owned()];
         head.extend((0..rows.unwrap_or(0)).map(|row| format!("row {row}")));
-        let moves = self.has_transitions();
-        if moves {
+        let has_view_column = self.has_transitions();
+        if has_view_column {
             head.push("view".to_owned());
         }
         let by_name = names.by_name();
         let lines = by_name.iter().map(|index| {
             let column = &state.columns[usize::from(*index)];
             let is_dirty = !column.durable.is_empty() && column.durable != column.rows;
-            let notes = [(column.dead, " (dead)"), (is_dirty, " (not durable)")];
-            let mut notes: String = notes.iter().filter(|(so, _)| *so).map(|(_, note)| *note).collect();
+            let notes = [(column.dead, " (failed)"), (is_dirty, " (not durable)")];
+            let mut notes: String = notes
+                .iter()
+                .filter(|(applies, _)| *applies)
+                .map(|(_, note)| *note)
+                .collect();
             if column.floor != Stamp::ZERO {
-                notes += &format!(" (floor {})", show_stamp(column.floor));
+                notes += &format!(" (purge watermark {})", show_stamp(column.floor));
             }
             let mut line = vec![format!("{}{notes}", names.of(*index))];
             line.extend(column.rows.iter().map(show_cell));
-            line.resize(head.len() - usize::from(moves), String::new());
-            if moves {
+            line.resize(head.len() - usize::from(has_view_column), String::new());
+            if has_view_column {
                 let synced = column.seat.synced.0;
                 line.push(format!("{}, synced for {synced}", show_view(column.seat.view)));
             }
@@ -36,13 +42,13 @@ impl World {
         });
         Table {
             rows: lines.collect(),
-            below: below(state, names, &by_name),
+            below: lines_below(state, names, &by_name),
             head,
         }
     }
 }
 
-fn below(state: &State, names: &Names, by_name: &[u8]) -> Vec<String> {
+fn lines_below(state: &State, names: &Names, by_name: &[u8]) -> Vec<String> {
     let mut lines = Vec::new();
     for index in by_name {
         let late = state.columns[usize::from(*index)].late.iter();

@@ -1,4 +1,6 @@
 //! What all actors share: a cached map and views, routing, and rounds of requests.
+//!
+//! [`shards`](crate::worlds::shards) defines *actor*, *map*, *header*, *view* and *joint*.
 
 use std::sync::Arc;
 
@@ -20,12 +22,14 @@ use super::{Role, SHARDS, ShardWorld};
 use crate::worlds::rules::MutantRules;
 use crate::worlds::versions::Sender;
 
+/// A client or a background task, with the state of its communication.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Actor {
     pub(super) job: Job,
-    pub(super) link: Link,
+    pub(super) endpoint: Endpoint,
 }
 
+/// The work that an actor is doing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Job {
     Idle,
@@ -40,12 +44,12 @@ pub(super) enum Job {
 
 /// An actor's knowledge of the cluster, and its current round.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Link {
+pub(super) struct Endpoint {
     /// The version of the cached map.
     pub(super) map: usize,
     pub(super) views: [View; SHARDS],
     /// The shard whose row the actor repairs.
-    pub(super) repairs: Option<usize>,
+    pub(super) repaired_shard: Option<usize>,
     pub(super) issuer: Issuer,
     /// The number of stamps that it has used.
     pub(super) stamps: u8,
@@ -72,11 +76,11 @@ pub(super) enum Event {
 }
 
 /// The context of one step of an actor.
-pub(super) struct Turn<'a> {
+pub(super) struct StepContext<'a> {
     pub(super) world: &'a ShardWorld,
     pub(super) state: &'a mut State,
     pub(super) actor: usize,
-    pub(super) link: &'a mut Link,
+    pub(super) endpoint: &'a mut Endpoint,
 }
 
 /// The ID of a shard. That of shard 0 is the bucket's.
@@ -88,8 +92,8 @@ pub(super) fn shard_index(id: ShardId) -> usize {
     id.0[0].into()
 }
 
-pub(super) fn is_quorum(sets: &ReplicaSets, counts: impl Fn(NodeId) -> bool) -> bool {
-    sets.verdict(|node| if counts(node) { Vote::Yes } else { Vote::No }) == Verdict::Reached
+pub(super) fn is_quorum(sets: &ReplicaSets, has_voted: impl Fn(NodeId) -> bool) -> bool {
+    sets.verdict(|node| if has_voted(node) { Vote::Yes } else { Vote::No }) == Verdict::Reached
 }
 
 impl Job {
@@ -103,16 +107,16 @@ impl Job {
 }
 
 impl Actor {
-    /// Incarnations are even, so the ballot of a pending row is never the stamp of another coordinator.
+    /// An idle actor. Incarnations are even, so the ballot of a pending row is never the stamp of another coordinator.
     pub(super) fn new(index: usize) -> Self {
         Actor::idle(Issuer::new(Incarnation(2 * (index as u64 + 1))), 0)
     }
 
     pub(super) fn idle(issuer: Issuer, stamps: u8) -> Self {
-        let link = Link {
+        let endpoint = Endpoint {
             map: 0,
             views: Default::default(),
-            repairs: None,
+            repaired_shard: None,
             issuer,
             stamps,
             round: 0,
@@ -120,26 +124,29 @@ impl Actor {
             pending: Vec::new(),
             votes: Vec::new(),
         };
-        Actor { job: Job::Idle, link }
+        Actor {
+            job: Job::Idle,
+            endpoint,
+        }
     }
 }
 
-impl Turn<'_> {
+impl StepContext<'_> {
     pub(super) fn map(&self) -> &ShardMap {
-        &self.state.maps[self.link.map]
+        &self.state.maps[self.endpoint.map]
     }
 
     pub(super) fn read_map(&mut self) {
-        self.link.map = self.state.maps.len() - 1;
+        self.endpoint.map = self.state.maps.len() - 1;
     }
 
     pub(super) fn route(&self, key: &[u8]) -> Route {
         let repair_route = |shard| self.map().repair_route::<MutantRules>(shard_id(shard), key);
-        (self.link.repairs.and_then(repair_route)).unwrap_or_else(|| self.map().route::<MutantRules>(key))
+        (self.endpoint.repaired_shard.and_then(repair_route)).unwrap_or_else(|| self.map().route::<MutantRules>(key))
     }
 
     pub(super) fn sets(&self, shard: usize) -> &ReplicaSets {
-        self.world.partitions[shard].sets(self.link.views[shard])
+        self.world.partitions[shard].sets(self.endpoint.views[shard])
     }
 
     /// The quorum of the shards that serve a key.
@@ -156,21 +163,21 @@ impl Turn<'_> {
     pub(super) fn stamp(&mut self, above: Stamp) -> Option<Stamp> {
         let is_client = matches!(self.world.roles[self.actor], Role::Client | Role::Collector);
         let stamps = self.world.setup.stamps;
-        (self.link.stamps < if is_client { stamps } else { stamps.div_ceil(2) }).then(|| {
-            self.link.stamps += 1;
-            self.link.issuer.issue(0, above)
+        (self.endpoint.stamps < if is_client { stamps } else { stamps.div_ceil(2) }).then(|| {
+            self.endpoint.stamps += 1;
+            self.endpoint.issuer.issue(0, above)
         })
     }
 
     pub(super) fn end_round(&mut self) {
-        self.link.addressed = Default::default();
-        self.link.votes.clear();
-        for message in self.link.pending.drain(..) {
+        self.endpoint.addressed = Default::default();
+        self.endpoint.votes.clear();
+        for message in self.endpoint.pending.drain(..) {
             if self.world.setup.delays
                 && message.writes()
-                && let Err(at) = self.state.late.binary_search(&message)
+                && let Err(position) = self.state.late.binary_search(&message)
             {
-                self.state.late.insert(at, message);
+                self.state.late.insert(position, message);
             }
         }
     }
@@ -180,9 +187,9 @@ impl Turn<'_> {
         let route = self.route(key);
         self.send_to_shard(shard_index(route.shard), call.clone());
         if let Some(destination) = route.joint.map(shard_index) {
-            let (first, nodes) = (self.link.pending.len(), self.sets(destination).members());
+            let (first, nodes) = (self.endpoint.pending.len(), self.sets(destination).members());
             self.push(destination, &nodes, self.header(destination), call);
-            for message in &mut self.link.pending[first..] {
+            for message in &mut self.endpoint.pending[first..] {
                 message.member = destination_member(message.member);
             }
         }
@@ -199,23 +206,23 @@ impl Turn<'_> {
     }
 
     fn header(&self, shard: usize) -> Option<Header> {
-        (self.link.map > 0).then(|| self.map().header::<MutantRules>(shard_id(shard)))
+        (self.endpoint.map > 0).then(|| self.map().header::<MutantRules>(shard_id(shard)))
     }
 
     fn push(&mut self, shard: usize, nodes: &[NodeId], header: Option<Header>, call: Call) {
         let (header, call) = (header.map(Arc::new), Arc::new(call));
-        self.link.addressed[shard] = true;
-        self.link.pending.extend(nodes.iter().map(|node| Message {
+        self.endpoint.addressed[shard] = true;
+        self.endpoint.pending.extend(nodes.iter().map(|node| Message {
             to: self.world.partitions[shard].replica(*node),
             member: *node,
-            view: self.link.views[shard],
+            view: self.endpoint.views[shard],
             header: header.clone(),
             call: call.clone(),
         }));
     }
 
     /// Starts an attempt on a row under a stamp above `above`, or without a stamp.
-    pub(super) fn begin<A: Attempt<Value>>(
+    pub(super) fn start_attempt<A: Attempt<Value>>(
         &mut self,
         attempt: &mut A,
         row: Row,
@@ -232,9 +239,9 @@ impl Turn<'_> {
     pub(super) fn drive<A: Attempt<Value>>(&mut self, attempt: &mut A, row: Row, event: Event) -> Option<A::Outcome> {
         let step = match event {
             Event::Reply(from, Reply::Key(Response::Current { reply, .. } | Response::Version { reply, .. }, _)) => {
-                attempt.on_reply(self.link.round, from, reply)
+                attempt.on_reply(self.endpoint.round, from, reply)
             }
-            Event::NewMap | Event::NewView => attempt.on_view(self.quorum(row.name())),
+            Event::NewMap | Event::NewView => attempt.on_view(self.quorum(row.key_name())),
             Event::Timeout => attempt.on_patience(),
             Event::Start | Event::Reply(..) | Event::Advance | Event::Crash => Step::Wait,
         };
@@ -255,10 +262,10 @@ impl Turn<'_> {
                     Some(stamp) => attempt.again(stamp),
                     None => Step::Done(attempt.on_deadline()),
                 },
-                Step::Ask(ask) => {
-                    self.link.round = ask.round;
-                    let request = Request::Row(row.id, ask.request);
-                    self.send_by_key(row.name(), Call::Key(row.key, Sender::Unversioned, request));
+                Step::Ask(round_request) => {
+                    self.endpoint.round = round_request.round;
+                    let request = Request::Row(row.id, round_request.request);
+                    self.send_by_key(row.key_name(), Call::Key(row.key, Sender::Unversioned, request));
                     Step::Wait
                 }
             };

@@ -2,6 +2,8 @@
 //!
 //! A state is checked against every read that could follow it: under any map that a quorum does not reject, and with
 //! any quorum. Scripts therefore need no final read.
+//!
+//! [`shards`](crate::worlds::shards) defines *map*, *gate*, *view* and *joint*.
 
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Accepted, WriteMode};
@@ -11,14 +13,14 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{RowId, VersionId};
 
 use super::actor::{is_quorum, shard_index};
-use super::client::{Clients, History, Record, decided, writer};
+use super::client::{Clients, History, Record, definite_operations, writer};
 use super::replica::{Replica, Row, Value, View};
 use super::state::State;
 use super::{Moves, ShardWorld};
 use crate::operations::coordinator::Outcome;
 use crate::operations::script::{Kind, Script};
 use crate::operations::value::{Key, OpIndex};
-use crate::search::history::{Entry, holds};
+use crate::search::history::{self, Entry};
 use crate::worlds::rules::MutantRules;
 use crate::worlds::versions::{self, VersionWorld};
 
@@ -43,7 +45,7 @@ impl ShardWorld {
     ) -> Option<&'static str> {
         let is_stored = |id: VersionId, is_expected: &dyn Fn(&Value) -> bool| {
             let id = RowId::Version(id);
-            let rows = self.readable(state, Row { key: 0, id });
+            let rows = self.readable_values(state, Row { key: 0, id });
             let mut versions = rows.into_iter().map(|row| row?.content.live());
             versions.all(|version| version.is_some_and(|version| version.is_live() && is_expected(version)))
         };
@@ -55,11 +57,15 @@ impl ShardWorld {
         let mut entries = entries(script, records);
         // The gates keep a read from returning a minority's value.
         if state.bucket != BucketState::Active {
-            let holds = holds(&entries, script.keys(), WriteMode::Available);
+            let holds = history::is_valid(&entries, script.keys(), WriteMode::Available);
             return (!holds).then_some("no object is acknowledged in a deleted bucket");
         }
         for key in 0..script.keys() {
-            let mut objects: Vec<_> = self.readable(state, Row::object(key)).into_iter().map(writer).collect();
+            let mut objects: Vec<_> = self
+                .readable_values(state, Row::object(key))
+                .into_iter()
+                .map(writer)
+                .collect();
             objects.sort_unstable();
             objects.dedup();
             for object in objects {
@@ -67,12 +73,12 @@ impl ShardWorld {
                     return Some("no object outlives its blocks");
                 }
                 let read = Record {
-                    after: decided(records),
+                    after: definite_operations(records),
                     attempts: 1,
                     outcome: Some(Outcome::Found(object)),
                 };
                 entries.push(entry(records.len(), Kind::Read, Key(key), read));
-                if !holds(&entries, script.keys(), WriteMode::Available) {
+                if !history::is_valid(&entries, script.keys(), WriteMode::Available) {
                     return Some("the history and any next read are linearizable");
                 }
                 entries.pop();
@@ -82,12 +88,12 @@ impl ShardWorld {
     }
 
     /// The values of a row that are the newest on some quorum.
-    pub(super) fn readable<'a>(&self, state: &'a State, row: Row) -> Vec<Option<&'a Accepted<Value>>> {
-        let held = |replica: &'a Replica| replica.cell(row)?.accepted.as_ref();
-        let ballot = |replica: &'a Replica| held(replica).map_or(Stamp::ZERO, |held| held.ballot);
+    pub(super) fn readable_values<'a>(&self, state: &'a State, row: Row) -> Vec<Option<&'a Accepted<Value>>> {
+        let value_of = |replica: &'a Replica| replica.cell(row)?.accepted.as_ref();
+        let ballot = |replica: &'a Replica| value_of(replica).map_or(Stamp::ZERO, |value| value.ballot);
         let mut values = Vec::new();
         for map in &state.maps {
-            let route = map.route::<MutantRules>(row.name());
+            let route = map.route::<MutantRules>(row.key_name());
             let shards = [Some(route.shard), route.joint].into_iter().flatten();
             let shards: Vec<_> = shards.map(|id| (shard_index(id), map.fence(id).version)).collect();
             let responder = |(shard, version): (usize, u64), node: NodeId| {
@@ -95,14 +101,19 @@ impl ShardWorld {
                 (!replica.rejects(version) && replica.is_open()).then_some(replica)
             };
             let sets = |shard: usize| self.partitions[shard].sets(state.views[shard]);
-            let has_quorum = |most: Option<Stamp>| {
-                let counts = |replica| most.is_none_or(|most| ballot(replica) <= most);
-                (shards.iter()).all(|to| is_quorum(sets(to.0), |node| responder(*to, node).is_some_and(counts)))
+            let has_quorum = |max_ballot: Option<Stamp>| {
+                let is_counted = |replica| max_ballot.is_none_or(|max_ballot| ballot(replica) <= max_ballot);
+                (shards.iter())
+                    .all(|shard| is_quorum(sets(shard.0), |node| responder(*shard, node).is_some_and(is_counted)))
             };
-            for to in shards.iter().filter(|_| has_quorum(None)) {
-                for replica in sets(to.0).members().into_iter().filter_map(|node| responder(*to, node)) {
-                    if !values.contains(&held(replica)) && has_quorum(Some(ballot(replica))) {
-                        values.push(held(replica));
+            for shard in shards.iter().filter(|_| has_quorum(None)) {
+                for replica in sets(shard.0)
+                    .members()
+                    .into_iter()
+                    .filter_map(|node| responder(*shard, node))
+                {
+                    if !values.contains(&value_of(replica)) && has_quorum(Some(ballot(replica))) {
+                        values.push(value_of(replica));
                     }
                 }
             }
@@ -113,7 +124,7 @@ impl ShardWorld {
     pub(super) fn has_finished(&self, state: &State) -> bool {
         let mut partitions = self.partitions.iter().zip(state.views);
         state.moves == self.setup.moves.plan().len()
-            && state.map().moving().is_none()
+            && state.map().current_move().is_none()
             && partitions.all(|(partition, view)| !partition.changes() || view == View::New)
             && (0..self.operations()).all(|op| state.history.is_definite(op) == Some(true))
     }
@@ -121,7 +132,10 @@ impl ShardWorld {
     /// Whether two layouts are active in the joint stage. Trivially true if no layout changes, if nothing moves, or
     /// after an opening.
     pub(super) fn has_overlap(&self, state: &State) -> bool {
-        let is_joint = state.map().moving().is_some_and(|moving| moving.stage == Stage::Joint);
+        let is_joint = state
+            .map()
+            .current_move()
+            .is_some_and(|moving| moving.stage == Stage::Joint);
         !self.setup.layouts.contains(&true)
             || self.setup.moves == Moves::Fixed
             || !self.setup.opening.is_empty()
@@ -131,8 +145,9 @@ impl ShardWorld {
 
 /// The operations that have started.
 pub(super) fn entries(script: &Script, records: &[Option<Record>]) -> Vec<Entry> {
-    let started = script.deeds.iter().zip(records).enumerate();
-    let started = started.filter_map(|(op, (deed, record))| Some(entry(op, deed.kind, deed.key, record.clone()?)));
+    let started = script.ops().iter().zip(records).enumerate();
+    let started =
+        started.filter_map(|(op, (script_op, record))| Some(entry(op, script_op.kind, script_op.key, record.clone()?)));
     started.collect()
 }
 

@@ -1,4 +1,6 @@
 //! The operations of clients and of the block collector, and their history.
+//!
+//! [`shards`](crate::worlds::shards) defines *actor*, *map* and *gate*.
 
 use std::sync::Arc;
 
@@ -14,7 +16,7 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{self, Input, Step, Version};
 
 use super::Bucket;
-use super::actor::{Event, Turn, shard_id};
+use super::actor::{Event, StepContext, shard_id};
 use super::listing::{Deleter, Lister};
 use super::replica::{Call, KEYS, Reply, Row, Value};
 use super::state::State;
@@ -28,15 +30,17 @@ use crate::worlds::versions::{self, Sender, Task, VersionWorld};
 
 /// The deadline of the block references, in microseconds. Every clock is earlier.
 const DEADLINE: u64 = 10_000;
-/// The owner of the blocks of every [`Object`].
-const BLOCKS: VersionId = VersionId([1; 16]);
+/// The version that the block references name, for every [`Object`].
+const BLOCKS_VERSION: VersionId = VersionId([1; 16]);
 
+/// The clients' script, for a bucket without or with versioning.
 #[derive(Clone, Debug)]
 pub(super) enum Clients {
     Rows(Script),
     Versions(VersionWorld),
 }
 
+/// The invocations and responses so far, in the form that the kind of script needs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum History {
     /// The record of each operation that has started.
@@ -44,6 +48,7 @@ pub(super) enum History {
     Versions(versions::State),
 }
 
+/// The history of one operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Record {
     /// The operations that had a definite result when this one started, as a bit set.
@@ -52,10 +57,11 @@ pub(super) struct Record {
     pub(super) outcome: Option<Outcome>,
 }
 
+/// The state machine of a running operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Operation {
     Write(Row, Write<Value, MutantRules>),
-    Swap(Row, Conditional<Value, Guarded, MutantRules>),
+    Swap(Row, Conditional<Value, ConditionalChange, MutantRules>),
     Read(Row, Read<Value, MutantRules>),
     Inquire(Row, Inquiry<Value, MutantRules>),
     List(Lister),
@@ -63,10 +69,11 @@ pub(super) enum Operation {
     Versioned(Task),
 }
 
+/// Writes the content if the condition holds.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Guarded(Condition, Content<Value>);
+pub(super) struct ConditionalChange(Condition, Content<Value>);
 
-impl Change<Value> for Guarded {
+impl Change<Value> for ConditionalChange {
     fn decide(&self, current: Option<&Accepted<Value>>) -> Decision<Value> {
         match self.0.holds(writer(current)) {
             true => Decision::Write(self.1.clone()),
@@ -81,7 +88,7 @@ pub(super) fn writer(row: Option<&Accepted<Value>>) -> Option<OpIndex> {
 }
 
 /// The operations with a definite result, as a bit set.
-pub(super) fn decided(records: &[Option<Record>]) -> u16 {
+pub(super) fn definite_operations(records: &[Option<Record>]) -> u16 {
     let outcomes = records.iter().map(|record| record.as_ref()?.outcome.as_ref());
     let bit =
         |(op, outcome): (usize, Option<&Outcome>)| u16::from(!matches!(outcome, None | Some(Outcome::Unknown))) << op;
@@ -102,7 +109,7 @@ impl Clients {
 
     pub(super) fn empty_history(&self) -> History {
         match self {
-            Clients::Rows(script) => History::Rows(vec![None; script.deeds.len()]),
+            Clients::Rows(script) => History::Rows(vec![None; script.ops().len()]),
             Clients::Versions(world) => History::Versions(world.empty_history()),
         }
     }
@@ -136,10 +143,10 @@ impl ShardWorld {
                 world.is_ready(history, op).then_some(oldest)
             }
             (Clients::Rows(script), _) => {
-                let deed = script.deeds[op];
-                let follows = op > 0 && script.deeds[op - 1].client == deed.client;
+                let script_op = script.ops()[op];
+                let follows = op > 0 && script.ops()[op - 1].client == script_op.client;
                 let is_ready = !follows || state.history.is_definite(op - 1).is_some();
-                is_ready.then_some(if deed.kind == Kind::DropBucket { newest } else { 0 })
+                is_ready.then_some(if script_op.kind == Kind::DropBucket { newest } else { 0 })
             }
             (Clients::Versions(_), History::Rows(_)) => None,
         }
@@ -148,36 +155,36 @@ impl ShardWorld {
 
 impl Operation {
     /// Creates the actor's operation, and records its invocation.
-    pub(super) fn new(turn: &mut Turn<'_>) -> Self {
-        let (world, op) = (turn.world, turn.actor);
+    pub(super) fn new(context: &mut StepContext<'_>) -> Self {
+        let (world, op) = (context.world, context.actor);
         let script = match &world.clients {
             _ if world.roles[op] == Role::Collector => {
-                let (sets, owner) = (turn.quorum(KEYS[0]), Address::object(shard_id(0), 1, KEYS[0]));
-                return Operation::Inquire(Row::object(0), Inquiry::new(sets, owner, BLOCKS, DEADLINE));
+                let (sets, owner) = (context.quorum(KEYS[0]), Address::object(shard_id(0), 1, KEYS[0]));
+                return Operation::Inquire(Row::object(0), Inquiry::new(sets, owner, BLOCKS_VERSION, DEADLINE));
             }
-            Clients::Versions(versions) => return Self::versioned(versions, turn),
+            Clients::Versions(versions) => return Self::versioned(versions, context),
             Clients::Rows(script) => script,
         };
-        if let History::Rows(records) = Arc::make_mut(&mut turn.state.history) {
+        if let History::Rows(records) = Arc::make_mut(&mut context.state.history) {
             records[op] = Some(Record {
-                after: decided(records),
+                after: definite_operations(records),
                 attempts: 1,
                 outcome: None,
             });
         }
-        let (row, id) = (Row::object(script.deeds[op].key.0), OpId([op as u8 + 1; 16]));
+        let (row, id) = (Row::object(script.ops()[op].key.0), OpId([op as u8 + 1; 16]));
         let (sets, object) = (
-            turn.quorum(row.name()),
+            context.quorum(row.key_name()),
             Content::Value(Version::legacy(Object(op as u8))),
         );
         let write =
             |sets, content, until| Operation::Write(row, Write::new(WriteMode::Available, sets, id, content, until));
         let swap = |sets, change, until| Operation::Swap(row, Conditional::new(sets, id, change, until));
-        match script.deeds[op].kind {
+        match script.ops()[op].kind {
             Kind::Write => write(sets, object, DEADLINE),
             Kind::Delete => write(sets, Content::Tombstone, u64::MAX),
-            Kind::Put(condition) => swap(sets, Guarded(condition, object), DEADLINE),
-            Kind::Remove(condition) => swap(sets, Guarded(condition, Content::Tombstone), u64::MAX),
+            Kind::Put(condition) => swap(sets, ConditionalChange(condition, object), DEADLINE),
+            Kind::Remove(condition) => swap(sets, ConditionalChange(condition, Content::Tombstone), u64::MAX),
             Kind::Read | Kind::Head => Operation::Read(row, Read::new(sets, Fetch::Full)),
             Kind::List => Operation::List(Lister::new(ReplyFilter::All)),
             Kind::DropBucket => Operation::DropBucket(Deleter::default()),
@@ -185,31 +192,31 @@ impl Operation {
         }
     }
 
-    fn versioned(versions: &VersionWorld, turn: &mut Turn<'_>) -> Self {
-        let (op, sets) = (turn.actor, turn.quorum(KEYS[0]));
+    fn versioned(versions: &VersionWorld, context: &mut StepContext<'_>) -> Self {
+        let (op, sets) = (context.actor, context.quorum(KEYS[0]));
         if let Sender::Versioned(gate) = versions.sender(op)
-            && gate.ballot > turn.state.gate.ballot
+            && gate.ballot > context.state.gate.ballot
         {
-            (turn.state.gate, turn.state.gate_map) = (gate, turn.link.map);
+            (context.state.gate, context.state.gate_map) = (gate, context.endpoint.map);
         }
-        let task = versions.invoke(versioned_history(turn), op, sets);
+        let task = versions.invoke(versioned_history(context), op, sets);
         Operation::Versioned(task.expect("the operation is ready"))
     }
 
     /// Handles an event, and returns whether the operation has finished.
-    pub(super) fn on(&mut self, turn: &mut Turn<'_>, event: Event) -> bool {
+    pub(super) fn on(&mut self, context: &mut StepContext<'_>, event: Event) -> bool {
         let mut token = None;
         let outcome = match self {
-            Operation::Versioned(task) => return drive_versioned(task, turn, event),
+            Operation::Versioned(task) => return drive_versioned(task, context, event),
             _ if matches!(event, Event::Crash) => Some(Outcome::Unknown),
-            Operation::Write(row, write) => drive(write, *row, true, turn, event).map(|outcome| match outcome {
+            Operation::Write(row, write) => drive(write, *row, true, context, event).map(|outcome| match outcome {
                 WriteOutcome::Written(stamp) => {
                     token = Some((*row, Token::Ballot(stamp)));
                     Outcome::Wrote
                 }
                 WriteOutcome::Gated | WriteOutcome::Unknown => Outcome::Unknown,
             }),
-            Operation::Swap(row, swap) => drive(swap, *row, true, turn, event).map(|outcome| match outcome {
+            Operation::Swap(row, swap) => drive(swap, *row, true, context, event).map(|outcome| match outcome {
                 ConditionalOutcome::Written(written) => {
                     token = Some((*row, Token::Ballot(written.ballot)));
                     Outcome::Wrote
@@ -218,41 +225,41 @@ impl Operation {
                 ConditionalOutcome::Gated | ConditionalOutcome::Unknown => Outcome::Unknown,
                 ConditionalOutcome::Unreached => Outcome::Nothing,
             }),
-            Operation::Read(row, read) => drive(read, *row, false, turn, event).map(|outcome| match outcome {
+            Operation::Read(row, read) => drive(read, *row, false, context, event).map(|outcome| match outcome {
                 ReadOutcome::Found(found) => {
                     token = Some((*row, Token::of::<_, MutantRules>(found.as_ref())));
                     Outcome::Found(writer(found.as_ref()))
                 }
                 ReadOutcome::Gated | ReadOutcome::Unreached => Outcome::Unknown,
             }),
-            Operation::Inquire(row, inquiry) => drive(inquiry, *row, false, turn, event).map(|finding| {
-                turn.state.is_dead = matches!(finding, Finding::Dead(_));
+            Operation::Inquire(row, inquiry) => drive(inquiry, *row, false, context, event).map(|finding| {
+                context.state.is_dead = matches!(finding, Finding::Dead(_));
                 Outcome::Nothing
             }),
-            Operation::List(lister) => lister.on(turn, event),
-            Operation::DropBucket(deleter) => deleter.on(turn, event),
+            Operation::List(lister) => lister.on(context, event),
+            Operation::DropBucket(deleter) => deleter.on(context, event),
         };
         let has_finished = outcome.is_some();
         if has_finished && outcome != Some(Outcome::Unknown) {
-            turn.complete(token);
+            context.complete(token);
         }
         // Only an unconditional write can take effect once per stamp.
         let attempts = if matches!(self, Operation::Write(..)) {
-            turn.link.stamps
+            context.endpoint.stamps
         } else {
             1
         };
-        if let History::Rows(records) = &*turn.state.history
-            && let Some(Some(record)) = records.get(turn.actor)
+        if let History::Rows(records) = &*context.state.history
+            && let Some(Some(record)) = records.get(context.actor)
             && (has_finished || record.attempts != attempts)
         {
             let (after, mut records) = (record.after, records.clone());
-            records[turn.actor] = Some(Record {
+            records[context.actor] = Some(Record {
                 after,
                 attempts,
                 outcome,
             });
-            turn.state.history = Arc::new(History::Rows(records));
+            context.state.history = Arc::new(History::Rows(records));
         }
         has_finished
     }
@@ -262,55 +269,55 @@ fn drive<A: Attempt<Value>>(
     attempt: &mut A,
     row: Row,
     is_stamped: bool,
-    turn: &mut Turn<'_>,
+    context: &mut StepContext<'_>,
     event: Event,
 ) -> Option<A::Outcome> {
     match matches!(event, Event::Start) {
-        true => turn.begin(attempt, row, is_stamped.then_some(Stamp::ZERO)),
-        false => turn.drive(attempt, row, event),
+        true => context.start_attempt(attempt, row, is_stamped.then_some(Stamp::ZERO)),
+        false => context.drive(attempt, row, event),
     }
 }
 
-fn versioned_history<'a>(turn: &'a mut Turn<'_>) -> &'a mut versions::State {
-    match Arc::make_mut(&mut turn.state.history) {
+fn versioned_history<'a>(context: &'a mut StepContext<'_>) -> &'a mut versions::State {
+    match Arc::make_mut(&mut context.state.history) {
         History::Versions(history) => history,
         History::Rows(_) => unreachable!("a versioned script has a versioned history"),
     }
 }
 
-fn drive_versioned(task: &mut Task, turn: &mut Turn<'_>, event: Event) -> bool {
-    let (Clients::Versions(versions), op) = (&turn.world.clients, turn.actor) else {
+fn drive_versioned(task: &mut Task, context: &mut StepContext<'_>, event: Event) -> bool {
+    let (Clients::Versions(versions), op) = (&context.world.clients, context.actor) else {
         unreachable!("only a versioned script has versioned operations");
     };
     let mut input = match event {
-        Event::Start => Input::Start(turn.link.issuer.issue(0, Stamp::ZERO)),
+        Event::Start => Input::Start(context.endpoint.issuer.issue(0, Stamp::ZERO)),
         Event::Reply(from, Reply::Key(response, gate)) => {
             task.on_gate(gate);
-            Input::Response(turn.link.round, from, response)
+            Input::Response(context.endpoint.round, from, response)
         }
-        Event::NewMap | Event::NewView => Input::View(versions.quorum(op, turn.quorum(KEYS[0]))),
+        Event::NewMap | Event::NewView => Input::View(versions.quorum(op, context.quorum(KEYS[0]))),
         Event::Timeout => Input::Timeout,
         Event::Crash => Input::Deadline,
         Event::Reply(..) | Event::Advance => return false,
     };
     loop {
-        let (mut step, by) = (task.on(input), turn.link.issuer.incarnation());
-        if matches!(step, Step::Send { round, .. } if round > turn.world.setup.rounds) {
+        let (mut step, incarnation) = (task.on(input), context.endpoint.issuer.incarnation());
+        if matches!(step, Step::Send { round, .. } if round > context.world.setup.rounds) {
             step = task.on(Input::Deadline);
         }
         if step != Step::Wait {
-            versions.record(versioned_history(turn), op, by, task, &step);
+            versions.record(versioned_history(context), op, incarnation, task, &step);
         }
         input = match step {
-            Step::NeedStamp { above, .. } => Input::Stamp(turn.link.issuer.issue(0, above)),
+            Step::NeedStamp { above, .. } => Input::Stamp(context.endpoint.issuer.issue(0, above)),
             Step::Send { round, request, .. } => {
-                turn.link.round = round;
-                turn.send_by_key(KEYS[0], Call::Key(0, versions.sender(op), request));
+                context.endpoint.round = round;
+                context.send_by_key(KEYS[0], Call::Key(0, versions.sender(op), request));
                 return false;
             }
             Step::Wait => return false,
             Step::Done(outcome) => {
-                turn.complete_versioned(versions, &outcome);
+                context.complete_versioned(versions, &outcome);
                 return true;
             }
         };

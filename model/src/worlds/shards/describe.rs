@@ -1,4 +1,6 @@
 //! Counterexamples as text. The shards are X, Y and Z, and `X1` is node 1 of X.
+//!
+//! [`shards`](crate::worlds::shards) defines *actor*, *map*, *fence*, *gate* and *floor*.
 
 use trellis_spec::stamp::Stamp;
 
@@ -16,22 +18,22 @@ impl ShardWorld {
             let before = state.clone();
             self.apply(&mut state, *action);
             lines.push(if let Action::Deliver { actor, message, fate } = *action {
-                let sent = self.message(&before, &before.actors[actor].link.pending[message]);
-                format!("{:?} {actor} {sent}: {fate:?}", self.roles[actor])
-            } else if let Action::DeliverLate(at) = *action {
-                format!("late {}", self.message(&before, &before.late[at]))
+                let message_text = self.message(&before, &before.actors[actor].endpoint.pending[message]);
+                format!("{:?} {actor} {message_text}: {fate:?}", self.roles[actor])
+            } else if let Action::DeliverLate(index) = *action {
+                format!("late {}", self.message(&before, &before.late[index]))
             } else {
                 format!("{action:?}")
             });
             if state.maps.len() > before.maps.len() {
-                let stage = state.map().moving().map(|moving| moving.stage);
+                let stage = state.map().current_move().map(|moving| moving.stage);
                 lines.push(format!("    map {}: {stage:?}", state.map().version()));
             }
-            for at in (0..state.replicas.len()).filter(|at| state.replicas[*at] != before.replicas[*at]) {
+            for index in (0..state.replicas.len()).filter(|index| state.replicas[*index] != before.replicas[*index]) {
                 lines.push(format!(
                     "    {}: {}",
-                    self.node(&state, at),
-                    contents(&state.replicas[at])
+                    self.node(&state, index),
+                    contents(&state.replicas[index])
                 ));
             }
             for op in (0..self.operations()).filter(|op| before.history.is_definite(*op).is_none()) {
@@ -58,8 +60,8 @@ impl ShardWorld {
         let call = match &*message.call {
             Call::Key(key, _, request) => format!("key {key}: {}", text::request(request)),
             Call::Copy(to, copy) => format!("copy {} = {}", row(*to), value(copy)),
-            Call::Report(of) => format!("report {}", row(*of)),
-            Call::Forget(of, _) => format!("purge {}", row(*of)),
+            Call::Report(target) => format!("report {}", row(*target)),
+            Call::Purge(target, _) => format!("purge {}", row(*target)),
             Call::Digest(_) => "digest".to_owned(),
             Call::Pull(..) | Call::PullAll(_) => "pull".to_owned(),
             call @ (Call::Scan(_) | Call::SetGate(_) | Call::Floor | Call::ReadFence) => format!("{call:?}"),
@@ -80,12 +82,14 @@ fn row(row: Row) -> String {
 fn contents(replica: &Replica) -> String {
     let cells = replica.rows().map(|(id, cell)| {
         let stored = cell.accepted.as_ref().map_or_else(|| "missing".to_owned(), value);
-        let promise = cell.is_outbid().then(|| format!(", promised {}", stamp(cell.promised)));
+        let promise = cell
+            .has_open_promise()
+            .then(|| format!(", promised {}", stamp(cell.promised)));
         format!("{} = {stored}{}", row(id), promise.unwrap_or_default())
     });
     let others = [
         replica.fence.as_ref().map(|fence| format!("fence {}", fence.version)),
-        (replica.floor != Stamp::ZERO).then(|| format!("floor {}", stamp(replica.floor))),
+        (replica.floor != Stamp::ZERO).then(|| format!("purge watermark {}", stamp(replica.floor))),
         (replica.gate.ballot != Stamp::ZERO).then(|| format!("gate {:?}", replica.gate.gate)),
     ];
     cells.chain(others.into_iter().flatten()).collect::<Vec<_>>().join("; ")

@@ -1,4 +1,8 @@
 //! Listings, which continue from shard to shard, and the deletion of the bucket.
+//!
+//! [`shards`](crate::worlds::shards) defines *shard*, *map* and *gate*.
+//!
+//! A *suspect* is a row on which no quorum agrees, so it is read again.
 
 use std::collections::BTreeSet;
 
@@ -11,24 +15,26 @@ use trellis_spec::register::{Fetch, OpId, Read, ReadOutcome};
 use trellis_spec::row::{BucketState, RowKey};
 use trellis_spec::stamp::Stamp;
 
-use super::actor::{Event, Turn, is_quorum, shard_index};
+use super::actor::{Event, StepContext, is_quorum, shard_index};
 use super::client::writer;
 use super::replica::{Call, Reply, Row, Value};
 use crate::operations::coordinator::Outcome;
 use crate::operations::value::{Key, OpIndex};
 use crate::worlds::rules::MutantRules;
 
+/// A listing in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Lister {
-    counted: ReplyFilter,
+    reply_filter: ReplyFilter,
     /// The first key of the current page.
     from: RowKey,
     /// The end of that page's route.
     end: Option<RowKey>,
-    found: Vec<(Key, OpIndex)>,
+    objects: Vec<(Key, OpIndex)>,
     phase: Phase,
 }
 
+/// The progress of the current page.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Phase {
     Starting,
@@ -37,66 +43,67 @@ enum Phase {
     Reading(Page<u8, Value>, Read<Value, MutantRules>),
 }
 
+/// A deletion of the bucket in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Deleter {
     deletion: Deletion,
     /// The shards of the claimed map that have gates.
     gates: Vec<usize>,
     /// The number of gates that are set, and the replicas that hold the next one.
-    set: usize,
+    gates_set: usize,
     holders: BTreeSet<NodeId>,
     lister: Option<Lister>,
 }
 
 impl Lister {
-    pub(super) fn new(counted: ReplyFilter) -> Self {
+    pub(super) fn new(reply_filter: ReplyFilter) -> Self {
         Lister {
-            counted,
+            reply_filter,
             from: RowKey::new(),
             end: None,
-            found: Vec::new(),
+            objects: Vec::new(),
             phase: Phase::Starting,
         }
     }
 
-    pub(super) fn on(&mut self, turn: &mut Turn<'_>, event: Event) -> Option<Outcome> {
+    pub(super) fn on(&mut self, context: &mut StepContext<'_>, event: Event) -> Option<Outcome> {
         match (&mut self.phase, event) {
             (Phase::Reading(page, read), event) => {
                 let key = page.suspects[0];
-                let ReadOutcome::Found(found) = turn.drive(read, Row::object(key), event)? else {
+                let ReadOutcome::Found(found) = context.drive(read, Row::object(key), event)? else {
                     return Some(Outcome::Unknown);
                 };
-                page.repaired(&key, found);
+                page.resolve_suspect(&key, found);
                 let page = page.clone();
-                self.on_page(turn, page)
+                self.on_page(context, page)
             }
             (Phase::Scanning(listing), Event::Reply(from, Reply::Scanned(scanned))) => {
                 match listing.on_scanned(from, scanned) {
                     ListingStep::Wait => None,
                     ListingStep::Overtaken => Some(Outcome::Unknown),
-                    ListingStep::Done(page) => self.on_page(turn, page),
+                    ListingStep::Done(page) => self.on_page(context, page),
                 }
             }
-            (_, Event::Start | Event::NewMap | Event::NewView) => self.scan(turn),
+            (_, Event::Start | Event::NewMap | Event::NewView) => self.scan(context),
             _ => None,
         }
     }
 
-    fn scan(&mut self, turn: &mut Turn<'_>) -> Option<Outcome> {
-        self.end = turn.route(&self.from).scan_end::<MutantRules>().cloned();
-        self.phase = Phase::Scanning(Listing::new(turn.quorum(&self.from), self.counted));
-        turn.send_by_key(&self.from, Call::Scan(self.from.clone()));
+    fn scan(&mut self, context: &mut StepContext<'_>) -> Option<Outcome> {
+        self.end = context.route(&self.from).scan_end::<MutantRules>().cloned();
+        self.phase = Phase::Scanning(Listing::new(context.quorum(&self.from), self.reply_filter));
+        context.send_by_key(&self.from, Call::Scan(self.from.clone()));
         None
     }
 
-    fn on_page(&mut self, turn: &mut Turn<'_>, mut page: Page<u8, Value>) -> Option<Outcome> {
-        let is_served = |key: &u8| self.end.as_deref().is_none_or(|end| Row::object(*key).name() < end);
+    fn on_page(&mut self, context: &mut StepContext<'_>, mut page: Page<u8, Value>) -> Option<Outcome> {
+        let is_served = |key: &u8| self.end.as_deref().is_none_or(|end| Row::object(*key).key_name() < end);
         page.rows.retain(|key, _| is_served(key));
         page.suspects.retain(is_served);
-        if let (ReplyFilter::All, Some(key)) = (self.counted, page.suspects.first()) {
+        if let (ReplyFilter::All, Some(key)) = (self.reply_filter, page.suspects.first()) {
             let row = Row::object(*key);
-            let mut read = Read::new(turn.quorum(row.name()), Fetch::Full);
-            turn.begin(&mut read, row, None);
+            let mut read = Read::new(context.quorum(row.key_name()), Fetch::Full);
+            context.start_attempt(&mut read, row, None);
             self.phase = Phase::Reading(page, read);
             return None;
         }
@@ -105,13 +112,13 @@ impl Lister {
                 .rows
                 .iter()
                 .filter_map(|(key, row)| Some((Key(*key), writer(Some(row))?)));
-            self.found.extend(objects);
+            self.objects.extend(objects);
         }
         let Some(next) = self.end.take() else {
-            return Some(Outcome::Listed(self.found.clone()));
+            return Some(Outcome::Listed(self.objects.clone()));
         };
         self.from = next;
-        self.scan(turn)
+        self.scan(context)
     }
 }
 
@@ -120,25 +127,27 @@ impl Deleter {
         matches!(self.deletion, Deletion::Deciding(_))
     }
 
-    pub(super) fn on(&mut self, turn: &mut Turn<'_>, event: Event) -> Option<Outcome> {
-        let me = OpId([turn.actor as u8 + 1; 16]);
+    pub(super) fn on(&mut self, context: &mut StepContext<'_>, event: Event) -> Option<Outcome> {
+        let op_id = OpId([context.actor as u8 + 1; 16]);
         self.deletion = match (self.deletion.step(), event) {
             (DeletionStep::Claim, _) => {
-                self.gates = turn.map().gates().into_iter().map(shard_index).collect();
-                let is_possible = turn.state.bucket != BucketState::Deleted;
-                let claimed = BucketState::Deleting { by: me, since_ms: 0 };
-                self.deletion.on_swapped(swap(turn, is_possible, claimed))
+                self.gates = context.map().gates().into_iter().map(shard_index).collect();
+                let is_possible = context.state.bucket != BucketState::Deleted;
+                let claimed = BucketState::Deleting { by: op_id, since_ms: 0 };
+                self.deletion.on_swapped(swap(context, is_possible, claimed))
             }
             (DeletionStep::SetGate(_), Event::Reply(_, Reply::Done(false))) => {
                 self.deletion.on_gate(GateOutcome::Newer)
             }
             (DeletionStep::SetGate(_), Event::Reply(from, _)) => {
                 self.holders.insert(from);
-                if !is_quorum(turn.sets(self.gates[self.set]), |node| self.holders.contains(&node)) {
+                if !is_quorum(context.sets(self.gates[self.gates_set]), |node| {
+                    self.holders.contains(&node)
+                }) {
                     return None;
                 }
-                self.set += 1;
-                match self.set == self.gates.len() {
+                self.gates_set += 1;
+                match self.gates_set == self.gates.len() {
                     true => self.deletion.on_gate(GateOutcome::Set),
                     false => self.deletion,
                 }
@@ -146,7 +155,7 @@ impl Deleter {
             (DeletionStep::SetGate(_) | DeletionStep::List(_), Event::NewView) => self.deletion.on_view(),
             (DeletionStep::SetGate(_), Event::NewMap) => self.deletion,
             (DeletionStep::List(_), event) => {
-                let Outcome::Listed(found) = self.lister.as_mut()?.on(turn, event)? else {
+                let Outcome::Listed(found) = self.lister.as_mut()?.on(context, event)? else {
                     return Some(Outcome::Nothing);
                 };
                 (self.deletion).on_listed(if found.is_empty() {
@@ -155,33 +164,32 @@ impl Deleter {
                     Emptiness::Live
                 })
             }
-            (DeletionStep::Decide(fate), Event::Advance) => {
-                let owns =
-                    matches!(turn.state.bucket, BucketState::Deleting { by, .. } if may_decide::<MutantRules>(by, me));
-                let decided = match fate {
+            (DeletionStep::Decide(decision), Event::Advance) => {
+                let has_claim = matches!(context.state.bucket, BucketState::Deleting { by, .. } if may_decide::<MutantRules>(by, op_id));
+                let decided = match decision {
                     DeletionDecision::Active => BucketState::Active,
                     DeletionDecision::Deleted => BucketState::Deleted,
                 };
-                self.deletion.on_swapped(swap(turn, owns, decided))
+                self.deletion.on_swapped(swap(context, has_claim, decided))
             }
             _ => return None,
         };
-        self.perform(turn)
+        self.perform(context)
     }
 
-    fn perform(&mut self, turn: &mut Turn<'_>) -> Option<Outcome> {
+    fn perform(&mut self, context: &mut StepContext<'_>) -> Option<Outcome> {
         self.holders.clear();
         self.lister = None;
         match self.deletion.step() {
-            DeletionStep::SetGate(gate) => turn.send_to_shard(self.gates[self.set], Call::SetGate(gate)),
+            DeletionStep::SetGate(gate) => context.send_to_shard(self.gates[self.gates_set], Call::SetGate(gate)),
             DeletionStep::List(ballot) => {
-                self.set = 0;
+                self.gates_set = 0;
                 return self
                     .lister
                     .insert(Lister::new(ReplyFilter::GateClosedUnder(ballot)))
-                    .scan(turn);
+                    .scan(context);
             }
-            DeletionStep::Claim | DeletionStep::Decide(_) => turn.end_round(),
+            DeletionStep::Claim | DeletionStep::Decide(_) => context.end_round(),
             DeletionStep::Done(DeletionOutcome::Deleted) => return Some(Outcome::Dropped),
             DeletionStep::Done(DeletionOutcome::NotEmpty | DeletionOutcome::Overtaken) => {
                 return Some(Outcome::Nothing);
@@ -192,11 +200,11 @@ impl Deleter {
 }
 
 /// A compare-and-swap on the bucket's row.
-fn swap(turn: &mut Turn<'_>, is_expected: bool, next: BucketState) -> SwapOutcome {
+fn swap(context: &mut StepContext<'_>, is_expected: bool, next: BucketState) -> SwapOutcome {
     if !is_expected {
         return SwapOutcome::Lost;
     }
-    turn.state.bucket = next;
-    turn.state.bucket_ballot += 1;
-    SwapOutcome::Under(Stamp::new(turn.state.bucket_ballot, 0))
+    context.state.bucket = next;
+    context.state.bucket_ballot += 1;
+    SwapOutcome::Under(Stamp::new(context.state.bucket_ballot, 0))
 }

@@ -1,6 +1,11 @@
 //! Two keys whose range moves between shards, with the rules of [`trellis_spec::shard`] and the protocols that run on
 //! them.
 //!
+//! The bucket's *map* lists its shards. Each replica stores a *fence* (its shard's range and a version of the map), a
+//! *gate* (whether the bucket is versioned or being deleted) and a *floor* (its purge watermark), and a request's
+//! *header* carries all three. A *mover* transfers a range in *stages*; in the *joint* stage, a request needs quorums
+//! in both shards. A *view* is the range of active layouts. See `docs/design/sharding.md`.
+//!
 //! Clients, movers, repairs and purges are *actors*, which send one round of requests at a time. As in
 //! [`versions`](super::versions), a replica serves a request and the actor receives the response in one step. The
 //! bucket's row is one atomic register. Each shard has its own partition and its own replicas.
@@ -9,8 +14,8 @@
 //! [`super::versions::script`]. Operations before a `:` run first, without faults. A final `|GC` adds the block
 //! collector's inquiry about the objects of key 0, which all share their blocks.
 //!
-//! With [`LocalReads`], replicas also keep ledgers and compare their digests, and every state is checked against every
-//! local read.
+//! With [`LocalReads`], replicas also keep *ledgers* of the rows that are known to be chosen, and compare their
+//! digests, and every state is checked against every local read.
 
 mod actor;
 mod check;
@@ -29,6 +34,7 @@ mod state;
 mod walk;
 
 use stateright::{Model, Path, Property};
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::layout::Knowledge;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
@@ -39,7 +45,7 @@ use self::replica::View;
 pub use self::setup::{Bucket, Moves, Setup};
 pub use self::state::State;
 use super::rows::layout_knowledge;
-use super::rules::{MutantRules, PARTITION, sound, without};
+use super::rules::{MutantRules, PARTITION, select_rules};
 use super::versions::VersionWorld;
 use crate::search::check::{Report, Search, explore};
 
@@ -72,6 +78,7 @@ pub struct ShardWorld {
     missing_guard: Option<Flaw>,
 }
 
+/// The kind of work that an actor does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Client,
@@ -211,16 +218,16 @@ impl Partition {
 
 impl ShardWorld {
     pub(crate) fn new(script: &'static str, setup: Setup, missing_guard: Option<Flaw>) -> Self {
-        missing_guard.map_or_else(sound, without).take_effect();
+        select_rules(missing_guard);
         let operations = script.trim_end_matches("|GC");
-        let copies = 1 + usize::from(setup.duplicates);
+        let instances = 1 + usize::from(setup.duplicates);
         let repairs = setup.repairs > 0 || setup.layouts.contains(&true);
         let compares = setup.local.is_some_and(|local| local.comparisons > 0);
         let roles = [
             (Role::Client, operations.split([':', ';', '|']).count()),
             (Role::Collector, usize::from(operations != script)),
-            (Role::Mover, if setup.moves == Moves::Fixed { 0 } else { copies }),
-            (Role::Repairer, if repairs { copies } else { 0 }),
+            (Role::Mover, if setup.moves == Moves::Fixed { 0 } else { instances }),
+            (Role::Repairer, if repairs { instances } else { 0 }),
             (Role::Purger, usize::from(setup.purges)),
             (Role::Comparer, usize::from(compares)),
         ];
@@ -230,7 +237,12 @@ impl ShardWorld {
             let layouts = 0..=u8::from(setup.layouts.get(shard) == Some(&true));
             let layouts: Vec<Vec<u8>> = layouts.map(|first| (first..).take(replication).collect()).collect();
             let views = layout_knowledge(replication as u8 + 1, &layouts, None).into_iter();
-            let views = views.map(|(view, known)| (known.clone(), known.replica_sets::<MutantRules>(PARTITION, view)));
+            let views = views.map(|(view, knowledge)| {
+                (
+                    knowledge.clone(),
+                    knowledge.replica_sets::<MutantRules>(PARTITION, view),
+                )
+            });
             partitions.push(Partition {
                 first: partitions.iter().map(Partition::nodes).sum(),
                 replication,
@@ -249,7 +261,7 @@ impl ShardWorld {
 
     /// Selects this world's rules for the current thread.
     fn select_rules(&self) {
-        self.missing_guard.map_or_else(sound, without).take_effect();
+        select_rules(self.missing_guard);
     }
 
     fn versions(&self) -> Option<&VersionWorld> {
@@ -269,11 +281,12 @@ impl ShardWorld {
         let shard = state.replicas[replica].shard;
         let is_twin = |other: usize| {
             let is_either = |to: usize| to == replica || to == other;
-            let mut links = state.actors.iter().map(|actor| &actor.link);
+            let mut endpoints = state.actors.iter().map(|actor| &actor.endpoint);
             state.replicas[other] == state.replicas[replica]
                 && !state.late.iter().any(|late| is_either(late.to))
-                && links.all(|link| {
-                    !link.addressed[shard] || link.pending.iter().filter(|sent| is_either(sent.to)).count() == 2
+                && endpoints.all(|endpoint| {
+                    !endpoint.addressed[shard]
+                        || endpoint.pending.iter().filter(|message| is_either(message.to)).count() == 2
                 })
         };
         let repairs = self.roles.contains(&Role::Repairer) || self.roles.contains(&Role::Comparer);
@@ -289,16 +302,17 @@ impl Model for ShardWorld {
     fn init_states(&self) -> Vec<State> {
         self.select_rules();
         let mut orders: Vec<Vec<u64>> = vec![(1..=self.operations() as u64).collect()];
-        for at in (self.prelude + 1..self.operations()).filter(|_| self.setup.skews_clocks) {
+        for position in (self.prelude + 1..self.operations()).filter(|_| self.setup.skews_clocks) {
             let swapped = |(mut order, other): (Vec<u64>, usize)| {
-                order.swap(at, other);
+                order.swap(position, other);
                 order
             };
-            let choices = (orders.iter()).flat_map(|order| (self.prelude..=at).map(|other| (order.clone(), other)));
+            let choices =
+                (orders.iter()).flat_map(|order| (self.prelude..=position).map(|other| (order.clone(), other)));
             orders = choices.map(swapped).collect();
         }
         let start = self.initial_state();
-        orders.iter().map(|ranks| self.opened(&start, ranks)).collect()
+        orders.iter().map(|ranks| self.after_opening(&start, ranks)).collect()
     }
 
     /// A client that has started takes the next step, because an earlier start would only allow more linearizations.
@@ -309,7 +323,7 @@ impl Model for ShardWorld {
         }
         actions.retain(|action| {
             !matches!(*action, Action::Deliver { actor, message, .. }
-                if self.has_earlier_twin(state, state.actors[actor].link.pending[message].to))
+                if self.has_earlier_twin(state, state.actors[actor].endpoint.pending[message].to))
         });
     }
 
@@ -322,18 +336,18 @@ impl Model for ShardWorld {
 
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![Property::always(PROPERTY, |_, state: &State| state.violated.is_none())];
-        properties.extend(WITNESSES.map(|(name, is_seen)| Property::sometimes(name, is_seen)));
+        properties.extend(WITNESSES.map(|(name, is_reached)| Property::sometimes(name, is_reached)));
         properties
     }
 }
 
 /// Searches a world.
-pub(crate) fn search(world: ShardWorld, by: Search) -> Report<String> {
+pub(crate) fn search(world: ShardWorld, strategy: Search) -> Report<String> {
     world.select_rules();
-    if let Search::Biased { seed, walks } = by {
+    if let Search::Biased { seed, walks } = strategy {
         return walk::search(&world, seed, walks);
     }
-    explore(world.clone(), by, |path: Path<State, Action>| {
+    explore(world.clone(), strategy, |path: Path<State, Action>| {
         let steps = path.into_vec();
         let actions: Vec<Action> = steps.iter().filter_map(|(_, action)| *action).collect();
         world.describe(steps[0].0.clone(), &actions)

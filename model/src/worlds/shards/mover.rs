@@ -1,4 +1,6 @@
 //! The node that drives one stage of a move. It stops when a replica rejects its map.
+//!
+//! [`shards`](crate::worlds::shards) defines *map*, *stage*, *fence*, *floor* and *view*.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +10,13 @@ use trellis_spec::register::{Accepted, Settle, SettleOutcome};
 use trellis_spec::shard::{Change, Move, MoverStep, Stage, TransferPage, is_copied, transfer_page};
 use trellis_spec::stamp::Stamp;
 
-use super::actor::{Event, Turn, is_quorum, shard_index};
+use super::actor::{Event, StepContext, is_quorum, shard_index};
 use super::replica::{Call, Reply, Row, Value};
 use crate::worlds::rules::MutantRules;
 
 type Page = TransferPage<Row, Value>;
 
+/// A mover's progress in the current stage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Mover {
     /// The index of the current step of the stage.
@@ -23,19 +26,24 @@ pub(super) struct Mover {
     phase: Phase,
 }
 
+/// The progress of the current step. In `Changing`, the mover is about to enter the next stage in the map.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 enum Phase {
     Fencing(usize, BTreeMap<NodeId, Stamp>),
     Pulling(Option<Row>, BTreeMap<NodeId, Pulled<Row, Value>>),
-    /// With the replicas' results so far.
+    /// Copying a row of the page, with the replicas' results so far.
     Copying(Page, (Row, Accepted<Value>), BTreeMap<NodeId, bool>),
     Settling(Page, Row, Settle<Value, MutantRules>),
     #[default]
     Changing,
 }
 
-fn moving(turn: &Turn<'_>) -> Move {
-    turn.map().moving().expect("a mover starts under a move").clone()
+fn current_move(context: &StepContext<'_>) -> Move {
+    context
+        .map()
+        .current_move()
+        .expect("a mover starts under a move")
+        .clone()
 }
 
 impl Mover {
@@ -44,52 +52,52 @@ impl Mover {
     }
 
     /// Handles an event, and returns whether the mover has stopped.
-    pub(super) fn on(&mut self, turn: &mut Turn<'_>, event: Event) -> bool {
+    pub(super) fn on(&mut self, context: &mut StepContext<'_>, event: Event) -> bool {
         if matches!(event, Event::NewMap | Event::Crash) {
             return true;
         }
-        let moving = moving(turn);
+        let moving = current_move(context);
         let (source, destination) = (shard_index(moving.source), shard_index(moving.destination));
         let is_precopy = moving.stage == Stage::Copying;
         match (&mut self.phase, event) {
-            (_, Event::Start) => self.start_step(turn),
-            (Phase::Settling(page, row, settle), event) => match turn.drive(settle, *row, event) {
+            (_, Event::Start) => self.start_step(context),
+            (Phase::Settling(page, row, settle), event) => match context.drive(settle, *row, event) {
                 Some(SettleOutcome::Settled(_)) => {
                     let page = page.clone();
-                    self.next_row(turn, page)
+                    self.next_row(context, page)
                 }
                 outcome => outcome.is_some(),
             },
-            (_, Event::NewView) => self.enter(turn, self.phase.clone()),
+            (_, Event::NewView) => self.enter(context, self.phase.clone()),
             (Phase::Fencing(shard, floors), Event::Reply(from, Reply::Stamp(floor))) => {
                 floors.insert(from, floor);
-                if !is_quorum(turn.sets(*shard), |node| floors.contains_key(&node)) {
+                if !is_quorum(context.sets(*shard), |node| floors.contains_key(&node)) {
                     return false;
                 }
                 if *shard == source && is_precopy {
                     self.floor = floors.values().copied().max().unwrap_or_default();
                 }
-                self.next_step(turn)
+                self.next_step(context)
             }
             (Phase::Pulling(_, pages), Event::Reply(from, Reply::Pulled(page))) => {
                 pages.insert(from, page);
-                transfer_page::<_, _, MutantRules>(turn.sets(source), pages)
-                    .is_some_and(|page| self.next_row(turn, page))
+                transfer_page::<_, _, MutantRules>(context.sets(source), pages)
+                    .is_some_and(|page| self.next_row(context, page))
             }
-            (Phase::Pulling(..), Event::Timeout) if is_precopy => self.next_step(turn),
+            (Phase::Pulling(..), Event::Timeout) if is_precopy => self.next_step(context),
             (Phase::Copying(page, (row, value), results), event) => {
                 let has_timed_out = matches!(event, Event::Timeout);
                 if let Event::Reply(from, Reply::Done(is_stored)) = event {
                     results.insert(from, is_stored);
                 }
-                if !is_copied::<MutantRules>(turn.sets(destination), |node| results.get(&node) == Some(&true)) {
-                    if !has_timed_out && !turn.link.pending.is_empty() {
+                if !is_copied::<MutantRules>(context.sets(destination), |node| results.get(&node) == Some(&true)) {
+                    if !has_timed_out && !context.endpoint.pending.is_empty() {
                         return false;
                     }
                     page.unsettled.push((*row, value.ballot));
                 }
                 let page = page.clone();
-                self.next_row(turn, page)
+                self.next_row(context, page)
             }
             (Phase::Changing, Event::Advance) => {
                 let change = match moving.stage {
@@ -97,8 +105,8 @@ impl Mover {
                     Stage::Joint => Change::Commit(None),
                     Stage::Moved | Stage::Abandoned => Change::Finish,
                 };
-                if turn.link.map == turn.state.maps.len() - 1 {
-                    turn.state.change_map(change);
+                if context.endpoint.map == context.state.maps.len() - 1 {
+                    context.state.change_map(change);
                 }
                 true
             }
@@ -106,60 +114,61 @@ impl Mover {
         }
     }
 
-    fn next_step(&mut self, turn: &mut Turn<'_>) -> bool {
+    fn next_step(&mut self, context: &mut StepContext<'_>) -> bool {
         self.step += 1;
-        self.start_step(turn)
+        self.start_step(context)
     }
 
-    /// The mover does not await the removal, so the next move can start while departed rows remain anywhere.
-    fn start_step(&mut self, turn: &mut Turn<'_>) -> bool {
-        let moving = moving(turn);
+    /// Starts the current step of the stage. The mover does not await the removal, so the next move can start while
+    /// departed rows remain anywhere.
+    fn start_step(&mut self, context: &mut StepContext<'_>) -> bool {
+        let moving = current_move(context);
         let phase = match moving.stage.steps::<MutantRules>().get(self.step) {
             Some(MoverStep::FenceDestination) => Phase::Fencing(shard_index(moving.destination), BTreeMap::new()),
             Some(MoverStep::FenceSource) => Phase::Fencing(shard_index(moving.source), BTreeMap::new()),
             Some(MoverStep::Precopy | MoverStep::Transfer) => Phase::Pulling(None, BTreeMap::new()),
-            Some(MoverStep::AwaitRemoval) => return self.next_step(turn),
+            Some(MoverStep::AwaitRemoval) => return self.next_step(context),
             None => Phase::Changing,
         };
-        self.enter(turn, phase)
+        self.enter(context, phase)
     }
 
-    fn next_row(&mut self, turn: &mut Turn<'_>, mut page: Page) -> bool {
+    fn next_row(&mut self, context: &mut StepContext<'_>, mut page: Page) -> bool {
         if let Some(copy) = page.copies.pop() {
-            return self.enter(turn, Phase::Copying(page, copy, BTreeMap::new()));
+            return self.enter(context, Phase::Copying(page, copy, BTreeMap::new()));
         }
-        if moving(turn).stage == Stage::Joint
+        if current_move(context).stage == Stage::Joint
             && let Some((row, above)) = page.unsettled.pop()
         {
-            let mut settle = Settle::new(turn.quorum(row.name()), 0);
-            let outcome = turn.begin(&mut settle, row, Some(above));
+            let mut settle = Settle::new(context.quorum(row.key_name()), 0);
+            let outcome = context.start_attempt(&mut settle, row, Some(above));
             self.phase = Phase::Settling(page, row, settle);
             return outcome.is_some();
         }
         match page.bound {
-            Some(bound) => self.enter(turn, Phase::Pulling(Some(bound), BTreeMap::new())),
-            None => self.next_step(turn),
+            Some(bound) => self.enter(context, Phase::Pulling(Some(bound), BTreeMap::new())),
+            None => self.next_step(context),
         }
     }
 
     /// Sends the request of a phase, and discards the replies to any earlier one.
-    fn enter(&mut self, turn: &mut Turn<'_>, phase: Phase) -> bool {
-        let moving = moving(turn);
-        (self.phase, turn.link.round) = (phase, 0);
+    fn enter(&mut self, context: &mut StepContext<'_>, phase: Phase) -> bool {
+        let moving = current_move(context);
+        (self.phase, context.endpoint.round) = (phase, 0);
         match &mut self.phase {
             Phase::Fencing(shard, floors) => {
                 floors.clear();
-                turn.send_to_shard(*shard, Call::Floor);
+                context.send_to_shard(*shard, Call::Floor);
             }
             Phase::Pulling(from, pages) => {
                 pages.clear();
-                turn.send_to_shard(shard_index(moving.source), Call::Pull(*from, moving.keys));
+                context.send_to_shard(shard_index(moving.source), Call::Pull(*from, moving.keys));
             }
             Phase::Copying(_, (row, value), results) => {
                 results.clear();
-                turn.send_to_shard(shard_index(moving.destination), Call::Copy(*row, value.clone()));
+                context.send_to_shard(shard_index(moving.destination), Call::Copy(*row, value.clone()));
             }
-            Phase::Settling(..) | Phase::Changing => turn.end_round(),
+            Phase::Settling(..) | Phase::Changing => context.end_round(),
         }
         false
     }

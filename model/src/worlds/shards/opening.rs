@@ -1,4 +1,8 @@
 //! The states from which searches start: the prelude runs without faults, and the opening follows a fixed schedule.
+//!
+//! The *prelude* is the part of the script before `:`, and the *opening* is [`Setup::opening`](super::Setup::opening).
+//!
+//! [`shards`](crate::worlds::shards) defines *actor*, *map*, *gate*, *floor* and *ledger*.
 
 use std::sync::Arc;
 
@@ -21,7 +25,7 @@ impl State {
     fn with_clocks(&self, ranks: &[u64]) -> State {
         let mut state = self.clone();
         for (actor, rank) in state.actors.iter_mut().zip(ranks) {
-            Arc::make_mut(actor).link.issuer.observe(Stamp::new(100 * rank, 0));
+            Arc::make_mut(actor).endpoint.issuer.observe(Stamp::new(100 * rank, 0));
         }
         state
     }
@@ -76,7 +80,7 @@ impl ShardWorld {
         if self.setup.moves.starts_split() {
             reliable.apply(&mut state, Action::StartMove);
             let mover = self.roles.iter().position(|role| *role == Role::Mover);
-            while let (Some(mover), Some(_)) = (mover, state.map().moving()) {
+            while let (Some(mover), Some(_)) = (mover, state.map().current_move()) {
                 reliable.complete(&mut state, mover);
             }
         }
@@ -85,12 +89,12 @@ impl ShardWorld {
     }
 
     /// The state after the opening, with the actors' clocks in this order.
-    pub(super) fn opened(&self, initial: &State, ranks: &[u64]) -> State {
+    pub(super) fn after_opening(&self, initial: &State, ranks: &[u64]) -> State {
         let (mut state, mut world) = (initial.with_clocks(ranks), self.clone());
         // Requests that the opening does not deliver during their round are lost.
         world.setup.delays = false;
         for word in self.setup.opening.split_whitespace() {
-            let number = |at: usize| usize::from(word.as_bytes()[at] - b'0');
+            let number = |position: usize| usize::from(word.as_bytes()[position] - b'0');
             let replica = |shard: &u8| self.partitions[usize::from(shard - b'X')].first + number(3);
             match word.as_bytes() {
                 b"move" => world.apply(&mut state, Action::StartMove),
@@ -132,9 +136,9 @@ impl ShardWorld {
                 },
             );
         }
-        let mut pending = state.actors[actor].link.pending.iter();
+        let mut pending = state.actors[actor].endpoint.pending.iter();
         let (message, fate) = (
-            pending.position(|sent| to.is_none_or(|to| sent.to == to)),
+            pending.position(|message| to.is_none_or(|to| message.to == to)),
             Fate::Received,
         );
         self.apply(

@@ -2,6 +2,8 @@
 //!
 //! A node stores the rows of a page in any order, so the fence and the gate are stored after the object row of their
 //! page. A sync whose view is rejected stops, and can start again.
+//!
+//! [`shards`](crate::worlds::shards) defines *map*, *fence*, *gate*, *floor*, *header* and *view*.
 
 use std::sync::Arc;
 
@@ -12,12 +14,13 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::trace;
 use trellis_spec::version::{Request, Response};
 
-use super::actor::{Event, Turn, shard_id};
+use super::actor::{Event, StepContext, shard_id};
 use super::replica::{Call, Replica, Reply, Row, Value, View};
-use super::slot::{GATES, Slot, Stored};
+use super::slot::{CONTROL_SLOTS, Slot, Stored};
 use crate::worlds::rules::{MutantRules, PARTITION};
 use crate::worlds::versions::Sender;
 
+/// A sync or repair that one replica is running.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Repair {
     pub(super) replica: usize,
@@ -27,11 +30,12 @@ pub(super) struct Repair {
     phase: Phase,
 }
 
+/// The progress of a repair. `Settling` and `Storing` concern a row that is settled through the map.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Phase {
     /// The sync pulls a page, or settles a row without a header.
     Syncing,
-    /// With the rows that remain to be stored, and those that a promise has kept out.
+    /// Storing a page, with the rows that remain and those that a promise has blocked.
     Copying(Vec<(Slot, Accepted<Stored>)>, Vec<(Slot, Stamp)>),
     /// About to settle the sync's row through the map, above this stamp.
     ReadingMap(Row, Stamp),
@@ -41,20 +45,20 @@ enum Phase {
 }
 
 impl Repair {
-    pub(super) fn new(turn: &mut Turn<'_>, replica: usize) -> Self {
-        let shard = turn.state.replicas[replica].shard;
-        let (partition, view) = (&turn.world.partitions[shard], turn.link.views[shard]);
-        let me = partition.node(replica);
-        Arc::make_mut(&mut turn.state.replicas[replica]).view = view;
-        turn.link.repairs = Some(shard);
-        let sources = Sources::of::<MutantRules>(partition.knowledge(view), me, PARTITION, Health::Whole);
+    pub(super) fn new(context: &mut StepContext<'_>, replica: usize) -> Self {
+        let shard = context.state.replicas[replica].shard;
+        let (partition, view) = (&context.world.partitions[shard], context.endpoint.views[shard]);
+        let node = partition.node(replica);
+        Arc::make_mut(&mut context.state.replicas[replica]).view = view;
+        context.endpoint.repaired_shard = Some(shard);
+        let sources = Sources::of::<MutantRules>(partition.knowledge(view), node, PARTITION, Health::Whole);
         Repair {
             replica,
             shard,
             view,
-            sync: match turn.state.replicas[replica].is_open() {
+            sync: match context.state.replicas[replica].is_open() {
                 true => Sync::new(sources),
-                false => Sync::entering(sources, GATES),
+                false => Sync::entering(sources, CONTROL_SLOTS),
             },
             phase: Phase::Syncing,
         }
@@ -69,113 +73,132 @@ impl Repair {
     }
 
     /// Handles an event, and returns whether the repair has stopped.
-    pub(super) fn on(&mut self, turn: &mut Turn<'_>, event: Event) -> bool {
-        if matches!(event, Event::Crash) || turn.link.views[self.shard] != self.view {
+    pub(super) fn on(&mut self, context: &mut StepContext<'_>, event: Event) -> bool {
+        if matches!(event, Event::Crash) || context.endpoint.views[self.shard] != self.view {
             return true;
         }
         let input = match (&mut self.phase, event) {
             (_, Event::Start) => SyncInput::Start,
-            (Phase::Syncing, Event::Reply(from, Reply::Page(page))) => SyncInput::Pulled(turn.link.round, from, page),
+            (Phase::Syncing, Event::Reply(from, Reply::Page(page))) => {
+                SyncInput::Pulled(context.endpoint.round, from, page)
+            }
             (
                 Phase::Syncing,
                 Event::Reply(from, Reply::Key(Response::Current { reply, .. } | Response::Version { reply, .. }, _)),
-            ) => SyncInput::Reply(turn.link.round, from, trace::reply(&reply, &mut Stored::of_object)),
+            ) => SyncInput::Reply(
+                context.endpoint.round,
+                from,
+                trace::reply(&reply, &mut Stored::of_object),
+            ),
             (Phase::Syncing, Event::Timeout) => SyncInput::Patience,
-            (Phase::Syncing, Event::NewMap) => return self.reroute(turn, Stamp::ZERO),
+            (Phase::Syncing, Event::NewMap) => return self.reroute(context, Stamp::ZERO),
             (Phase::Copying(rows, blocked), Event::Advance) => {
                 let (mut rows, mut blocked) = (std::mem::take(rows), std::mem::take(blocked));
-                let first_object = rows.iter().position(|(slot, _)| !GATES.contains(slot));
+                let first_object = rows.iter().position(|(slot, _)| !CONTROL_SLOTS.contains(slot));
                 for (slot, value) in rows.split_off(first_object.unwrap_or(0)) {
-                    blocked.extend(self.local(turn).store(slot, &value).err().map(|above| (slot, above)));
+                    blocked.extend(
+                        self.local_replica(context)
+                            .store(slot, &value)
+                            .err()
+                            .map(|above| (slot, above)),
+                    );
                 }
                 if !rows.is_empty() {
-                    return self.pause(turn, Phase::Copying(rows, blocked));
+                    return self.await_local_step(context, Phase::Copying(rows, blocked));
                 }
                 SyncInput::Copied(blocked)
             }
             (&mut Phase::ReadingMap(row, above), Event::Advance) => {
-                turn.read_map();
-                match turn.map().repair_route::<MutantRules>(shard_id(self.shard), row.name()) {
-                    Some(_) => return self.settle(turn, row, above),
+                context.read_map();
+                match context
+                    .map()
+                    .repair_route::<MutantRules>(shard_id(self.shard), row.key_name())
+                {
+                    Some(_) => return self.settle(context, row, above),
                     None => SyncInput::Rerouted,
                 }
             }
-            (Phase::Settling(row, settle), event) => match turn.drive(settle, *row, event) {
+            (Phase::Settling(row, settle), event) => match context.drive(settle, *row, event) {
                 Some(SettleOutcome::Settled(value)) => {
                     let phase = Phase::Storing(*row, value);
-                    return self.pause(turn, phase);
+                    return self.await_local_step(context, phase);
                 }
                 outcome => return outcome.is_some(),
             },
             (Phase::Storing(row, value), Event::Advance) => {
                 let (row, value) = (*row, trace::accepted(&*value, &mut Stored::of_object));
-                match self.local(turn).store(Slot::Object(row), &value) {
+                match self.local_replica(context).store(Slot::Object(row), &value) {
                     Ok(()) => SyncInput::Rerouted,
-                    Err(promised) => return self.settle(turn, row, promised),
+                    Err(promised) => return self.settle(context, row, promised),
                 }
             }
             (Phase::Finishing, Event::Advance) => {
-                self.local(turn).synced = self.sync.sources().view().hi;
+                self.local_replica(context).synced = self.sync.sources().view().hi;
                 return true;
             }
             _ => return false,
         };
-        self.drive(turn, input)
+        self.drive(context, input)
     }
 
-    fn drive(&mut self, turn: &mut Turn<'_>, mut input: SyncInput<Slot, Stored>) -> bool {
+    fn drive(&mut self, context: &mut StepContext<'_>, mut input: SyncInput<Slot, Stored>) -> bool {
         self.phase = Phase::Syncing;
         loop {
             input = match self.sync.on(input) {
                 SyncStep::Wait => return false,
                 SyncStep::Pull { round, from } => {
-                    turn.link.round = round;
-                    turn.send(self.shard, &self.sync.sources().pulled(), None, Call::PullAll(from));
+                    context.endpoint.round = round;
+                    context.send(self.shard, &self.sync.sources().pull_nodes(), None, Call::PullAll(from));
                     return false;
                 }
                 SyncStep::Raise(floor) => {
-                    let local = self.local(turn);
+                    let local = self.local_replica(context);
                     (local.floor, local.raised) = (local.floor.max(floor), local.entered);
                     SyncInput::Raised
                 }
-                SyncStep::Copy(rows) => return self.pause(turn, Phase::Copying(rows, Vec::new())),
-                SyncStep::Again { above } if self.local(turn).fence.is_some() => return self.reroute(turn, above),
-                SyncStep::Again { above } => match turn.stamp(above) {
+                SyncStep::Copy(rows) => return self.await_local_step(context, Phase::Copying(rows, Vec::new())),
+                SyncStep::Again { above } if self.local_replica(context).fence.is_some() => {
+                    return self.reroute(context, above);
+                }
+                SyncStep::Again { above } => match context.stamp(above) {
                     Some(stamp) => SyncInput::Again(stamp),
                     None => return true,
                 },
-                SyncStep::Ask(slot, ask) => {
-                    let (row, request) = (slot.object(), trace::request(&ask.request, &mut Stored::object));
-                    turn.link.round = ask.round;
+                SyncStep::Ask(slot, round_request) => {
+                    let (row, request) = (
+                        slot.object(),
+                        trace::request(&round_request.request, &mut Stored::object),
+                    );
+                    context.endpoint.round = round_request.round;
                     let call = Call::Key(row.key, Sender::Unversioned, Request::Row(row.id, request));
-                    turn.send(self.shard, &self.sync.sources().settled(), None, call);
+                    context.send(self.shard, &self.sync.sources().settle_nodes(), None, call);
                     return false;
                 }
                 SyncStep::Gated(_) => return true,
-                SyncStep::Done(_) => return self.pause(turn, Phase::Finishing),
+                SyncStep::Done(_) => return self.await_local_step(context, Phase::Finishing),
             };
         }
     }
 
-    fn reroute(&mut self, turn: &mut Turn<'_>, above: Stamp) -> bool {
+    fn reroute(&mut self, context: &mut StepContext<'_>, above: Stamp) -> bool {
         let row = self.sync.settling().expect("only a settle is rerouted").object();
-        self.pause(turn, Phase::ReadingMap(row, above))
+        self.await_local_step(context, Phase::ReadingMap(row, above))
     }
 
-    fn pause(&mut self, turn: &mut Turn<'_>, phase: Phase) -> bool {
-        turn.end_round();
+    fn await_local_step(&mut self, context: &mut StepContext<'_>, phase: Phase) -> bool {
+        context.end_round();
         self.phase = phase;
         false
     }
 
-    fn settle(&mut self, turn: &mut Turn<'_>, row: Row, above: Stamp) -> bool {
-        let mut settle = Settle::new(turn.quorum(row.name()), 0);
-        let outcome = turn.begin(&mut settle, row, Some(above));
+    fn settle(&mut self, context: &mut StepContext<'_>, row: Row, above: Stamp) -> bool {
+        let mut settle = Settle::new(context.quorum(row.key_name()), 0);
+        let outcome = context.start_attempt(&mut settle, row, Some(above));
         self.phase = Phase::Settling(row, settle);
         outcome.is_some()
     }
 
-    fn local<'a>(&self, turn: &'a mut Turn<'_>) -> &'a mut Replica {
-        Arc::make_mut(&mut turn.state.replicas[self.replica])
+    fn local_replica<'a>(&self, context: &'a mut StepContext<'_>) -> &'a mut Replica {
+        Arc::make_mut(&mut context.state.replicas[self.replica])
     }
 }

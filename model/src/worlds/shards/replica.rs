@@ -1,4 +1,6 @@
 //! One replica of a shard, and the messages that it serves.
+//!
+//! [`shards`](crate::worlds::shards) defines *map*, *fence*, *gate*, *floor*, *header*, *view* and *ledger*.
 
 use std::sync::Arc;
 
@@ -43,6 +45,7 @@ pub(super) enum View {
     New,
 }
 
+/// The rows, the fence and the layout state of one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Replica {
     pub(super) shard: usize,
@@ -51,15 +54,18 @@ pub(super) struct Replica {
     pub(super) gate: GateState,
     pub(super) fence: Option<Fence>,
     pub(super) view: View,
-    /// The layouts at which it entered the partition, for which it has the floor, and for which it is synced.
+    /// The layout in which it entered the partition.
     pub(super) entered: LayoutVersion,
+    /// The layout for which a sync has raised its floor.
     pub(super) raised: LayoutVersion,
+    /// The newest layout for which it is synced.
     pub(super) synced: LayoutVersion,
     pub(super) clock_ms: u64,
     /// `None` without local reads, and from a restart until the next comparison.
     pub(super) ledger: Option<Arc<Ledger>>,
 }
 
+/// A request in flight to the replica with the index `to`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Message {
     pub(super) to: usize,
@@ -70,6 +76,7 @@ pub(super) struct Message {
     pub(super) call: Arc<Call>,
 }
 
+/// The content of a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Call {
     Key(u8, Sender, Request<Object>),
@@ -85,11 +92,12 @@ pub(super) enum Call {
     /// A repair's request for a page.
     PullAll(Option<Slot>),
     Report(Row),
-    Forget(Row, Stamp),
+    Purge(Row, Stamp),
     /// Requests a digest of these kinds of rows.
     Digest(DigestScope),
 }
 
+/// A replica's reply.
 #[derive(Clone, Debug)]
 pub(super) enum Reply {
     Key(Response<Object>, Gate),
@@ -112,7 +120,7 @@ impl Row {
         Row { key, id }
     }
 
-    pub(super) fn name(self) -> &'static [u8] {
+    pub(super) fn key_name(self) -> &'static [u8] {
         KEYS[usize::from(self.key)]
     }
 }
@@ -126,7 +134,7 @@ impl Message {
     pub(super) fn writes(&self) -> bool {
         match &*self.call {
             Call::Key(_, _, Request::Row(_, request)) => !matches!(request, register::Request::Read(_)),
-            Call::SetGate(_) | Call::Copy(..) | Call::Forget(..) => true,
+            Call::SetGate(_) | Call::Copy(..) | Call::Purge(..) => true,
             Call::Key(..) | Call::Scan(_) | Call::Floor | Call::Pull(..) => false,
             Call::ReadFence | Call::PullAll(_) | Call::Report(_) | Call::Digest(_) => false,
         }
@@ -172,12 +180,12 @@ impl Replica {
     }
 
     pub(super) fn allows_purge(&self, version: u64, row: Row) -> bool {
-        (self.fence.as_ref()).is_none_or(|fence| fence.allows_purge::<MutantRules>(version, row.name()))
+        (self.fence.as_ref()).is_none_or(|fence| fence.allows_purge::<MutantRules>(version, row.key_name()))
     }
 
     pub(super) fn has_departed(&self, row: Row) -> bool {
-        let departed = self.fence.as_ref().and_then(Fence::departed::<MutantRules>);
-        departed.is_some_and(|keys| keys.contains(row.name()))
+        let departed = self.fence.as_ref().and_then(Fence::removable_keys::<MutantRules>);
+        departed.is_some_and(|keys| keys.contains(row.key_name()))
     }
 
     /// Stores a settled value, or returns the promise that prevents it.
@@ -190,9 +198,9 @@ impl Replica {
         Ok(())
     }
 
-    /// Serves a request. `may_forget` is the verdict of [`tombstone::may_purge`]. Returns `None` if the replica
+    /// Serves a request. `may_purge` is the verdict of [`tombstone::may_purge`]. Returns `None` if the replica
     /// crashes.
-    pub(super) fn serve(&mut self, message: &Message, fate: Fate, may_forget: bool) -> Option<Reply> {
+    pub(super) fn serve(&mut self, message: &Message, fate: Fate, may_purge: bool) -> Option<Reply> {
         if message.view < self.view {
             return Some(Reply::StaleView(self.view));
         }
@@ -209,13 +217,13 @@ impl Replica {
         }
         Some(match &*message.call {
             Call::ReadFence => Reply::Fence(self.fence.clone()),
-            Call::Digest(summed) => Reply::Tree(self.tree(*summed)),
+            Call::Digest(scope) => Reply::Tree(self.tree(*scope)),
             Call::PullAll(from) => Reply::Page(self.page(message.member, *from)),
-            Call::Report(row) | Call::Forget(row, _) if !self.allows_purge(message.version(), *row) => {
+            Call::Report(row) | Call::Purge(row, _) if !self.allows_purge(message.version(), *row) => {
                 Reply::Done(false)
             }
             Call::Report(row) => Reply::Stamp(self.cell(*row).map_or(Stamp::ZERO, tombstone::report)),
-            Call::Forget(row, ballot) => Reply::Done(may_forget && self.forget(*row, *ballot)),
+            Call::Purge(row, ballot) => Reply::Done(may_purge && self.purge(*row, *ballot)),
             _ if self.rejects(message.version()) => Reply::StaleMap,
             Call::Key(key, sender, request) => Reply::Key(self.serve_key(*key, *sender, request), self.gate.gate),
             Call::Scan(from) => Reply::Scanned(self.scan(from)),
@@ -245,7 +253,7 @@ impl Replica {
     }
 
     fn scan(&self, from: &[u8]) -> Scanned<u8, Value> {
-        let rows = self.rows().filter(|(row, _)| row.name() >= from);
+        let rows = self.rows().filter(|(row, _)| row.key_name() >= from);
         let rows = rows.filter_map(|(row, cell)| Some((row.key, cell.accepted.clone()?)));
         Scanned {
             rows: rows.collect(),
@@ -257,11 +265,11 @@ impl Replica {
     fn pull(&self, from: Option<Row>, keys: &KeySpan) -> Reply {
         let rows = self
             .rows()
-            .filter(|(row, _)| Some(*row) >= from && keys.contains(row.name()));
+            .filter(|(row, _)| Some(*row) >= from && keys.contains(row.key_name()));
         Reply::Pulled(pulled_rows(rows.map(|(row, cell)| (row, cell.clone())), self.floor, 1))
     }
 
-    fn forget(&mut self, row: Row, ballot: Stamp) -> bool {
+    fn purge(&mut self, row: Row, ballot: Stamp) -> bool {
         let purged = |cell| tombstone::floor_after_purge::<_, MutantRules>(cell, self.floor, ballot);
         let Some(floor) = self.cell(row).and_then(purged) else {
             return false;

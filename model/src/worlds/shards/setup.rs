@@ -1,4 +1,6 @@
 //! The moves, faults and bounds of a world.
+//!
+//! [`shards`](crate::worlds::shards) defines *map*, *mover*, *header* and *floor*.
 
 use std::fmt;
 

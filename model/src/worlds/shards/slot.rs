@@ -1,4 +1,6 @@
 //! A replica's fence, gate and object rows as the rows of one partition, which is how a sync pulls and copies them.
+//!
+//! [`shards`](crate::worlds::shards) defines *fence*, *gate* and *floor*.
 
 use std::ops::Range;
 
@@ -30,14 +32,14 @@ pub(super) enum Stored {
 }
 
 /// The keys of the fence and the gate.
-pub(super) const GATES: Range<Slot> = Slot::Fence..Slot::Object(Row {
+pub(super) const CONTROL_SLOTS: Range<Slot> = Slot::Fence..Slot::Object(Row {
     key: 0,
     id: RowId::Current,
 });
 
 /// This node ends its first page after the gate, as if other rows followed. Depending on the quorum, a sync therefore
 /// pulls the fence either together with the first object row or before it.
-const SHORT_PAGES: NodeId = NodeId(3);
+const SHORT_PAGE_NODE: NodeId = NodeId(3);
 
 impl Slot {
     /// The row of a slot that is being settled.
@@ -87,13 +89,16 @@ impl Replica {
         let objects = (self.rows()).map(|(row, cell)| (Slot::Object(row), trace::cell(cell, &mut Stored::of_object)));
         let all = fence.into_iter().chain(gate).chain(objects);
         let mut rows: Vec<_> = all.filter(|(slot, _)| Some(*slot) >= from).collect();
-        let (gates, floor) = (rows.iter().filter(|(slot, _)| GATES.contains(slot)).count(), self.floor);
-        if node == SHORT_PAGES && from < Some(GATES.end) {
-            rows.truncate(gates);
-            let bound = Some(GATES.end);
+        let (control_rows, floor) = (
+            rows.iter().filter(|(slot, _)| CONTROL_SLOTS.contains(slot)).count(),
+            self.floor,
+        );
+        if node == SHORT_PAGE_NODE && from < Some(CONTROL_SLOTS.end) {
+            rows.truncate(control_rows);
+            let bound = Some(CONTROL_SLOTS.end);
             return Pulled { rows, bound, floor };
         }
-        pulled_rows(rows, floor, gates + 1)
+        pulled_rows(rows, floor, control_rows + 1)
     }
 
     /// Stores a row that a sync copies, or returns the promise that prevents it.

@@ -1,4 +1,6 @@
 //! The state of the world, and its transitions.
+//!
+//! [`shards`](crate::worlds::shards) defines *actor*, *map*, *fence*, *gate*, *floor*, *view* and *ledger*.
 
 use std::sync::Arc;
 
@@ -10,7 +12,7 @@ use trellis_spec::shard::{Change, ShardMap};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::{self, SyncActivity};
 
-use super::actor::{Actor, Event, Job, Turn, is_quorum, shard_id};
+use super::actor::{Actor, Event, Job, StepContext, is_quorum, shard_id};
 use super::client::{History, Operation};
 use super::local::{self, Comparer, Completion};
 use super::mover::Mover;
@@ -86,7 +88,7 @@ impl ShardWorld {
             None if state.actors[agent].job == Job::Idle => self.start_actions(state, agent, actions),
             None => self.actor_actions(state, agent, actions),
             Some(0) => {
-                let deliverable = (0..state.late.len()).filter(|at| state.replicas[state.late[*at].to].is_open());
+                let deliverable = (0..state.late.len()).filter(|index| state.replicas[state.late[*index].to].is_open());
                 actions.extend(deliverable.map(Action::DeliverLate));
             }
             Some(1) => {
@@ -127,7 +129,7 @@ impl ShardWorld {
         match self.roles[actor] {
             Role::Client => self.oldest_map(state, actor).into_iter().for_each(start),
             Role::Collector => start(0),
-            Role::Mover if state.map().moving().is_some() => start(newest),
+            Role::Mover if state.map().current_move().is_some() => start(newest),
             Role::Mover => {
                 let can_start = self
                     .next_move(state)
@@ -157,18 +159,18 @@ impl ShardWorld {
     }
 
     fn actor_actions(&self, state: &State, actor: usize, actions: &mut Vec<Action>) {
-        let Actor { job, link } = &*state.actors[actor];
-        for (message, sent) in link.pending.iter().enumerate() {
-            let can_crash = self.setup.crashes && sent.header.is_some();
+        let Actor { job, endpoint } = &*state.actors[actor];
+        for (message, request) in endpoint.pending.iter().enumerate() {
+            let can_crash = self.setup.crashes && request.header.is_some();
             let fates = [
                 (Fate::Received, true),
-                (Fate::ResponseLost, self.setup.delays && sent.writes()),
+                (Fate::ResponseLost, self.setup.delays && request.writes()),
                 (Fate::CrashBeforeFence, can_crash),
                 (Fate::CrashAfterFence, can_crash),
             ];
             let possible = fates
                 .into_iter()
-                .filter(|(_, is_possible)| *is_possible && state.replicas[sent.to].is_open());
+                .filter(|(_, is_possible)| *is_possible && state.replicas[request.to].is_open());
             actions.extend(possible.map(|(fate, _)| Action::Deliver { actor, message, fate }));
         }
         let has_local_step = match job {
@@ -250,12 +252,12 @@ impl ShardWorld {
                 knows_layouts,
             } => {
                 can_violate = false;
-                let link = &mut Arc::make_mut(&mut state.actors[actor]).link;
-                (link.map, link.views) = (map, if knows_layouts { state.views } else { Default::default() });
-                self.start(state, actor, |turn| match self.roles[actor] {
+                let endpoint = &mut Arc::make_mut(&mut state.actors[actor]).endpoint;
+                (endpoint.map, endpoint.views) = (map, if knows_layouts { state.views } else { Default::default() });
+                self.start(state, actor, |context| match self.roles[actor] {
                     Role::Mover => Job::Move(Mover::default()),
                     Role::Client | Role::Collector | Role::Repairer | Role::Purger | Role::Comparer => {
-                        Job::Client(Operation::new(turn))
+                        Job::Client(Operation::new(context))
                     }
                 });
                 let job = &state.actors[actor].job;
@@ -264,24 +266,24 @@ impl ShardWorld {
             }
             Action::StartRepair { actor, replica, .. } if self.roles[actor] == Role::Comparer => {
                 state.comparisons += 1;
-                self.start(state, actor, |turn| Job::Compare(Comparer::new(turn, replica)));
+                self.start(state, actor, |context| Job::Compare(Comparer::new(context, replica)));
             }
             Action::StartRepair { actor, replica, .. } => {
                 state.repairs += u8::from(!Self::needs_sync(state, replica));
-                self.start(state, actor, |turn| {
-                    turn.link.views = turn.state.views;
-                    Job::Repair(Repair::new(turn, replica))
+                self.start(state, actor, |context| {
+                    context.endpoint.views = context.state.views;
+                    Job::Repair(Repair::new(context, replica))
                 });
             }
             Action::StartPurge { actor, replica, row } => {
-                self.start(state, actor, |turn| Job::Purge(Purge::new(turn, replica, row)));
+                self.start(state, actor, |context| Job::Purge(Purge::new(context, replica, row)));
             }
             Action::Deliver { actor, message, fate } => can_violate = self.deliver(state, actor, message, fate),
             Action::Advance(actor) => self.step(state, actor, |_| None, Event::Advance),
             Action::Timeout(actor) => self.step(state, actor, |_| None, Event::Timeout),
             Action::Crash(actor) => self.step(state, actor, |_| None, Event::Crash),
-            Action::DeliverLate(at) => {
-                let message = state.late.remove(at);
+            Action::DeliverLate(index) => {
+                let message = state.late.remove(index);
                 self.serve(state, &message, Fate::ResponseLost);
             }
             Action::StartMove => {
@@ -314,41 +316,41 @@ impl ShardWorld {
 
     fn serve(&self, state: &mut State, message: &Message, fate: Fate) -> Option<Reply> {
         let stored = &state.replicas[message.to];
-        let may_forget = matches!(*message.call, Call::Forget(..)) && {
+        let may_purge = matches!(*message.call, Call::Purge(..)) && {
             let partition = &self.partitions[stored.shard];
-            let (known, me) = (partition.knowledge(message.view), partition.node(message.to));
-            let view = known.view(PARTITION);
-            let inward = if state.is_repairing(message.to) {
+            let (knowledge, node) = (partition.knowledge(message.view), partition.node(message.to));
+            let view = knowledge.view(PARTITION);
+            let sync_activity = if state.is_repairing(message.to) {
                 SyncActivity::Pulling
             } else {
                 SyncActivity::Quiet
             };
             tombstone::may_purge::<MutantRules>(
-                known,
-                me,
+                knowledge,
+                node,
                 PARTITION,
                 view,
-                SyncActivity::of(inward, stored.synced, view.hi),
+                SyncActivity::of(sync_activity, stored.synced, view.hi),
             )
         };
-        Arc::make_mut(&mut state.replicas[message.to]).serve(message, fate, may_forget)
+        Arc::make_mut(&mut state.replicas[message.to]).serve(message, fate, may_purge)
     }
 
     /// Returns whether the request can have changed a row.
-    fn deliver(&self, state: &mut State, actor: usize, at: usize, fate: Fate) -> bool {
-        let message = state.actors[actor].link.pending[at].clone();
+    fn deliver(&self, state: &mut State, actor: usize, index: usize, fate: Fate) -> bool {
+        let message = state.actors[actor].endpoint.pending[index].clone();
         if let (Some(reply), Fate::Received) = (self.serve(state, &message, fate), fate) {
-            let link = &mut Arc::make_mut(&mut state.actors[actor]).link;
-            link.pending.remove(at);
+            let endpoint = &mut Arc::make_mut(&mut state.actors[actor]).endpoint;
+            endpoint.pending.remove(index);
             if matches!(reply, Reply::Key(..)) && self.roles[actor] == Role::Client {
-                link.votes.extend(self.vote(&state.replicas[message.to], &message));
-                link.votes.sort_unstable();
+                endpoint.votes.extend(self.vote(&state.replicas[message.to], &message));
+                endpoint.votes.sort_unstable();
             }
             let event = if let Reply::StaleView(view) = reply {
-                link.views[state.replicas[message.to].shard] = view;
+                endpoint.views[state.replicas[message.to].shard] = view;
                 Event::NewView
             } else if let Reply::StaleMap = reply {
-                link.map = state.maps.len() - 1;
+                endpoint.map = state.maps.len() - 1;
                 Event::NewMap
             } else {
                 Event::Reply(message.member, reply)
@@ -358,40 +360,46 @@ impl ShardWorld {
         message.writes()
     }
 
-    fn start(&self, state: &mut State, actor: usize, job: impl FnOnce(&mut Turn<'_>) -> Job) {
-        self.step(state, actor, |turn| Some(job(turn)), Event::Start);
+    fn start(&self, state: &mut State, actor: usize, job: impl FnOnce(&mut StepContext<'_>) -> Job) {
+        self.step(state, actor, |context| Some(job(context)), Event::Start);
     }
 
     /// Passes an event to an actor's job, or to the job that `replace` creates.
-    fn step(&self, state: &mut State, actor: usize, replace: impl FnOnce(&mut Turn<'_>) -> Option<Job>, event: Event) {
+    fn step(
+        &self,
+        state: &mut State,
+        actor: usize,
+        replace: impl FnOnce(&mut StepContext<'_>) -> Option<Job>,
+        event: Event,
+    ) {
         let mut actors = std::mem::take(&mut state.actors);
         let current = Arc::make_mut(&mut actors[actor]);
-        let turn = &mut Turn {
+        let context = &mut StepContext {
             world: self,
             state,
             actor,
-            link: &mut current.link,
+            endpoint: &mut current.endpoint,
         };
-        if let Some(job) = replace(turn) {
+        if let Some(job) = replace(context) {
             current.job = job;
         }
         let has_stopped = match &mut current.job {
-            Job::Client(operation) => operation.on(turn, event),
-            Job::Move(mover) => mover.on(turn, event),
-            Job::Repair(repair) => repair.on(turn, event),
-            Job::Purge(purge) => purge.on(turn, event),
-            Job::Compare(comparer) => comparer.on(turn, event),
+            Job::Client(operation) => operation.on(context, event),
+            Job::Move(mover) => mover.on(context, event),
+            Job::Repair(repair) => repair.on(context, event),
+            Job::Purge(purge) => purge.on(context, event),
+            Job::Compare(comparer) => comparer.on(context, event),
             Job::Idle | Job::Finished => false,
         };
         if has_stopped {
-            turn.end_round();
+            context.end_round();
             *current = match current.job {
                 Job::Client(_) => Actor {
                     job: Job::Finished,
                     ..Actor::new(actor)
                 },
                 Job::Idle | Job::Move(_) | Job::Repair(_) | Job::Purge(_) | Job::Compare(_) | Job::Finished => {
-                    Actor::idle(current.link.issuer.clone(), current.link.stamps)
+                    Actor::idle(current.endpoint.issuer.clone(), current.endpoint.stamps)
                 }
             };
         }

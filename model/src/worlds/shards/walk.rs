@@ -1,8 +1,10 @@
 //! Random walks that run one agent at a time, in bursts.
 //!
-//! Most defects need one actor to stall in the middle of a round while a move, a purge or a layout change completes.
-//! Each agent therefore pauses before every burst, for a time that ranges from nothing to the whole walk. One replica
-//! of each shard is unlikely to be reached during a burst. Only the states at the end of a burst are counted.
+//! An *agent* is a source of actions in the [shard world](super): an actor, the network, the operator, the layouts or
+//! the replicas. Most defects need one actor to stall in the middle of a round while a move, a purge or a layout change
+//! completes. Each agent therefore pauses before every burst, for a time that ranges from nothing to the whole walk.
+//! One replica of each shard is unlikely to be reached during a burst. Only the states at the end of a burst are
+//! counted.
 //!
 //! Walk *k* of a search uses the seed `seed + k`, so a search that starts at the seed of a failing walk replays it
 //! first.
@@ -26,32 +28,35 @@ const STALL_ODDS: u64 = 10;
 
 /// Runs `walks` walks, or stops at the first violation.
 pub(super) fn search(world: &ShardWorld, seed: u64, walks: usize) -> Report<String> {
-    let (mut visited, mut unseen) = (HashSet::new(), WITNESSES.to_vec());
-    let (mut met, mut depth, mut failure) = (0, 0, None);
+    let (mut visited, mut unreached) = (HashSet::new(), WITNESSES.to_vec());
+    let (mut visits, mut depth, mut failure) = (0, 0, None);
     let initial = world.initial_state();
     for seed in (seed..).take(walks) {
         let rng = &mut Rng(seed);
         let mut ranks: Vec<u64> = (1..=world.roles.len() as u64).collect();
-        for at in (world.prelude + 1..ranks.len()).filter(|_| world.setup.skews_clocks) {
-            ranks.swap(at, world.prelude + rng.below((at - world.prelude + 1) as u64) as usize);
+        for position in (world.prelude + 1..ranks.len()).filter(|_| world.setup.skews_clocks) {
+            ranks.swap(
+                position,
+                world.prelude + rng.below((position - world.prelude + 1) as u64) as usize,
+            );
         }
-        let (mut state, mut path) = (world.opened(&initial, &ranks), Vec::new());
-        let mut due: Vec<u64> = (0..world.agents()).map(|_| pause(rng)).collect();
-        let mut own = HashSet::new();
+        let (mut state, mut path) = (world.after_opening(&initial, &ranks), Vec::new());
+        let mut resume_times: Vec<u64> = (0..world.agents()).map(|_| pause(rng)).collect();
+        let mut walk_states = HashSet::new();
         for bursts in 0..BURSTS_MAX {
-            let is_cycling = bursts - own.len() > REPEATS_MAX;
-            if state.violated.is_some() || is_cycling || !burst(world, rng, &mut due, &mut state, &mut path) {
+            let is_cycling = bursts - walk_states.len() > REPEATS_MAX;
+            if state.violated.is_some() || is_cycling || !burst(world, rng, &mut resume_times, &mut state, &mut path) {
                 break;
             }
             let mut hasher = DefaultHasher::new();
             state.hash(&mut hasher);
-            own.insert(hasher.finish());
-            unseen.retain(|(_, is_seen)| !is_seen(world, &state));
+            walk_states.insert(hasher.finish());
+            unreached.retain(|(_, is_reached)| !is_reached(world, &state));
         }
-        visited.extend(own);
-        (met, depth) = (met + path.len(), depth.max(path.len()));
+        visited.extend(walk_states);
+        (visits, depth) = (visits + path.len(), depth.max(path.len()));
         if state.violated.is_some() {
-            let steps = world.describe(world.opened(&initial, &ranks), &path);
+            let steps = world.describe(world.after_opening(&initial, &ranks), &path);
             failure = Some(Failure {
                 property: PROPERTY,
                 way: format!("walk with seed {seed}\n{steps}"),
@@ -61,10 +66,10 @@ pub(super) fn search(world: &ShardWorld, seed: u64, walks: usize) -> Report<Stri
     }
     Report {
         unique: visited.len(),
-        met,
+        met: visits,
         depth,
         failure,
-        never: unseen.into_iter().map(|(name, _)| name).collect(),
+        never: unreached.into_iter().map(|(name, _)| name).collect(),
         complete: false,
     }
 }
@@ -75,17 +80,25 @@ fn pause(rng: &mut Rng) -> u64 {
 }
 
 /// Runs the agent whose pause ends first. An agent that cannot act pauses again. Returns `false` if none can.
-fn burst(world: &ShardWorld, rng: &mut Rng, due: &mut [u64], state: &mut State, path: &mut Vec<Action>) -> bool {
+fn burst(
+    world: &ShardWorld,
+    rng: &mut Rng,
+    resume_times: &mut [u64],
+    state: &mut State,
+    path: &mut Vec<Action>,
+) -> bool {
     let (mut agents, mut actions) = (Vec::from_iter(0..world.agents()), Vec::new());
-    agents.sort_by_key(|agent| due[*agent]);
-    let Some(at) = agents.iter().position(|agent| {
+    agents.sort_by_key(|agent| resume_times[*agent]);
+    let Some(position) = agents.iter().position(|agent| {
         world.agent_actions(state, *agent, &mut actions);
         !actions.is_empty()
     }) else {
         return false;
     };
-    let (agent, now) = (agents[at], due[agents[at]]);
-    agents[..=at].iter().for_each(|agent| due[*agent] = now + pause(rng));
+    let (agent, now) = (agents[position], resume_times[agents[position]]);
+    agents[..=position]
+        .iter()
+        .for_each(|agent| resume_times[*agent] = now + pause(rng));
     let distant = world
         .partitions
         .iter()
@@ -103,9 +116,9 @@ fn burst(world: &ShardWorld, rng: &mut Rng, due: &mut [u64], state: &mut State, 
         let action = pick(rng, &actions, &|action| weight(state, action, &distant));
         world.apply(state, action);
         path.push(action);
-        let sent = state.actors.get(agent).and_then(|actor| actor.link.pending.first());
-        if sent.is_some_and(|sent| sent.writes()) && rng.below(STALL_ODDS) == 0 {
-            due[agent] = now + rng.below(STALL);
+        let message = state.actors.get(agent).and_then(|actor| actor.endpoint.pending.first());
+        if message.is_some_and(|message| message.writes()) && rng.below(STALL_ODDS) == 0 {
+            resume_times[agent] = now + rng.below(STALL);
             break;
         }
         actions.clear();
@@ -117,7 +130,7 @@ fn burst(world: &ShardWorld, rng: &mut Rng, due: &mut [u64], state: &mut State, 
 fn weight(state: &State, action: Action, distant: &[usize]) -> u64 {
     match action {
         Action::Deliver { actor, message, fate } => {
-            let to = state.actors[actor].link.pending[message].to;
+            let to = state.actors[actor].endpoint.pending[message].to;
             let weight = match fate {
                 Fate::Received => 20,
                 Fate::ResponseLost => 2,

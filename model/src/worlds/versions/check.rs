@@ -1,4 +1,6 @@
 //! The guarantees V1 to V5, as predicates on a state and its history.
+//!
+//! [`versions`](crate::worlds::versions) defines *stamp*, *legacy* and *version row*.
 
 use trellis_spec::register::Accepted;
 use trellis_spec::stamp::Stamp;
@@ -57,7 +59,7 @@ impl VersionWorld {
     ) -> Option<Guarantee> {
         let holds = |guarantee| match guarantee {
             Guarantee::Locked => self.keeps_locked_versions(state, is_stored),
-            Guarantee::Durable => self.keeps_known_versions(state, is_stored),
+            Guarantee::Durable => self.keeps_revealed_versions(state, is_stored),
             // The step that settles a row reports this violation.
             Guarantee::Syncable => true,
             Guarantee::Ordered => !has_new_response || is_ordered(state),
@@ -73,7 +75,7 @@ impl VersionWorld {
         ];
         let mut checked = all
             .into_iter()
-            .filter(|of| self.setup.only.is_none_or(|only| only == *of));
+            .filter(|guarantee| self.setup.only.is_none_or(|only| only == *guarantee));
         checked.find(|guarantee| !holds(*guarantee))
     }
 
@@ -83,7 +85,7 @@ impl VersionWorld {
         kinds.zip(&state.calls).filter(|(_, call)| call.has_started())
     }
 
-    fn keeps_known_versions(&self, state: &State, is_stored: IsStored<'_>) -> bool {
+    fn keeps_revealed_versions(&self, state: &State, is_stored: IsStored<'_>) -> bool {
         let is_kept = |id: VersionId, stamp: Stamp| {
             let may_remove = |(kind, call): (Kind, &Call)| {
                 let is_null = id == VersionId::Null;

@@ -1,4 +1,6 @@
 //! Counterexamples as text.
+//!
+//! [`versions`](crate::worlds::versions) defines *current row*, *stamp*, *gate* and *floor*.
 
 use trellis_spec::register::{self, Accepted};
 use trellis_spec::stamp::Stamp;
@@ -17,14 +19,14 @@ impl VersionWorld {
             let before = state.clone();
             self.apply(&mut state, *action);
             lines.push(self.describe_action(&before, *action));
-            for (at, replica) in state.replicas.iter().enumerate() {
-                if *replica != before.replicas[at] {
-                    lines.push(format!("    {}: {}", node(at), rows(replica)));
+            for (index, replica) in state.replicas.iter().enumerate() {
+                if *replica != before.replicas[index] {
+                    lines.push(format!("    {}: {}", node(index), rows(replica)));
                 }
             }
             for (op, call) in state.calls.iter().enumerate() {
-                if let (None, Some(done)) = (before.calls[op].outcome(), call.outcome()) {
-                    lines.push(format!("    {} returns: {}", self.label(op), outcome(done)));
+                if let (None, Some(result)) = (before.calls[op].outcome(), call.outcome()) {
+                    lines.push(format!("    {} returns: {}", self.label(op), outcome(result)));
                 }
             }
         }
@@ -37,23 +39,29 @@ impl VersionWorld {
 
     fn describe_action(&self, state: &State, action: Action) -> String {
         let send = |op: usize, replica: usize| {
-            let sent = state.calls[op].coordinator().map(|of| request(&of.request));
-            let sent = sent.unwrap_or_else(|| "first request".to_owned());
-            format!("{} to {}: {sent}", self.label(op), node(replica))
+            let request_text = state.calls[op]
+                .coordinator()
+                .map(|coordinator| request(&coordinator.request));
+            let request_text = request_text.unwrap_or_else(|| "first request".to_owned());
+            format!("{} to {}: {request_text}", self.label(op), node(replica))
         };
         match action {
             Action::Deliver { op, replica } => send(op, replica),
             Action::DeliverAndCrash { op, replica } => send(op, replica) + "; the replica responds and crashes",
             Action::LoseResponse { op, replica } => send(op, replica) + "; the response is lost",
-            Action::DeliverLate(at) => format!("late to {}: {}", node(state.late[at].0), request(&state.late[at].1)),
+            Action::DeliverLate(index) => format!(
+                "late to {}: {}",
+                node(state.late[index].0),
+                request(&state.late[index].1)
+            ),
             Action::Timeout(op) => format!("{} stops waiting for stragglers", self.label(op)),
             Action::Deadline(op) => format!("{} reaches its deadline", self.label(op)),
             Action::ChangeView(op) => format!("{} learns of the new layout", self.label(op)),
             Action::AdvanceLayout => "the layout change advances".to_owned(),
-            Action::Sync { row: at, excluded } => {
+            Action::Sync { row: index, excluded } => {
                 format!(
                     "D syncs {} without {}",
-                    row(state.transition.unsynced[at]),
+                    row(state.transition.unsynced[index]),
                     node(excluded)
                 )
             }
@@ -65,8 +73,8 @@ impl VersionWorld {
     }
 }
 
-fn node(at: usize) -> char {
-    char::from(b'A' + at as u8)
+fn node(index: usize) -> char {
+    char::from(b'A' + index as u8)
 }
 
 /// `301.4` is the stamp with time 301 and incarnation 4.
@@ -108,12 +116,12 @@ fn rows(replica: &Replica) -> String {
     let cells = [(RowId::Current, &replica.rows.current)].into_iter().chain(versions);
     let cells = cells.map(|(id, cell)| {
         let stored = cell.accepted.as_ref().map_or_else(|| "missing".to_owned(), value);
-        match cell.is_outbid() {
+        match cell.has_open_promise() {
             true => format!("{} = {stored}, promised {}", row(id), stamp(cell.promised)),
             false => format!("{} = {stored}", row(id)),
         }
     });
-    let floor = (replica.floor != Stamp::ZERO).then(|| format!("floor = {}", stamp(replica.floor)));
+    let floor = (replica.floor != Stamp::ZERO).then(|| format!("purge watermark = {}", stamp(replica.floor)));
     let gate = (replica.gate.gate.is_versioned()).then(|| format!("gate = {:?}", replica.gate.gate));
     cells.chain(floor).chain(gate).collect::<Vec<_>>().join("; ")
 }

@@ -1,4 +1,4 @@
-//! The scripts and the history of this world, for a world that has its own replicas and coordinators.
+//! The scripts and the history of the [versions world](super), for a world that has its own replicas and coordinators.
 
 use trellis_spec::stamp::Incarnation;
 use trellis_spec::version::{Outcome, Step, Version};
@@ -9,7 +9,7 @@ use super::task::Task;
 use super::{REPLICAS, Setup, VersionWorld};
 
 impl VersionWorld {
-    /// The clients of a script. Replicas have gates if one of the clients takes the bucket to be unversioned.
+    /// The clients of a script. Replicas have gates if one of the clients treats the bucket as unversioned.
     pub(crate) fn embedded(script: &'static str, has_legacy_object: bool) -> Self {
         let script = Script::parse(script).expect("scripts of claims are well formed");
         let setup = Setup {
@@ -24,7 +24,7 @@ impl VersionWorld {
             script,
             setup,
             missing_guard: None,
-            expected: None,
+            expected_exception: None,
         }
     }
 
@@ -78,14 +78,23 @@ impl VersionWorld {
         (world, history)
     }
 
-    /// Records a step of an operation whose coordinator issues the stamps of `by`.
-    pub(crate) fn record(&self, history: &mut State, op: usize, by: Incarnation, task: &Task, step: &Step<Object>) {
+    /// Records a step of an operation whose coordinator issues the stamps of `incarnation`.
+    pub(crate) fn record(
+        &self,
+        history: &mut State,
+        op: usize,
+        incarnation: Incarnation,
+        task: &Task,
+        step: &Step<Object>,
+    ) {
         let call = &mut history.calls[op];
         call.rejected = task.first_rejected_attempt();
         match step {
             Step::Send { request, .. } => {
-                let own = created_version(request, self.script.lines[op].kind).filter(|stamp| stamp.by == by);
-                call.attempts.extend(own.filter(|stamp| !call.attempts.contains(stamp)));
+                let own_stamp =
+                    created_version(request, self.script.lines[op].kind).filter(|stamp| stamp.by == incarnation);
+                call.attempts
+                    .extend(own_stamp.filter(|stamp| !call.attempts.contains(stamp)));
             }
             Step::Done(Outcome::Gated) => call.progress = Progress::Done(Outcome::Unknown),
             Step::Done(outcome) => call.progress = Progress::Done(outcome.clone()),

@@ -1,7 +1,8 @@
-//! Enabling versioning: the gate of each replica, and coordinators that still take the bucket to be unversioned.
+//! Enabling versioning: the gate of each replica, and coordinators that still treat the bucket as unversioned.
 //!
-//! The bucket is first unversioned, then suspended, and then enabled. Nothing waits for a cache to expire, and no gate
-//! is written except by adoption, so a coordinator can work from any of these states at any time.
+//! A *gate* records the versioning state on a replica, which *adopts* a newer one from any request. The bucket is first
+//! unversioned, then suspended, and then enabled. Nothing waits for a cache to expire, and no gate is written except by
+//! adoption, so a coordinator can work from any of these states at any time.
 
 use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::machine::Machine;
@@ -16,6 +17,7 @@ use trellis_spec::version::{Condition, KeyRows, Outcome, Request, Response, RowI
 use super::script::{Expect, Kind, Object, Unversioned};
 use crate::worlds::rules::MutantRules;
 
+/// The value of an unversioned object's row.
 type Legacy = Version<Object>;
 
 /// The bucket's state according to the sender of a request.
@@ -119,11 +121,11 @@ impl StaleOperation {
         let is_valid_read = !gate.invalidates_unversioned_read::<MutantRules>();
         let version = |row: Option<Accepted<Legacy>>| row?.content.live().cloned();
         match self {
-            StaleOperation::Put(write) => finish(write.on(input), |outcome| match outcome {
+            StaleOperation::Put(write) => map_outcome(write.on(input), |outcome| match outcome {
                 WriteOutcome::Written(_) => Outcome::Completed,
                 WriteOutcome::Gated | WriteOutcome::Unknown => Outcome::Unknown,
             }),
-            StaleOperation::PutIf(swap) => finish(swap.on(input), |outcome| match outcome {
+            StaleOperation::PutIf(swap) => map_outcome(swap.on(input), |outcome| match outcome {
                 ConditionalOutcome::Written(_) if !gate.invalidates_unversioned_swap::<MutantRules>() => {
                     Outcome::Completed
                 }
@@ -134,7 +136,7 @@ impl StaleOperation {
                 | ConditionalOutcome::Unknown
                 | ConditionalOutcome::Unreached => Outcome::Unknown,
             }),
-            StaleOperation::Get(read) => finish(read.on(input), |outcome| match outcome {
+            StaleOperation::Get(read) => map_outcome(read.on(input), |outcome| match outcome {
                 ReadOutcome::Found(row) if is_valid_read => Outcome::Found(version(row)),
                 ReadOutcome::Found(_) | ReadOutcome::Gated | ReadOutcome::Unreached => Outcome::Unavailable,
             }),
@@ -143,14 +145,14 @@ impl StaleOperation {
 }
 
 /// Translates the outcome of a step.
-pub(super) fn finish<O>(
+pub(super) fn map_outcome<O>(
     step: register::Step<Legacy, O>,
     outcome: impl FnOnce(O) -> Outcome<Object>,
 ) -> register::Step<Legacy, Outcome<Object>> {
     match step {
         register::Step::Wait => register::Step::Wait,
-        register::Step::Ask(ask) => register::Step::Ask(ask),
+        register::Step::Ask(round_request) => register::Step::Ask(round_request),
         register::Step::Again { above } => register::Step::Again { above },
-        register::Step::Done(done) => register::Step::Done(outcome(done)),
+        register::Step::Done(result) => register::Step::Done(outcome(result)),
     }
 }

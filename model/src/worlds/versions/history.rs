@@ -6,6 +6,8 @@
 //! version whose outcome is unknown, if an unconditional PUT overtook it. An unacknowledged unversioned PUT may replace
 //! the null version at any time. Any other operation with an unknown outcome takes effect at most once. The lock rules
 //! are restated here, so that they are checked against the implementation in `spec`.
+//!
+//! [`versions`](crate::worlds::versions) defines *stamp* and *legacy*.
 
 use std::collections::BTreeSet;
 
@@ -80,7 +82,7 @@ pub(super) fn is_linearizable(world: &VersionWorld, state: &State, listings: Lis
     events.sort_by_key(|event| event.response.is_none());
     let required = events.iter().filter(|event| event.response.is_some());
     let required = required.map(|event| event.op).sum();
-    extends(world, &events, &key, (required, 0, 0), &mut BTreeSet::new())
+    can_extend(world, &events, &key, (required, 0, 0), &mut BTreeSet::new())
 }
 
 /// Whether an event can be needed to explain the history. An unacknowledged attempt with a stamped ID is needed only if
@@ -157,7 +159,7 @@ fn add_events<'a>(world: &VersionWorld, op: usize, kind: Kind, call: &'a Call, e
 
 /// Whether a prefix can be extended to a linearization. The prefix leaves `key`, and contains the operations in `done`
 /// and the events in `used`. `dead_ends` caches the prefixes that cannot be extended.
-fn extends(
+fn can_extend(
     world: &VersionWorld,
     events: &[Event<'_>],
     key: &Key,
@@ -168,8 +170,8 @@ fn extends(
     if outstanding == 0 {
         return true;
     }
-    for (at, event) in events.iter().enumerate() {
-        if used & 1 << at != 0 || event.op & done != 0 || event.after & outstanding != 0 {
+    for (index, event) in events.iter().enumerate() {
+        if used & 1 << index != 0 || event.op & done != 0 || event.after & outstanding != 0 {
             continue;
         }
         let mut next = key.clone();
@@ -181,9 +183,9 @@ fn extends(
             }
             None => next != *key,
         };
-        let prefix = (used | 1 << at, next);
+        let prefix = (used | 1 << index, next);
         if is_valid && !dead_ends.contains(&prefix) {
-            if extends(
+            if can_extend(
                 world,
                 events,
                 &prefix.1,
@@ -214,17 +216,19 @@ impl Event<'_> {
             }
             (Kind::Unversioned(Unversioned::Put | Unversioned::PutIf(_)), _) => return self.insert_legacy(key),
             (Kind::Get | Kind::Unversioned(Unversioned::Get), _) => Outcome::Found(key.first().cloned()),
-            (Kind::GetVersion(_), _) => Outcome::Found(target.map(|at| key[at].clone())),
+            (Kind::GetVersion(_), _) => Outcome::Found(target.map(|index| key[index].clone())),
             (Kind::List | Kind::Page(_), _) => return self.list(key),
-            (Kind::Delete(_, _, Some(expect)), Some(at)) if key[at].body.object() != expect.0.as_ref() => {
-                Outcome::PreconditionFailed(Some(key[at].clone()))
+            (Kind::Delete(_, _, Some(expect)), Some(index)) if key[index].body.object() != expect.0.as_ref() => {
+                Outcome::PreconditionFailed(Some(key[index].clone()))
             }
-            (Kind::Delete(_, bypass, _), Some(at)) if key[at].lock.legal_hold || is_retained(key[at].lock, bypass) => {
-                Outcome::Denied(key[at].clone())
+            (Kind::Delete(_, bypass, _), Some(index))
+                if key[index].lock.legal_hold || is_retained(key[index].lock, bypass) =>
+            {
+                Outcome::Denied(key[index].clone())
             }
-            (Kind::Delete(..), _) => Outcome::Deleted(target.map(|at| key.remove(at))),
-            (Kind::Lock(_, change), Some(at)) => change_lock(&mut key[at], change),
-            (Kind::Amend(_), Some(at)) => amend(&mut key[at]),
+            (Kind::Delete(..), _) => Outcome::Deleted(target.map(|index| key.remove(index))),
+            (Kind::Lock(_, change), Some(index)) => change_lock(&mut key[index], change),
+            (Kind::Amend(_), Some(index)) => amend(&mut key[index]),
             (Kind::Lock(..) | Kind::Amend(_), None) => Outcome::NoSuchVersion,
             (Kind::Retract(_) | Kind::Settle(_) | Kind::PrepareNullLock, _) => Outcome::Completed,
         })

@@ -2,6 +2,8 @@
 //!
 //! Claims C6 and C7 check the transition itself, so its steps are atomic here: all coordinators and replicas adopt a
 //! view at once, and D copies or settles a row in one step. Operations run between these steps.
+//!
+//! [`versions`](crate::worlds::versions) defines *view* and *floor*.
 
 use std::sync::Arc;
 
@@ -99,16 +101,16 @@ impl VersionWorld {
 }
 
 /// The new owner copies a row if both sources hold the same value without a higher promise, and otherwise settles it.
-pub(super) fn sync_row(state: &mut State, at: usize, excluded: usize) {
-    let row = state.transition.unsynced.remove(at);
+pub(super) fn sync_row(state: &mut State, index: usize, excluded: usize) {
+    let row = state.transition.unsynced.remove(index);
     let sources = [(excluded + 1) % REPLICAS, (excluded + 2) % REPLICAS];
     adopt_floors(state, &sources);
     let cell = |replica: usize| state.replicas[replica].cell(row).cloned().unwrap_or_default();
-    let ([one, other], own) = (sources.map(cell), cell(NEW_OWNER));
-    if one.ballot() == other.ballot() && !one.is_outbid() && !other.is_outbid() {
-        match one
+    let ([first, second], own_cell) = (sources.map(cell), cell(NEW_OWNER));
+    if first.ballot() == second.ballot() && !first.has_open_promise() && !second.has_open_promise() {
+        match first
             .accepted
-            .map_or(Copied::Held, |value| own.copy::<MutantRules>(&value))
+            .map_or(Copied::Held, |value| own_cell.copy::<MutantRules>(&value))
         {
             Copied::Held => return,
             Copied::Taken(cell) => return Arc::make_mut(&mut state.replicas[NEW_OWNER]).set(row, Some(cell)),
@@ -122,18 +124,21 @@ pub(super) fn sync_row(state: &mut State, at: usize, excluded: usize) {
 
 /// A quorum that consists of every one of these replicas.
 fn all_of(replicas: impl IntoIterator<Item = usize>) -> ReplicaSets {
-    ReplicaSets::new(replicas.into_iter().map(|at| vec![NodeId(at as u64)]).collect())
+    ReplicaSets::new(replicas.into_iter().map(|index| vec![NodeId(index as u64)]).collect())
 }
 
 fn adopt_floors(state: &mut State, sources: &[usize]) {
-    let floors = sources.iter().chain(&[NEW_OWNER]).map(|at| state.replicas[*at].floor);
+    let floors = sources
+        .iter()
+        .chain(&[NEW_OWNER])
+        .map(|index| state.replicas[*index].floor);
     let floor = floors.max().unwrap_or_default();
     Arc::make_mut(&mut state.replicas[NEW_OWNER]).floor = floor;
 }
 
 /// Settles a row on both sources and the new owner, and returns whether that succeeded.
-fn settle(state: &mut State, row: RowId, [one, other]: [usize; 2]) -> bool {
-    let replicas = [one, other, NEW_OWNER];
+fn settle(state: &mut State, row: RowId, [first, second]: [usize; 2]) -> bool {
+    let replicas = [first, second, NEW_OWNER];
     let mut task = Task::settle(row, all_of(replicas));
     let mut step = task.on(Input::Start(state.transition.issuer.issue(0, Stamp::ZERO)));
     loop {
@@ -141,9 +146,13 @@ fn settle(state: &mut State, row: RowId, [one, other]: [usize; 2]) -> bool {
             Step::Done(_) => return true,
             Step::NeedStamp { above, .. } => task.on(Input::Stamp(state.transition.issuer.issue(0, above))),
             Step::Send { round, request, .. } if round <= SETTLE_ROUNDS_MAX => {
-                let responses =
-                    replicas.map(|at| (at, serve(&mut state.replicas[at], Sender::Ungated, &request, false)));
-                let inputs = responses.map(|(at, response)| Input::Response(round, NodeId(at as u64), response));
+                let responses = replicas.map(|index| {
+                    (
+                        index,
+                        serve(&mut state.replicas[index], Sender::Ungated, &request, false),
+                    )
+                });
+                let inputs = responses.map(|(index, response)| Input::Response(round, NodeId(index as u64), response));
                 let mut steps = inputs.into_iter().map(|input| task.on(input));
                 steps.find(|step| *step != Step::Wait).unwrap_or(Step::Wait)
             }

@@ -1,5 +1,10 @@
 //! One versioned key on three replicas, with the replicas and coordinators of [`trellis_spec::version`].
 //!
+//! Each version has a *version row*, and the *current row* holds a copy of the newest one. A *legacy* object is one
+//! from before versioning. A replica's *gate* records whether the bucket is versioned, and its *floor* is its purge
+//! watermark. A *stamp* orders versions and ballots, and a *view* is the range of active layouts. See
+//! `docs/design/versioning.md`.
+//!
 //! A request can be lost, delayed beyond the end of its operation, or served with its response lost and then served
 //! again. A replica serves a request and the coordinator receives the response in one step: a response that arrives
 //! later is equivalent to a coordinator that pauses. A coordinator that crashes is one that takes no further step.
@@ -23,6 +28,7 @@ mod walk;
 use std::fmt;
 
 use stateright::{Model, Path, Property};
+
 use trellis_spec::flaw::Flaw;
 use trellis_spec::tombstone;
 use trellis_spec::version::Outcome;
@@ -35,7 +41,7 @@ use self::script::Script;
 pub use self::state::State;
 pub(crate) use self::task::Task;
 use super::exception::Exception;
-use super::rules::{sound, without};
+use super::rules::select_rules;
 use crate::search::check::{Report, Search, explore};
 
 const REPLICAS: usize = 3;
@@ -65,7 +71,7 @@ pub struct Setup {
     pub changes_view: bool,
     /// That replica obtains the key's rows one at a time, after which the first layout is retired.
     pub syncs: bool,
-    /// The second replica cuts every scan short after one row.
+    /// The second replica truncates every scan after one row.
     pub cuts_scans: bool,
     /// Replicas have gates, and versioning is being enabled.
     pub has_gates: bool,
@@ -84,7 +90,7 @@ pub struct VersionWorld {
     setup: Setup,
     missing_guard: Option<Flaw>,
     /// The exception that this world does not tolerate.
-    expected: Option<Exception>,
+    expected_exception: Option<Exception>,
 }
 
 /// One step. Operations and replicas are identified by their index.
@@ -170,22 +176,25 @@ impl VersionWorld {
             script,
             setup,
             missing_guard,
-            expected: None,
+            expected_exception: None,
         }
     }
 
     /// The same world, which does not tolerate this exception.
-    pub(crate) fn expecting(self, expected: Option<Exception>) -> Self {
-        VersionWorld { expected, ..self }
+    pub(crate) fn expecting(self, expected_exception: Option<Exception>) -> Self {
+        VersionWorld {
+            expected_exception,
+            ..self
+        }
     }
 
     fn tolerates(&self, exception: Exception) -> bool {
-        self.expected != Some(exception)
+        self.expected_exception != Some(exception)
     }
 
     /// Selects this world's rules for the current thread.
     fn select_rules(&self) {
-        self.missing_guard.map_or_else(sound, without).take_effect();
+        select_rules(self.missing_guard);
     }
 
     fn nodes(&self) -> usize {
@@ -201,7 +210,7 @@ impl VersionWorld {
         let mut actions = Vec::new();
         for replica in (0..self.nodes()).filter(|replica| self.awaits(state, op, *replica)) {
             actions.push(Action::Deliver { op, replica });
-            if coordinator.is_none_or(|of| state.replicas[replica].can_be_changed_by(&of.request)) {
+            if coordinator.is_none_or(|coordinator| state.replicas[replica].can_be_changed_by(&coordinator.request)) {
                 actions.push(Action::LoseResponse { op, replica });
                 actions.extend(self.setup.crashes.then_some(Action::DeliverAndCrash { op, replica }));
             }
@@ -260,12 +269,12 @@ impl Model for VersionWorld {
         self.select_rules();
         let mut orders = vec![self.script_order()];
         let first = self.script.prelude;
-        for at in (first + 1..self.script.lines.len()).filter(|_| self.setup.skews_clocks) {
+        for position in (first + 1..self.script.lines.len()).filter(|_| self.setup.skews_clocks) {
             let swapped = |(mut order, other): (Vec<u64>, usize)| {
-                order.swap(at, other);
+                order.swap(position, other);
                 order
             };
-            let choices = (orders.iter()).flat_map(|order| (first..=at).map(|other| (order.clone(), other)));
+            let choices = (orders.iter()).flat_map(|order| (first..=position).map(|other| (order.clone(), other)));
             orders = choices.map(swapped).collect();
         }
         orders.iter().map(|ranks| self.initial_state(ranks)).collect()
@@ -280,7 +289,7 @@ impl Model for VersionWorld {
             actions.extend(
                 self.operation_actions(state, op)
                     .into_iter()
-                    .filter(|of| !is_redundant(of)),
+                    .filter(|action| !is_redundant(action)),
             );
         }
         actions.extend(self.background_actions(state));
@@ -302,18 +311,18 @@ impl Model for VersionWorld {
             };
         }
         let mut properties = always![Linearizable, Durable, Ordered, AtomicListing, Locked, Syncable];
-        properties.extend(WITNESSES.map(|(name, is_seen)| Property::sometimes(name, is_seen)));
+        properties.extend(WITNESSES.map(|(name, is_reached)| Property::sometimes(name, is_reached)));
         properties
     }
 }
 
 /// Searches a world.
-pub(crate) fn search(world: VersionWorld, by: Search) -> Report<String> {
+pub(crate) fn search(world: VersionWorld, strategy: Search) -> Report<String> {
     world.select_rules();
-    if let Search::Biased { seed, walks } = by {
+    if let Search::Biased { seed, walks } = strategy {
         return walk::search(&world, seed, walks);
     }
-    explore(world.clone(), by, |path: Path<State, Action>| {
+    explore(world.clone(), strategy, |path: Path<State, Action>| {
         let steps = path.into_vec();
         let actions: Vec<Action> = steps.iter().filter_map(|(_, action)| *action).collect();
         world.describe(steps[0].0.clone(), &actions)

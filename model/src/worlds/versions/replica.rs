@@ -1,4 +1,6 @@
 //! One replica of the key.
+//!
+//! [`versions`](crate::worlds::versions) defines *version row*, *current row*, *gate*, *floor* and *legacy*.
 
 use std::sync::Arc;
 
@@ -12,6 +14,7 @@ use super::gate::Sender;
 use super::script::{NOW_MS, Object, RETAIN_UNTIL_MS};
 use crate::worlds::rules::MutantRules;
 
+/// The rows, the gate and the clock of one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Replica {
     pub(super) rows: KeyRows<Object>,
@@ -23,14 +26,14 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    pub(super) fn new(at: usize, setup: Setup) -> Self {
-        let is_fast = setup.has_fast_clock && at == 0;
+    pub(super) fn new(index: usize, setup: Setup) -> Self {
+        let is_fast = setup.has_fast_clock && index == 0;
         Replica {
-            rows: initial_rows(at < setup.legacy_replicas),
+            rows: initial_rows(index < setup.legacy_replicas),
             floor: Stamp::ZERO,
             gate: GateState::default(),
             clock_ms: if is_fast { RETAIN_UNTIL_MS } else { NOW_MS },
-            cuts_scans: setup.cuts_scans && at == 1,
+            cuts_scans: setup.cuts_scans && index == 1,
         }
     }
 

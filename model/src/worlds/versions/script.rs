@@ -18,7 +18,7 @@
 //! | `H`*n*, `U`*n* | Place or remove a legal hold |
 //! | `T`*n* | Retract the first rejected attempt of operation *n* |
 //! | `F`*n*, `FC` | Settle the row of the first attempt of operation *n*, or the current row, as maintenance does |
-//! | `V`, `VNM`, `VM`*n*, `Q` | PUT, conditional PUT and GET by a coordinator that takes the bucket to be unversioned |
+//! | `V`, `VNM`, `VM`*n*, `Q` | PUT, conditional PUT and GET by a coordinator that treats the bucket as unversioned |
 //! | `Z` | Reconcile the key before the null version is locked. The next operation runs only if this one succeeds. |
 //!
 //! *n* is the number of the operation that wrote the version. `N` in its place denotes the null version, or in a
@@ -49,6 +49,7 @@ pub(super) enum Target {
     WrittenBy(usize),
 }
 
+/// The kind of an operation, as in the table above.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Put,
@@ -71,6 +72,7 @@ pub(super) enum Kind {
     PrepareNullLock,
 }
 
+/// An operation of a coordinator that treats the bucket as unversioned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unversioned {
     Put,
@@ -78,6 +80,7 @@ pub(super) enum Unversioned {
     Get,
 }
 
+/// One operation of a script.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Line {
     pub(super) name: &'static str,
@@ -88,6 +91,7 @@ pub(super) struct Line {
     pub(super) is_retry: bool,
 }
 
+/// The operations of all clients, in the order in which they are written.
 #[derive(Clone, Debug)]
 pub(super) struct Script {
     pub(super) lines: Vec<Line>,
@@ -129,11 +133,11 @@ impl Script {
     pub(super) fn parse(text: &'static str) -> Option<Script> {
         let (prelude, clients) = text.split_once(':').unwrap_or(("", text));
         let names = |client: &'static str| client.split_terminator(';').enumerate();
-        let line = |(at, name): (usize, &'static str)| {
+        let line = |(position, name): (usize, &'static str)| {
             Some(Line {
                 name,
                 kind: Kind::parse(name.trim_end_matches('+'))?,
-                follows: at > 0,
+                follows: position > 0,
                 is_retry: name.ends_with('+'),
             })
         };

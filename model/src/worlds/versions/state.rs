@@ -1,4 +1,6 @@
 //! The state of the world, and its transitions.
+//!
+//! [`versions`](crate::worlds::versions) defines *current row*, *stamp*, *gate*, *floor* and *view*.
 
 use std::sync::Arc;
 
@@ -47,6 +49,7 @@ pub(super) struct Call {
     pub(super) progress: Progress,
 }
 
+/// The progress of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Progress {
     /// Not started. The coordinator's clock shows this time, in microseconds.
@@ -57,6 +60,7 @@ pub(super) enum Progress {
     Embedded,
 }
 
+/// The state of a running operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Coordinator {
     machine: Task,
@@ -142,7 +146,9 @@ impl VersionWorld {
             progress: Progress::Waiting(100 * (rank + 1)),
         };
         State {
-            replicas: (0..nodes).map(|at| Arc::new(Replica::new(at, self.setup))).collect(),
+            replicas: (0..nodes)
+                .map(|index| Arc::new(Replica::new(index, self.setup)))
+                .collect(),
             calls: ranks.iter().map(call).collect(),
             late: Vec::new(),
             purgeable: Vec::new(),
@@ -248,8 +254,8 @@ impl VersionWorld {
             Action::Deliver { op, replica } => self.deliver(state, op, replica, false),
             Action::DeliverAndCrash { op, replica } => self.deliver(state, op, replica, true),
             Action::LoseResponse { op, replica } => _ = self.serve_call(state, op, replica, false),
-            Action::DeliverLate(at) => {
-                let (replica, request, sender) = state.late.remove(at);
+            Action::DeliverLate(index) => {
+                let (replica, request, sender) = state.late.remove(index);
                 serve(&mut state.replicas[replica], sender, &request, false);
             }
             Action::Timeout(op) => self.input(state, op, Input::Timeout),
@@ -394,8 +400,8 @@ impl VersionWorld {
         while step != Step::Wait {
             for replica in (0..self.nodes()).filter(|replica| coordinator.outstanding & 1 << replica != 0) {
                 let late = (replica, coordinator.request.clone(), self.sender(op));
-                if let Err(at) = state.late.binary_search(&late) {
-                    state.late.insert(at, late);
+                if let Err(index) = state.late.binary_search(&late) {
+                    state.late.insert(index, late);
                 }
             }
             coordinator.outstanding = 0;
@@ -410,9 +416,10 @@ impl VersionWorld {
                 }
                 // Payloads have no inline body, so every request goes to all replicas.
                 Step::Send { round, request, .. } => {
-                    let own = created_version(&request, self.script.lines[op].kind)
+                    let own_stamp = created_version(&request, self.script.lines[op].kind)
                         .filter(|stamp| stamp.by == coordinator.issuer.incarnation());
-                    call.attempts.extend(own.filter(|stamp| !call.attempts.contains(stamp)));
+                    call.attempts
+                        .extend(own_stamp.filter(|stamp| !call.attempts.contains(stamp)));
                     (coordinator.round, coordinator.request) = (round, Arc::new(request));
                     coordinator.outstanding = coordinator.view.replicas();
                     Step::Wait
@@ -434,9 +441,9 @@ fn collect_purgeable(state: &mut State) {
         let tombstone = |replica: &Arc<Replica>| replica.cell(row).and_then(tombstone::tombstone_ballot);
         if let Some(ballot) = tombstone(&active[0])
             && active.iter().all(|replica| tombstone(replica) == Some(ballot))
-            && let Err(at) = state.purgeable.binary_search(&(row, ballot))
+            && let Err(index) = state.purgeable.binary_search(&(row, ballot))
         {
-            state.purgeable.insert(at, (row, ballot));
+            state.purgeable.insert(index, (row, ballot));
         }
     }
 }

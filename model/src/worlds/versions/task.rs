@@ -1,4 +1,6 @@
 //! The state machines that coordinators run, behind the interface of an [`Operation`].
+//!
+//! [`versions`](crate::worlds::versions) defines *version row* and *gate*.
 
 use trellis_spec::gate::Gate;
 use trellis_spec::machine::Machine;
@@ -7,7 +9,7 @@ use trellis_spec::register::{self, OpId, Settle};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{Command, Input, Operation, Outcome, Request, Response, RowId, Step, Version, VersionId};
 
-use super::gate::{StaleOperation, finish};
+use super::gate::{StaleOperation, map_outcome};
 use super::script::{Expect, Object};
 use crate::worlds::rules::MutantRules;
 
@@ -20,7 +22,8 @@ pub(crate) enum Task {
 }
 
 impl Task {
-    /// The search for the newest live version starts with one row, so that short histories need several scans.
+    /// Creates the task of a client's command. The search for the newest live version starts with one row, so that
+    /// short histories need several scans.
     pub(super) fn command(command: Command<Object, Expect>, sets: ReplicaSets, op: OpId) -> Self {
         Task::Command(Box::new(Operation::new(command, sets, op, u64::MAX).with_window(1)))
     }
@@ -46,7 +49,9 @@ impl Task {
     pub(crate) fn on(&mut self, input: Input<Object>) -> Step<Object> {
         match self {
             Task::Command(operation) => operation.on(input),
-            Task::Settle(row, settle) => on_row(*row, input, |input| finish(settle.on(input), |_| Outcome::Completed)),
+            Task::Settle(row, settle) => on_row(*row, input, |input| {
+                map_outcome(settle.on(input), |_| Outcome::Completed)
+            }),
             Task::Unversioned(stale, gate) => {
                 on_row(RowId::Version(VersionId::Null), input, |input| stale.on(input, *gate))
             }
@@ -73,10 +78,10 @@ fn on_row(
     };
     match attempt(input) {
         register::Step::Wait => Step::Wait,
-        register::Step::Ask(ask) => Step::Send {
-            round: ask.round,
-            audience: ask.audience,
-            request: Request::Row(row, ask.request),
+        register::Step::Ask(round_request) => Step::Send {
+            round: round_request.round,
+            audience: round_request.audience,
+            request: Request::Row(row, round_request.request),
         },
         register::Step::Again { above } => Step::NeedStamp {
             above,

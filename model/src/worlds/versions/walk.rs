@@ -1,4 +1,4 @@
-//! Random walks that run one operation at a time, in bursts.
+//! Random walks through the [versions world](super) that run one operation at a time, in bursts.
 //!
 //! A uniform choice among the enabled actions advances all operations at the same pace. Most defects instead need one
 //! operation to stall in the middle of a round while others run to completion on a particular quorum. A burst therefore
@@ -20,6 +20,7 @@ const BURST_LENGTHS: [u64; 12] = [1, 1, 1, 2, 2, 3, 4, 5, 7, 60, 60, 60];
 const ACTIVE: u64 = 24;
 const SUSPENDED: u64 = 1;
 
+/// One random walk in progress.
 struct Walk<'a> {
     world: &'a VersionWorld,
     rng: Rng,
@@ -31,15 +32,15 @@ struct Walk<'a> {
 /// Runs `walks` walks, or stops at the first violation.
 pub(super) fn search(world: &VersionWorld, seed: u64, walks: usize) -> Report<String> {
     let mut visited = HashSet::new();
-    let mut unseen = WITNESSES.to_vec();
-    let (mut met, mut depth, mut failure) = (0, 0, None);
+    let mut unreached = WITNESSES.to_vec();
+    let (mut visits, mut depth, mut failure) = (0, 0, None);
     for seed in (seed..).take(walks) {
         let mut rng = Rng(seed);
         let mut ranks = world.script_order();
         if world.setup.skews_clocks {
-            for at in world.script.prelude + 1..ranks.len() {
-                let choices = (at - world.script.prelude + 1) as u64;
-                ranks.swap(at, world.script.prelude + rng.below(choices) as usize);
+            for position in world.script.prelude + 1..ranks.len() {
+                let choices = (position - world.script.prelude + 1) as u64;
+                ranks.swap(position, world.script.prelude + rng.below(choices) as usize);
             }
         }
         let mut walk = Walk {
@@ -50,8 +51,8 @@ pub(super) fn search(world: &VersionWorld, seed: u64, walks: usize) -> Report<St
             visited: &mut visited,
         };
         walk.run();
-        (met, depth) = (met + walk.path.len(), depth.max(walk.path.len()));
-        unseen.retain(|(_, is_seen)| !is_seen(world, &walk.state));
+        (visits, depth) = (visits + walk.path.len(), depth.max(walk.path.len()));
+        unreached.retain(|(_, is_reached)| !is_reached(world, &walk.state));
         if let Some(guarantee) = walk.state.violated {
             let steps = world.describe(world.initial_state(&ranks), &walk.path);
             failure = Some(Failure {
@@ -63,10 +64,10 @@ pub(super) fn search(world: &VersionWorld, seed: u64, walks: usize) -> Report<St
     }
     Report {
         unique: visited.len(),
-        met,
+        met: visits,
         depth,
         failure,
-        never: unseen.into_iter().map(|(name, _)| name).collect(),
+        never: unreached.into_iter().map(|(name, _)| name).collect(),
         complete: false,
     }
 }

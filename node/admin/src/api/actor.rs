@@ -12,9 +12,9 @@ pub(crate) enum Actor {
     Socket,
     /// An operator's access key, by its ID.
     Operator(String),
-    /// Any other access key, by its ID.
+    /// Any other access key, by its ID. It can administer only the buckets that it owns.
     Owner(String),
-    /// A token.
+    /// A bearer token, which can use the routes that its scope covers.
     Token { name: String, scope: Scope },
 }
 
@@ -42,7 +42,7 @@ impl Actor {
         }
     }
 
-    /// The provenance of a key that this actor creates, for one bucket or for none.
+    /// The record of who created an access key and for which bucket, if this actor creates it.
     pub(super) fn provenance(&self, bucket: Option<&BucketInfo>) -> Provenance {
         let created_by = match self {
             Actor::Socket => None,

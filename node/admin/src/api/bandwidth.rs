@@ -55,12 +55,16 @@ pub struct BandwidthChange {
 pub(super) async fn show(context: &AdminContext) -> Result<BandwidthReport, AdminError> {
     let (coordinator, nodes) = (context.coordinator(), context.nodes());
     let ids: Vec<_> = nodes.iter().filter_map(node_id).collect();
-    let (stored, reports) = join(load(context), uplink_reports(coordinator, ids.clone())).await;
-    let (limits, known, now_us) = (stored?.0, context.layouts(), context.now_ms().saturating_mul(1000));
+    let (stored_limits, reports) = join(read_limits(context), uplink_reports(coordinator, ids.clone())).await;
+    let (limits, snapshot, now_us) = (
+        stored_limits?.0,
+        context.layouts(),
+        context.now_ms().saturating_mul(1000),
+    );
     let describe = |((node, id), report): ((&NodeStatus, _), Option<UplinkReport>)| NodeBandwidth {
         id: node.id.clone(),
         name: node.name.clone(),
-        background_limit_bytes_per_s: NodeLimit::of(&known, &limits, id, now_us)
+        background_limit_bytes_per_s: NodeLimit::of(&snapshot, &limits, id, now_us)
             .or(report.as_ref().and_then(|report| report.configured)),
         links: report.map(|report| links(&nodes, &report.links)),
     };
@@ -70,10 +74,10 @@ pub(super) async fn show(context: &AdminContext) -> Result<BandwidthReport, Admi
 
 pub(super) async fn change(context: &AdminContext, change: BandwidthChange) -> Result<BandwidthLimits, AdminError> {
     if let Some(limit) = &change.limit {
-        let checked = limit.check();
-        checked.map_err(|error| admin_error(StatusCode::BAD_REQUEST, error.to_string()))?;
+        let validation = limit.check();
+        validation.map_err(|error| admin_error(StatusCode::BAD_REQUEST, error.to_string()))?;
     }
-    let (mut limits, before) = load(context).await?;
+    let (mut limits, last_write) = read_limits(context).await?;
     if let Some(zone) = change.zone.as_ref().filter(|zone| !limits.zones.contains_key(*zone)) {
         require_zone(context, zone)?;
     }
@@ -83,7 +87,7 @@ pub(super) async fn change(context: &AdminContext, change: BandwidthChange) -> R
         (Some(zone), None) => _ = limits.zones.remove(&zone),
     }
     let ((kind, name), text) = (LIMITS_ENTRY, Blob::from(&to_json(&limits)[..]));
-    if !context.store().change_entry(kind, name, before, Some(text)).await? {
+    if !context.store().change_entry(kind, name, last_write, Some(text)).await? {
         let message = "the limits were modified concurrently, so nothing was changed; retry the command";
         return Err(admin_error(StatusCode::CONFLICT, message.to_owned()));
     }
@@ -96,8 +100,9 @@ pub(super) async fn change(context: &AdminContext, change: BandwidthChange) -> R
     Ok(limits)
 }
 
-/// Reads the limits from a quorum. Also returns the operation that wrote them.
-async fn load(context: &AdminContext) -> Result<(BandwidthLimits, Option<OpId>), AdminError> {
+/// Reads the limits from a quorum. Also returns the ID of the write that stored them, which is the condition for
+/// replacing them.
+async fn read_limits(context: &AdminContext) -> Result<(BandwidthLimits, Option<OpId>), AdminError> {
     let Some(entry) = context.store().entry(LIMITS_ENTRY.0, LIMITS_ENTRY.1).await? else {
         return Ok((BandwidthLimits::default(), None));
     };
@@ -111,8 +116,12 @@ async fn load(context: &AdminContext) -> Result<(BandwidthLimits, Option<OpId>),
 
 /// Rejects a misspelt zone, whose limit would have no effect.
 fn require_zone(context: &AdminContext, zone: &str) -> Result<(), AdminError> {
-    let known = context.layouts();
-    let mut members = known.peer.knowledge.newest_first().flat_map(|layout| &layout.members);
+    let snapshot = context.layouts();
+    let mut members = snapshot
+        .peer
+        .knowledge
+        .newest_first()
+        .flat_map(|layout| &layout.members);
     if members.any(|member| member.zone == zone) {
         return Ok(());
     }

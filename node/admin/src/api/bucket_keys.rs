@@ -13,31 +13,33 @@ use crate::status::context::AdminContext;
 use crate::status::{KeySecret, NewBucketKey, NewRight};
 
 /// Changes the permissions of a key, or of everyone.
-pub(super) async fn change_right(
+pub(super) async fn change_permission(
     context: &AdminContext,
     actor: &Actor,
     bucket: &BucketInfo,
-    new: &NewRight,
+    request: &NewRight,
 ) -> Result<Bytes, AdminError> {
-    if new.key == EVERYONE {
-        return exposure::change_permission(context, bucket, new.change).await;
+    if request.key == EVERYONE {
+        return exposure::change_permission(context, bucket, request.change).await;
     }
-    let is_revocation = matches!(new.change, RightChange::DenyWrite | RightChange::DenyAll);
-    let id = match resolve(context, actor, bucket, &new.key).await {
+    let is_revocation = matches!(request.change, RightChange::DenyWrite | RightChange::DenyAll);
+    let id = match resolve_key(context, actor, bucket, &request.key).await {
         Ok(key) => {
-            let stays_in_bucket = key.is_for_bucket(&hex(&bucket.id.0)) && new.change != RightChange::Own;
+            let stays_in_bucket = key.is_for_bucket(&hex(&bucket.id.0)) && request.change != RightChange::Own;
             if !is_revocation && !stays_in_bucket {
                 key.require_independent()?;
             }
             key.id
         }
         // The permissions of a deleted key can be changed too.
-        Err(error) if error.status == StatusCode::NOT_FOUND && has_grant(bucket, &new.key) => new.key.clone(),
+        Err(error) if error.status == StatusCode::NOT_FOUND && has_grant(bucket, &request.key) => request.key.clone(),
         Err(error) => return Err(error),
     };
     let store = context.store();
-    let changed = store.change_right(&bucket.name, &AccessKey(id), new.change).await?;
-    Ok(to_json(&buckets::describe(context, &changed).await?))
+    let updated_bucket = store
+        .change_permission(&bucket.name, &AccessKey(id), request.change)
+        .await?;
+    Ok(to_json(&buckets::describe(context, &updated_bucket).await?))
 }
 
 /// Creates a key that can use this bucket and nothing else.
@@ -45,27 +47,27 @@ pub(super) async fn create(
     context: &AdminContext,
     actor: &Actor,
     bucket: &BucketInfo,
-    new: NewBucketKey,
+    request: NewBucketKey,
 ) -> Result<Bytes, AdminError> {
-    check_key_name(&new.name)?;
-    let rights = KeyRights {
+    check_key_name(&request.name)?;
+    let permissions = KeyRights {
         creates_buckets: false,
         operator: false,
     };
     let (store, provenance) = (context.store(), actor.provenance(Some(bucket)));
-    let key = store.create_key_from(&new.name, rights, provenance).await?;
-    let change = match new.writes {
+    let key = store.create_key_from(&request.name, permissions, provenance).await?;
+    let change = match request.writes {
         true => RightChange::AllowWrite,
         false => RightChange::AllowRead,
     };
-    if let Err(error) = store.change_right(&bucket.name, &key.id, change).await {
+    if let Err(error) = store.change_permission(&bucket.name, &key.id, change).await {
         // If this fails too, the key is harmless: its secret is never shown.
         let _ = store.delete_key(key.id.as_str()).await;
         return Err(error.into());
     }
     Ok(to_json(&KeySecret {
         id: key.id.0,
-        name: new.name,
+        name: request.name,
         secret: key.secret.0,
     }))
 }
@@ -75,12 +77,12 @@ pub(super) async fn delete(
     context: &AdminContext,
     actor: &Actor,
     bucket: &BucketInfo,
-    wanted: &str,
+    id_or_name: &str,
 ) -> Result<Bytes, AdminError> {
     let (store, bucket_id) = (context.store(), hex(&bucket.id.0));
     let mut keys = store.list_keys().await?;
     keys.retain(|key| is_related(bucket, &bucket_id, key));
-    let key = key_names::find_for_owner(&keys, wanted, &bucket_id)?;
+    let key = key_names::find_for_owner(&keys, id_or_name, &bucket_id)?;
     let conflict = |problem: &str| {
         let message = format!(
             "the access key {} {problem}; revoke its permission instead (`deny-all`), or have an operator run `trellis key delete`",
@@ -97,26 +99,27 @@ pub(super) async fn delete(
         return Err(conflict("has permissions beyond this bucket"));
     }
     store.delete_key(id.as_str()).await?;
-    store.change_right(&bucket.name, &id, RightChange::DenyAll).await?;
+    store.change_permission(&bucket.name, &id, RightChange::DenyAll).await?;
     Ok(to_json(&()))
 }
 
 /// The key that a request about `bucket` refers to.
-async fn resolve(
+async fn resolve_key(
     context: &AdminContext,
     actor: &Actor,
     bucket: &BucketInfo,
-    wanted: &str,
+    id_or_name: &str,
 ) -> Result<KeySummary, AdminError> {
     let (mut keys, bucket_id) = (context.store().list_keys().await?, hex(&bucket.id.0));
     if !matches!(actor, Actor::Owner(_)) {
-        return key_names::find(&keys, wanted, Some(&bucket_id)).cloned();
+        return key_names::find(&keys, id_or_name, Some(&bucket_id)).cloned();
     }
     // An owner must not discover unrelated keys by guessing their names.
-    keys.retain(|key| key.id == wanted || is_related(bucket, &bucket_id, key));
-    key_names::find_for_owner(&keys, wanted, &bucket_id).cloned()
+    keys.retain(|key| key.id == id_or_name || is_related(bucket, &bucket_id, key));
+    key_names::find_for_owner(&keys, id_or_name, &bucket_id).cloned()
 }
 
+/// Whether the key was created for the bucket, or has a permission in it.
 fn is_related(bucket: &BucketInfo, bucket_id: &str, key: &KeySummary) -> bool {
     key.is_for_bucket(bucket_id) || has_grant(bucket, &key.id)
 }

@@ -31,14 +31,14 @@ impl KeyNames {
         KeyNames(keys.into_iter().map(|key| (key.id, key.name)).collect())
     }
 
-    fn of(&self, id: &AccessKey) -> String {
+    fn name_of(&self, id: &AccessKey) -> String {
         self.0.get(id.as_str()).cloned().unwrap_or_default()
     }
 }
 
 /// Lists the buckets that match the filter.
-pub(super) async fn list(context: &AdminContext, wanted: impl Fn(&BucketInfo) -> bool) -> Result<Bytes, AdminError> {
-    let buckets = context.store().buckets_with_settings(wanted).await?;
+pub(super) async fn list(context: &AdminContext, filter: impl Fn(&BucketInfo) -> bool) -> Result<Bytes, AdminError> {
+    let buckets = context.store().buckets_with_settings(filter).await?;
     Ok(to_json(&describe_all(context, buckets).await?.0))
 }
 
@@ -65,8 +65,8 @@ async fn describe_all(
             ..summary(bucket, &settings, &keys)
         }
     };
-    let described = buckets.into_iter().zip(settings).map(describe).collect();
-    Ok((described, keys))
+    let summaries = buckets.into_iter().zip(settings).map(describe).collect();
+    Ok((summaries, keys))
 }
 
 /// A bucket with its permissions, usage and settings.
@@ -120,22 +120,22 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<
 }
 
 async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketReport, AdminError> {
-    let settings = context.store().settings_now(bucket).await?;
-    let (mut described, keys) = describe_all(context, vec![(bucket.clone(), settings.clone())]).await?;
-    let named = |key: AccessKey| NamedKey {
-        name: keys.of(&key),
+    let settings = context.store().settings_uncached(bucket).await?;
+    let (mut summaries, keys) = describe_all(context, vec![(bucket.clone(), settings.clone())]).await?;
+    let named_key = |key: AccessKey| NamedKey {
+        name: keys.name_of(&key),
         key: key.0,
     };
     let is_shown = |name: &&str| *name != Setting::PolicyKeys.name();
     let details = BucketDetails {
         settings: settings.names().filter(is_shown).map(str::to_owned).collect(),
-        policy_keys: keys_in_policy(bucket, &settings).into_iter().map(named).collect(),
+        policy_keys: keys_in_policy(bucket, &settings).into_iter().map(named_key).collect(),
         website_scope: website_scope(bucket, &settings),
-        summary: described.pop().ok_or(StoreError::NoSuchBucket)?,
+        summary: summaries.pop().ok_or(StoreError::NoSuchBucket)?,
     };
     let versioning = BucketVersioning::of(&settings);
     let map = context.store().cached_shard_map(bucket);
-    let is_sharded = map.shards().len() > 1 || map.moving().is_some();
+    let is_sharded = map.shards().len() > 1 || map.current_move().is_some();
     Ok(BucketReport {
         details,
         versioning,
@@ -145,23 +145,23 @@ async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketRe
     })
 }
 
-pub(super) async fn create(context: &AdminContext, new: NewBucket) -> Result<Bytes, AdminError> {
-    let name = bucket_name(&new.name)?;
-    if new.allow_delete && !new.content_addressed {
+pub(super) async fn create(context: &AdminContext, request: NewBucket) -> Result<Bytes, AdminError> {
+    let name = bucket_name(&request.name)?;
+    if request.allow_delete && !request.content_addressed {
         let message = "`allow_delete` applies only with `\"content_addressed\": true`";
         return Err(admin_error(StatusCode::BAD_REQUEST, message.to_owned()));
     }
     let keys = context.store().list_keys().await?;
-    let owner = key_names::find(&keys, &new.owner, None)?;
+    let owner = key_names::find(&keys, &request.owner, None)?;
     owner.require_independent()?;
     let origin = Origin {
         caller: AccessKey(owner.id.clone()),
         invocation: None,
     };
     let store = context.store();
-    let (created, settings) = if new.content_addressed {
+    let (created, settings) = if request.content_addressed {
         let addressing = ContentAddressing {
-            allow_delete: new.allow_delete,
+            allow_delete: request.allow_delete,
         };
         let created = store.create_content_addressed_bucket(&origin, &name, addressing).await;
         (created, addressing.settings())
@@ -172,13 +172,15 @@ pub(super) async fn create(context: &AdminContext, new: NewBucket) -> Result<Byt
 }
 
 pub(super) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
-    let bucket = existing(context, &bucket_name(name)?).await?;
+    let bucket = require_bucket(context, &bucket_name(name)?).await?;
     let origin = Origin {
         caller: bucket.owner.clone(),
         invocation: None,
     };
     let deleted = context.store().delete_bucket(&origin, &bucket).await;
-    if deleted == Err(StoreError::BucketNotEmpty) && context.store().settings_now(&bucket).await?.forbids_deletion() {
+    if deleted == Err(StoreError::BucketNotEmpty)
+        && context.store().settings_uncached(&bucket).await?.forbids_deletion()
+    {
         let message = format!(
             "the bucket is not empty, and its content-addressed objects cannot be deleted individually; to delete the bucket \
              with all its objects, run `trellis bucket delete {name} --purge`"
@@ -190,25 +192,28 @@ pub(super) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, 
 }
 
 /// Looks up the bucket that a path segment names.
-pub(super) async fn named(context: &AdminContext, name: &str) -> Result<BucketInfo, AdminError> {
-    existing(context, &bucket_name(name)?).await
+pub(super) async fn find(context: &AdminContext, name: &str) -> Result<BucketInfo, AdminError> {
+    require_bucket(context, &bucket_name(name)?).await
 }
 
 pub(super) async fn set_quota(context: &AdminContext, name: &str, quota: Quota) -> Result<Bytes, AdminError> {
     let name = bucket_name(name)?;
-    let bucket = existing(context, &name).await?;
+    let bucket = require_bucket(context, &name).await?;
     context.store().set_quota(&bucket, &quota).await?;
     show(context, &bucket).await
 }
 
-pub(super) async fn add_alias(context: &AdminContext, name: &str, new: NewAlias) -> Result<Bytes, AdminError> {
-    let bucket = existing(context, &bucket_name(name)?).await?;
-    context.store().add_alias(&bucket, &bucket_name(&new.alias)?).await?;
-    Ok(to_json(&new))
+pub(super) async fn add_alias(context: &AdminContext, name: &str, request: NewAlias) -> Result<Bytes, AdminError> {
+    let bucket = require_bucket(context, &bucket_name(name)?).await?;
+    context
+        .store()
+        .add_alias(&bucket, &bucket_name(&request.alias)?)
+        .await?;
+    Ok(to_json(&request))
 }
 
 pub(super) async fn remove_alias(context: &AdminContext, name: &str, alias: &str) -> Result<Bytes, AdminError> {
-    let (bucket, alias) = (existing(context, &bucket_name(name)?).await?, bucket_name(alias)?);
+    let (bucket, alias) = (require_bucket(context, &bucket_name(name)?).await?, bucket_name(alias)?);
     let removed = context.store().remove_alias(&bucket, &alias).await;
     if matches!(removed, Err(StoreError::NoSuchBucket)) {
         let message = format!(
@@ -221,8 +226,8 @@ pub(super) async fn remove_alias(context: &AdminContext, name: &str, alias: &str
     Ok(to_json(&()))
 }
 
-async fn existing(context: &AdminContext, name: &BucketName) -> Result<BucketInfo, AdminError> {
-    context.store().bucket_now(name).await?.ok_or_else(|| {
+async fn require_bucket(context: &AdminContext, name: &BucketName) -> Result<BucketInfo, AdminError> {
+    context.store().bucket_uncached(name).await?.ok_or_else(|| {
         let message = format!("there is no bucket {name}; run `trellis bucket list` to see the existing buckets");
         admin_error(StatusCode::NOT_FOUND, message)
     })
@@ -241,25 +246,25 @@ pub fn bucket_name(name: &str) -> Result<BucketName, AdminError> {
 }
 
 fn summary(info: BucketInfo, settings: &Settings, keys: &KeyNames) -> BucketSummary {
-    let name = |id: &AccessKey| keys.of(id);
+    let key_name = |id: &AccessKey| keys.name_of(id);
     let public_through = public_through(&info, settings);
-    let right = |grant: &Grant| RightSummary {
+    let permission = |grant: &Grant| RightSummary {
         key: grant.key.0.clone(),
-        name: name(&grant.key),
+        name: key_name(&grant.key),
         writes: matches!(grant.access, Access::Write | Access::ReadWrite | Access::Full),
     };
-    let others = info.grants.iter().filter(|grant| grant.key.as_str() != EVERYONE);
+    let key_grants = info.grants.iter().filter(|grant| grant.key.as_str() != EVERYONE);
     BucketSummary {
-        rights: others.map(right).collect(),
+        rights: key_grants.map(permission).collect(),
         is_public: !public_through.is_empty(),
         public_through,
         blocks_public_access: blocks_public_access(&info, settings),
         aliases: Vec::new(),
         usage: None,
-        quota: Quota::of(settings),
+        quota: Quota::from_settings(settings),
         consistency: settings.consistency(),
         content_addressing: settings.content_addressing(),
-        owner_name: name(&info.owner),
+        owner_name: key_name(&info.owner),
         name: info.name.to_string(),
         created_ms: info.created.ms(),
         id: hex(&info.id.0),

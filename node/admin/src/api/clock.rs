@@ -52,7 +52,7 @@ pub(super) async fn confirm(context: &AdminContext, request: ConfirmedDate) -> R
     }
 }
 
-/// Time zones range from UTC-12 to UTC+14.
+/// Whether `date` is the current date in some time zone. Time zones range from UTC-12 to UTC+14.
 fn is_today_somewhere(date: Date, now_s: i64) -> bool {
     let midnight_s = date.midnight().assume_utc().unix_timestamp();
     (midnight_s - 14 * HOUR_S..midnight_s + 36 * HOUR_S).contains(&now_s)

@@ -1,4 +1,5 @@
-//! The read modes of a bucket.
+//! The route that sets the read modes of a bucket, which determine whether reads need a quorum
+//! (`docs/use/read-modes.md`).
 
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -11,15 +12,20 @@ use crate::error::{AdminError, admin_error};
 use crate::status::context::AdminContext;
 
 /// Replaces the entire read mode configuration.
-pub(super) async fn set(context: &AdminContext, bucket: &BucketInfo, new: Consistency) -> Result<Bytes, AdminError> {
-    new.check()
+pub(super) async fn set(
+    context: &AdminContext,
+    bucket: &BucketInfo,
+    consistency: Consistency,
+) -> Result<Bytes, AdminError> {
+    consistency
+        .check()
         .map_err(|problem| admin_error(StatusCode::BAD_REQUEST, problem))?;
     let store = context.store();
     let origin = Origin {
         caller: bucket.owner.clone(),
         invocation: None,
     };
-    let change = new.change(&*store.settings_now(bucket).await?);
+    let change = consistency.change(&*store.settings_uncached(bucket).await?);
     store.change_settings(&origin, bucket, change).await?;
     buckets::show(context, bucket).await
 }

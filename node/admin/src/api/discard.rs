@@ -1,4 +1,5 @@
-//! Discards a version whose metadata is lost. In a bucket with Object Lock, no S3 request can do that, because the lock is unknown.
+//! Discards an object version whose metadata is lost. In a bucket with Object Lock, no S3 request can do that, because
+//! the version's lock is unknown.
 
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -8,7 +9,7 @@ use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::version::VersionId;
 
 use super::actor::Actor;
-use super::{buckets, read, to_json};
+use super::{buckets, parse_body, to_json};
 use crate::error::{AdminError, admin_error};
 use crate::status::context::AdminContext;
 
@@ -31,12 +32,12 @@ pub(super) async fn discard(context: &AdminContext, actor: &Actor, body: &[u8]) 
         let message = "discarding a version requires an operator key, or a token with the scope `all`";
         return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
     }
-    let request: DiscardVersion = read(body)?;
+    let request: DiscardVersion = parse_body(body)?;
     let invalid =
-        |what: &str, value: &str| admin_error(StatusCode::BAD_REQUEST, format!("{value:?} is not a valid {what}"));
+        |field: &str, value: &str| admin_error(StatusCode::BAD_REQUEST, format!("{value:?} is not a valid {field}"));
     let key = ObjectKey::parse(&request.key).map_err(|_| invalid("object key", &request.key))?;
     let id = VersionId::parse(&request.version_id).ok_or_else(|| invalid("version ID", &request.version_id))?;
-    let bucket = buckets::named(context, &request.bucket).await?;
+    let bucket = buckets::find(context, &request.bucket).await?;
     if context.store().discard_version(&bucket, &key, &id).await? {
         tracing::warn!(bucket = %bucket.name, key = request.key, version = %id, "an operator discarded a corrupt version");
         return Ok(to_json(&()));

@@ -1,4 +1,5 @@
-//! The policy and the CORS, lifecycle and website configurations of a bucket.
+//! The policy and the CORS, lifecycle and website configurations of a bucket, which the admin API calls its
+//! *documents*.
 
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -70,19 +71,21 @@ impl Documents {
 
     /// The documents that are present.
     pub fn present(&self) -> Vec<(Kind, &str)> {
-        let all = [
+        let documents = [
             (Kind::Policy, &self.policy),
             (Kind::Cors, &self.cors),
             (Kind::Lifecycle, &self.lifecycle),
             (Kind::Website, &self.website),
         ];
-        let all = all.into_iter();
-        all.filter_map(|(kind, text)| Some((kind, text.as_deref()?))).collect()
+        let documents = documents.into_iter();
+        documents
+            .filter_map(|(kind, text)| Some((kind, text.as_deref()?)))
+            .collect()
     }
 }
 
 pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<Bytes, AdminError> {
-    let settings = context.store().settings_now(bucket).await?;
+    let settings = context.store().settings_uncached(bucket).await?;
     Ok(to_json(&BucketDocuments {
         documents: Documents::from_fn(|kind| settings.get(kind.setting()).map(str::to_owned)),
         policy_keys: keys_in_policy(bucket, &settings).into_iter().map(|key| key.0).collect(),
@@ -98,28 +101,35 @@ pub(super) async fn confirm_lifecycle(
     bucket: &BucketInfo,
     reviewed: ConfirmLifecycle,
 ) -> Result<Bytes, AdminError> {
-    let confirmed = context.store().confirm_lifecycle(bucket, reviewed.lifecycle).await;
-    if confirmed == Err(StoreError::PreconditionFailed) {
+    let result = context.store().confirm_lifecycle(bucket, reviewed.lifecycle).await;
+    if result == Err(StoreError::PreconditionFailed) {
         let message = format!(
             "the lifecycle rules of bucket {} differ from those that were reviewed; review them again",
             bucket.name
         );
         return Err(admin_error(StatusCode::CONFLICT, message));
     }
-    confirmed?;
+    result?;
     show(context, bucket).await
 }
 
 /// Changes all documents atomically, so that a website is never served without the policy that restricts it.
 #[boxed]
-pub(super) async fn set(context: &AdminContext, bucket: &BucketInfo, new: Documents) -> Result<Bytes, AdminError> {
+pub(super) async fn set(
+    context: &AdminContext,
+    bucket: &BucketInfo,
+    documents: Documents,
+) -> Result<Bytes, AdminError> {
     let store = context.store();
-    let settings = store.settings_now(bucket).await?;
+    let settings = store.settings_uncached(bucket).await?;
     let mut change = SettingsChange::new();
-    for (kind, text) in new.present() {
+    for (kind, text) in documents.present() {
         let text = (!text.is_empty()).then_some(text);
-        let part = kind.change(store, bucket, &settings, text).await;
-        change.extend(part.map_err(|error| admin_error(error.status, format!("{}: {error}", kind.setting().name())))?);
+        let document_change = kind.change(store, bucket, &settings, text).await;
+        change.extend(
+            document_change
+                .map_err(|error| admin_error(error.status, format!("{}: {error}", kind.setting().name())))?,
+        );
     }
     let origin = Origin {
         caller: bucket.owner.clone(),

@@ -25,7 +25,8 @@ pub struct Exposure {
 }
 
 impl Exposure {
-    /// What keeps the bucket public even without the read permission for everyone, and the next step.
+    /// A message that names everything which keeps the bucket public even without the read permission for everyone, and
+    /// the next step. `None` if there is nothing.
     pub fn obstacles(&self, bucket: &str) -> Option<String> {
         let settings = self.public_through.iter().filter_map(|cause| match cause {
             PublicThrough::Permission => None,
@@ -40,15 +41,15 @@ impl Exposure {
                  `--version-id` for a noncurrent version)"
             ));
         }
-        let block = format!("`trellis bucket deny {bucket} --everyone --block-public-access`");
+        let block_command = format!("`trellis bucket deny {bucket} --everyone --block-public-access`");
         match (causes.is_empty(), self.search_timed_out) {
             (true, false) => None,
             (true, true) => Some(format!(
                 "bucket {bucket} may still be public: it has too many objects to check all their ACLs. To override them, block \
-                 public access: {block}"
+                 public access: {block_command}"
             )),
             (false, _) => Some(format!(
-                "bucket {bucket} is still public: {}. Remove each cause, or override them all by blocking public access: {block}",
+                "bucket {bucket} is still public: {}. Remove each cause, or override them all by blocking public access: {block_command}",
                 causes.join("; ")
             )),
         }
@@ -74,13 +75,13 @@ pub(super) async fn change_permission(
     change: RightChange,
 ) -> Result<Bytes, AdminError> {
     let (store, name) = (context.store(), bucket.name.as_str());
-    if change == RightChange::AllowRead && blocks_public_access(bucket, &*store.settings_now(bucket).await?) {
+    if change == RightChange::AllowRead && blocks_public_access(bucket, &*store.settings_uncached(bucket).await?) {
         return Err(admin_error(StatusCode::CONFLICT, public_access_blocked_message(name)));
     }
     let everyone = AccessKey(EVERYONE.to_owned());
-    let changed = store.change_right(&bucket.name, &everyone, change).await?;
+    let updated_bucket = store.change_permission(&bucket.name, &everyone, change).await?;
     if change == RightChange::DenyAll
-        && let Some(obstacles) = exposure(context, &changed).await?.obstacles(name)
+        && let Some(obstacles) = exposure(context, &updated_bucket).await?.obstacles(name)
     {
         let message = match bucket.is_public() {
             true => format!("the read permission for everyone was revoked, but {obstacles}"),
@@ -88,7 +89,7 @@ pub(super) async fn change_permission(
         };
         return Err(admin_error(StatusCode::CONFLICT, message));
     }
-    Ok(to_json(&buckets::describe(context, &changed).await?))
+    Ok(to_json(&buckets::describe(context, &updated_bucket).await?))
 }
 
 /// Turns all settings of the public access block on or off.
@@ -99,7 +100,7 @@ pub(super) async fn set_block(context: &AdminContext, bucket: &BucketInfo, block
 
 async fn exposure(context: &AdminContext, bucket: &BucketInfo) -> Result<Exposure, AdminError> {
     let store = context.store();
-    let settings = store.settings_now(bucket).await?;
+    let settings = store.settings_uncached(bucket).await?;
     let objects = match honors_public_acls(bucket, &settings) {
         true => store.find_public_object(bucket).await?,
         false => PublicObjects::None,

@@ -9,7 +9,7 @@ use trellis_cluster::in_use;
 use trellis_spec::layout::{Knowledge, Layout};
 
 use crate::error::{AdminError, admin_error};
-use crate::layout::{StagedError, find, short};
+use crate::layout::{StagedError, find, short_id};
 use crate::status::context::AdminContext;
 use crate::status::no_role::NoRole;
 
@@ -42,13 +42,13 @@ pub(super) async fn forget(
     let layouts = context.layouts();
     let knowledge = &layouts.peer.knowledge;
     let name = find_node(context, knowledge, &node)?;
-    if let Some(why) = blocking_reason(context, knowledge, name) {
-        return Err(admin_error(StatusCode::CONFLICT, why));
+    if let Some(reason) = blocking_reason(context, knowledge, name) {
+        return Err(admin_error(StatusCode::CONFLICT, reason));
     }
     let was_known = context.membership().forget(name).await;
     Ok(ForgottenNode {
         id: name.to_string(),
-        was_known: was_known.map_err(|full| admin_error(StatusCode::CONFLICT, full.to_string()))?,
+        was_known: was_known.map_err(|error| admin_error(StatusCode::CONFLICT, error.to_string()))?,
         keep_folders: NoRole::of(knowledge, name.id()) == Some(NoRole::Kept),
     })
 }
@@ -58,13 +58,13 @@ pub(super) async fn forget(
 fn find_node(context: &AdminContext, knowledge: &Knowledge, prefix: &str) -> Result<NodeName, AdminError> {
     let membership = context.membership();
     let members = |layout: &Layout| layout.members.iter().map(NodeName::of).collect::<Vec<_>>();
-    let mut listed: BTreeSet<NodeName> = in_use(knowledge).flat_map(members).collect();
-    listed.extend(membership.known().into_iter().map(|known| known.name));
-    listed.insert(membership.mine().name);
-    let mut past: BTreeSet<NodeName> = knowledge.newest_first().flat_map(members).collect();
-    past.extend(membership.forgotten());
-    let found = match find(&listed, prefix) {
-        Err(StagedError::UnknownNode(_)) => find(&past, prefix),
+    let mut listed_nodes: BTreeSet<NodeName> = in_use(knowledge).flat_map(members).collect();
+    listed_nodes.extend(membership.known_peers().into_iter().map(|peer| peer.name));
+    listed_nodes.insert(membership.own_contact().name);
+    let mut former_nodes: BTreeSet<NodeName> = knowledge.newest_first().flat_map(members).collect();
+    former_nodes.extend(membership.forgotten());
+    let found = match find(&listed_nodes, prefix) {
+        Err(StagedError::UnknownNode(_)) => find(&former_nodes, prefix),
         found => found,
     };
     found.map_err(|error| {
@@ -79,9 +79,9 @@ fn find_node(context: &AdminContext, knowledge: &Knowledge, prefix: &str) -> Res
 
 /// Why the node cannot be forgotten yet, and the next step. `None` if it can be forgotten.
 fn blocking_reason(context: &AdminContext, knowledge: &Knowledge, name: NodeName) -> Option<String> {
-    let id = short(&name);
+    let id = short_id(&name);
     let includes_node = |layout: &Layout| layout.member(name.id()).is_some();
-    if name == context.membership().mine().name {
+    if name == context.membership().own_contact().name {
         return Some(format!(
             "node {id} cannot forget itself. To remove it from the cluster, run `trellis layout remove {id}`, \
              `trellis layout preview` and `trellis layout apply --wait`; then stop it, and run \

@@ -11,8 +11,8 @@ use crate::error::{AdminError, admin_error};
 use crate::status::NewKeyName;
 use crate::status::context::AdminContext;
 
-/// The limits cover the IDs and secrets of other services: at least 3 and 8 characters in MinIO, 20 and 40 in AWS, and
-/// 26 and 64 in Garage.
+/// The allowed lengths of an access key ID and of a secret. They cover the IDs and secrets of other services: at least
+/// 3 and 8 characters in MinIO, 20 and 40 in AWS, and 26 and 64 in Garage.
 const ID_CHARS: std::ops::RangeInclusive<usize> = 3..=128;
 const SECRET_CHARS: std::ops::RangeInclusive<usize> = 8..=128;
 
@@ -67,8 +67,8 @@ pub(super) async fn check_import(
     context: &AdminContext,
     ImportCheck { id, secret }: ImportCheck,
 ) -> Result<Bytes, AdminError> {
-    let valid = check_key_id(&id).and_then(|()| check_key_secret(&secret));
-    valid.map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
+    let validation = check_key_id(&id).and_then(|()| check_key_secret(&secret));
+    validation.map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
     let (store, id, secret) = (context.store(), AccessKey(id), Secret(secret));
     let key = NewKey { id, secret };
     if !store.is_key_id_used(&key.id).await? {
@@ -87,16 +87,22 @@ pub(super) async fn check_import(
     }
 }
 
-pub(super) async fn import_secret(context: &AdminContext, id: &str, new: ImportedSecret) -> Result<Bytes, AdminError> {
-    check_key_secret(&new.secret).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
-    Ok(to_json(&context.store().import_secret(id, &Secret(new.secret)).await?))
+pub(super) async fn import_secret(
+    context: &AdminContext,
+    id: &str,
+    request: ImportedSecret,
+) -> Result<Bytes, AdminError> {
+    check_key_secret(&request.secret).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
+    Ok(to_json(
+        &context.store().import_secret(id, &Secret(request.secret)).await?,
+    ))
 }
 
 /// Creates the key. Fails without a change if the ID belongs to an existing or a deleted key.
-pub(super) async fn import(context: &AdminContext, new: NewImportedKey) -> Result<Bytes, AdminError> {
-    check(&new).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
-    check_key_name(&new.key.name)?;
-    let NewImportedKey { id, secret, key } = new;
+pub(super) async fn import(context: &AdminContext, request: NewImportedKey) -> Result<Bytes, AdminError> {
+    check(&request).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
+    check_key_name(&request.key.name)?;
+    let NewImportedKey { id, secret, key } = request;
     let credentials = NewKey {
         id: AccessKey(id.clone()),
         secret: Secret(secret),
@@ -105,10 +111,10 @@ pub(super) async fn import(context: &AdminContext, new: NewImportedKey) -> Resul
     match store.import_key(&key.name, &credentials).await? {
         ImportOutcome::Created => {
             if !key.creates_buckets {
-                store.let_create_buckets(&id, false).await?;
+                store.set_creates_buckets(&id, false).await?;
             }
             if key.operator {
-                store.let_operate(&id, true).await?;
+                store.set_operator(&id, true).await?;
             }
             Ok(to_json(&id))
         }
@@ -121,8 +127,8 @@ pub(super) async fn import(context: &AdminContext, new: NewImportedKey) -> Resul
     }
 }
 
-fn check(new: &NewImportedKey) -> Result<(), String> {
-    check_key_id(&new.id).and_then(|()| check_key_secret(&new.secret))
+fn check(request: &NewImportedKey) -> Result<(), String> {
+    check_key_id(&request.id).and_then(|()| check_key_secret(&request.secret))
 }
 
 /// Validates an access key ID, which appears in headers, queries and policies.

@@ -5,36 +5,36 @@ use trellis_store::{KeyError, KeySummary};
 
 use crate::error::{AdminError, admin_error};
 
-/// The keys that `wanted` refers to. `bucket_id` is the bucket that the request is about, if there is one.
+/// The keys that `id_or_name` refers to. `bucket_id` is the bucket that the request is about, if there is one.
 ///
 /// A global name takes precedence, so that a bucket owner cannot divert an operator's command by choosing the same name.
-pub fn matching<'k>(keys: &'k [KeySummary], wanted: &str, bucket_id: Option<&str>) -> Vec<&'k KeySummary> {
+pub fn matching_keys<'k>(keys: &'k [KeySummary], id_or_name: &str, bucket_id: Option<&str>) -> Vec<&'k KeySummary> {
     let rules: [&dyn Fn(&KeySummary) -> bool; 4] = [
-        &|key| key.id == wanted,
-        &|key| key.has_global_name(wanted),
-        &|key| key.qualified_name.as_deref() == Some(wanted),
-        &|key| bucket_id.is_some_and(|id| key.has_name_in(id, wanted)),
+        &|key| key.id == id_or_name,
+        &|key| key.has_global_name(id_or_name),
+        &|key| key.qualified_name.as_deref() == Some(id_or_name),
+        &|key| bucket_id.is_some_and(|id| key.has_name_in(id, id_or_name)),
     ];
     let mut matches = rules
         .iter()
         .map(|rule| keys.iter().filter(|key| rule(key)).collect::<Vec<_>>());
-    let found = matches.find(|found| !found.is_empty() && !wanted.is_empty());
+    let found = matches.find(|found| !found.is_empty() && !id_or_name.is_empty());
     found.unwrap_or_default()
 }
 
-/// The one key that `wanted` refers to.
+/// The one key that `id_or_name` refers to.
 pub(super) fn find<'k>(
     keys: &'k [KeySummary],
-    wanted: &str,
+    id_or_name: &str,
     bucket_id: Option<&str>,
 ) -> Result<&'k KeySummary, AdminError> {
-    match matching(keys, wanted, bucket_id).as_slice() {
+    match matching_keys(keys, id_or_name, bucket_id).as_slice() {
         [key] => Ok(key),
-        [] => Err(KeyError::NoSuchKey(wanted.to_owned()).into()),
+        [] => Err(KeyError::NoSuchKey(id_or_name.to_owned()).into()),
         several => {
             let ids: Vec<&str> = several.iter().map(|key| key.id.as_str()).collect();
             let message = format!(
-                "several access keys are named {wanted}: {}; use one of these IDs",
+                "several access keys are named {id_or_name}: {}; use one of these IDs",
                 ids.join(", ")
             );
             Err(admin_error(StatusCode::CONFLICT, message))
@@ -45,13 +45,13 @@ pub(super) fn find<'k>(
 /// Like [`find`], but the keys that were created for the bucket take precedence, as its owner expects.
 pub(super) fn find_for_owner<'k>(
     keys: &'k [KeySummary],
-    wanted: &str,
+    id_or_name: &str,
     bucket_id: &str,
 ) -> Result<&'k KeySummary, AdminError> {
-    let mut own = keys.iter().filter(|key| key.has_name_in(bucket_id, wanted));
-    match (own.next(), own.next()) {
-        (Some(key), None) if !wanted.is_empty() && keys.iter().all(|other| other.id != wanted) => Ok(key),
-        _ => find(keys, wanted, Some(bucket_id)),
+    let mut bucket_keys = keys.iter().filter(|key| key.has_name_in(bucket_id, id_or_name));
+    match (bucket_keys.next(), bucket_keys.next()) {
+        (Some(key), None) if !id_or_name.is_empty() && keys.iter().all(|other| other.id != id_or_name) => Ok(key),
+        _ => find(keys, id_or_name, Some(bucket_id)),
     }
 }
 
@@ -88,13 +88,13 @@ mod tests {
             key("D", ""),
             key("anna", "other"),
         ];
-        let found = |wanted| id(find(&keys, wanted, None));
-        assert_eq!(found("A"), Ok("A"));
-        assert_eq!(found("anna"), Ok("anna"));
-        assert_eq!(found("other"), Ok("anna"));
-        assert_eq!(found("twice"), Err(409));
-        assert_eq!(found(""), Err(404));
-        assert_eq!(found("nobody"), Err(404));
+        let resolve = |id_or_name| id(find(&keys, id_or_name, None));
+        assert_eq!(resolve("A"), Ok("A"));
+        assert_eq!(resolve("anna"), Ok("anna"));
+        assert_eq!(resolve("other"), Ok("anna"));
+        assert_eq!(resolve("twice"), Err(409));
+        assert_eq!(resolve(""), Err(404));
+        assert_eq!(resolve("nobody"), Err(404));
     }
 
     #[test]

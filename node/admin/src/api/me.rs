@@ -77,7 +77,7 @@ impl Me {
         let buckets = context.store().buckets_of(&id).await?;
         let caller = Caller::Key(id.clone());
         Ok(Me {
-            buckets: buckets.iter().map(|bucket| my_bucket(&caller, bucket)).collect(),
+            buckets: buckets.iter().map(|bucket| permissions_in(&caller, bucket)).collect(),
             id: Some(id.0),
             name: key.name,
             operator: key.operator,
@@ -89,7 +89,7 @@ impl Me {
     }
 }
 
-fn my_bucket(caller: &Caller, bucket: &BucketInfo) -> MyBucket {
+fn permissions_in(caller: &Caller, bucket: &BucketInfo) -> MyBucket {
     let access = access(caller, bucket);
     MyBucket {
         name: bucket.name.to_string(),

@@ -65,7 +65,7 @@ use me::Me;
 
 const KEY_NAME_MAX_BYTES: usize = 256;
 /// The route that describes the caller. It is handled before the router, because it depends on the kind of caller.
-pub(crate) const ME: &str = "/v1/me";
+pub(crate) const ME_PATH: &str = "/v1/me";
 /// The maximum number of objects with lost blocks that `/v1/lost` lists.
 const LOST_OBJECTS_MAX: usize = 100_000;
 
@@ -76,19 +76,19 @@ pub struct AdminServer {
 }
 
 /// Serves the admin API on the socket in a data directory. The caller must hold the directory's lock.
-pub fn serve(env: &Env, folder: &Path, context: AdminContext) -> Result<AdminServer, SocketError> {
-    let listener = socket::listen(folder)?;
+pub fn serve(env: &Env, data_dir: &Path, context: AdminContext) -> Result<AdminServer, SocketError> {
+    let listener = socket::listen(data_dir)?;
     let stop = CancellationToken::new();
-    let serving = accept(env.clone(), listener, context);
-    let stopped = stop.clone();
+    let accept_loop = accept(env.clone(), listener, context);
+    let stop_signal = stop.clone();
     env.spawner.spawn(
         "admin",
         Box::pin(async move {
-            stopped.run_until_cancelled(serving).await;
+            stop_signal.run_until_cancelled(accept_loop).await;
         }),
     );
     Ok(AdminServer {
-        socket: folder.join(SOCKET_FILE),
+        socket: data_dir.join(SOCKET_FILE),
         _stop: stop.drop_guard(),
     })
 }
@@ -105,7 +105,7 @@ async fn accept(env: Env, listener: UnixListener, context: AdminContext) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) if socket::is_operator(&stream) => {
-                let connection = connection(stream, context.clone());
+                let connection = serve_connection(stream, context.clone());
                 env.spawner.spawn("admin", Box::pin(connection));
             }
             Ok(_) => tracing::warn!("rejected a connection to the admin socket from another user"),
@@ -115,7 +115,7 @@ async fn accept(env: Env, listener: UnixListener, context: AdminContext) {
     }
 }
 
-async fn connection(stream: UnixStream, context: AdminContext) {
+async fn serve_connection(stream: UnixStream, context: AdminContext) {
     let service = service_fn(move |request| {
         let context = context.clone();
         async move { Ok::<_, Infallible>(respond(&context, request).await) }
@@ -133,7 +133,7 @@ async fn respond(context: &AdminContext, request: Request<Incoming>) -> Response
         let body = Limited::new(body, BODY_MAX_BYTES as usize).collect().await;
         let body = body.map_err(|error| admin_error(StatusCode::BAD_REQUEST, error.to_string()))?;
         match (parts.method.as_str(), parts.uri.path()) {
-            ("GET", ME) => Ok(to_json(&Me::of_socket())),
+            ("GET", ME_PATH) => Ok(to_json(&Me::of_socket())),
             ("GET", openapi::PATH) => Ok(Bytes::from_static(openapi::DOCUMENT.as_bytes())),
             (_, path) => route(context, &Actor::Socket, &parts.method, path, &body.to_bytes()).await,
         }
@@ -166,13 +166,13 @@ pub(crate) async fn route(
     path: &str,
     body: &[u8],
 ) -> Result<Bytes, AdminError> {
-    let parts: Vec<&str> = path.trim_start_matches('/').split('/').collect();
-    let bucket = |name| buckets::named(context, name);
-    match (method.clone(), parts.as_slice()) {
+    let segments: Vec<&str> = path.trim_start_matches('/').split('/').collect();
+    let bucket = |name| buckets::find(context, name);
+    match (method.clone(), segments.as_slice()) {
         (Method::GET, ["v1", "status"]) => Ok(to_json(&context.status_report().await)),
         (Method::GET, ["v1", "status", "brief"]) => Ok(to_json(&context.brief_status_report().await)),
         (Method::GET, ["v1", "bandwidth"]) => Ok(to_json(&bandwidth::show(context).await?)),
-        (Method::POST, ["v1", "bandwidth"]) => Ok(to_json(&bandwidth::change(context, read(body)?).await?)),
+        (Method::POST, ["v1", "bandwidth"]) => Ok(to_json(&bandwidth::change(context, parse_body(body)?).await?)),
         (Method::GET, ["v1", "traffic"]) => Ok(to_json(&traffic::show(context).await)),
         (Method::GET, ["v1", "workers"]) => Ok(to_json(&cluster_workers(context))),
         (Method::GET, ["v1", "workers", "all"]) => Ok(to_json(&workers(context))),
@@ -180,20 +180,20 @@ pub(crate) async fn route(
             &cluster::report_losses(context.coordinator(), LOST_OBJECTS_MAX).await,
         )),
         (Method::GET, ["v1", "nodes"]) => Ok(to_json(&context.nodes())),
-        (Method::POST, ["v1", "nodes"]) => connect(context, read(body)?),
-        (Method::POST, ["v1", "nodes", "forget"]) => Ok(to_json(&forget(context, read(body)?).await?)),
-        (Method::POST, ["v1", "clock", "confirm"]) => Ok(to_json(&clock::confirm(context, read(body)?).await?)),
-        (Method::POST, ["v1", "invitations"]) => invite(context, &read(body)?),
+        (Method::POST, ["v1", "nodes"]) => connect(context, parse_body(body)?),
+        (Method::POST, ["v1", "nodes", "forget"]) => Ok(to_json(&forget(context, parse_body(body)?).await?)),
+        (Method::POST, ["v1", "clock", "confirm"]) => Ok(to_json(&clock::confirm(context, parse_body(body)?).await?)),
+        (Method::POST, ["v1", "invitations"]) => invite(context, &parse_body(body)?),
         (Method::GET, ["v1", "layout"]) => Ok(to_json(&layout::show(context).await?)),
-        (Method::POST, ["v1", "layout", "staged"]) => Ok(to_json(&layout::stage(context, read(body)?)?)),
+        (Method::POST, ["v1", "layout", "staged"]) => Ok(to_json(&layout::stage(context, parse_body(body)?)?)),
         (Method::DELETE, ["v1", "layout", "staged"]) => Ok(to_json(&layout::revert(context)?)),
         (Method::GET, ["v1", "layout", "preview"]) => Ok(to_json(&layout::preview(context).await?)),
-        (Method::POST, ["v1", "layout", "check"]) => Ok(to_json(&layout::check(context, read(body)?).await?)),
-        (Method::POST, ["v1", "layout", "apply"]) => Ok(to_json(&layout::apply(context, read(body)?).await?)),
+        (Method::POST, ["v1", "layout", "check"]) => Ok(to_json(&layout::check(context, parse_body(body)?).await?)),
+        (Method::POST, ["v1", "layout", "apply"]) => Ok(to_json(&layout::apply(context, parse_body(body)?).await?)),
         (Method::POST, ["v1", "layout", "force", "preview"]) => {
-            Ok(to_json(&layout::preview_force(context, read(body)?).await?))
+            Ok(to_json(&layout::preview_force(context, parse_body(body)?).await?))
         }
-        (Method::POST, ["v1", "layout", "force"]) => Ok(to_json(&layout::force(context, read(body)?).await?)),
+        (Method::POST, ["v1", "layout", "force"]) => Ok(to_json(&layout::force(context, parse_body(body)?).await?)),
         (Method::GET, ["v1", "layout", "history"]) => Ok(to_json(&layout::history(context).await?)),
         (Method::POST, ["v1", "repair", "compare"]) => {
             cluster::compare_now(&storage_coordinator(context)?.replica);
@@ -206,26 +206,26 @@ pub(crate) async fn route(
             Ok(to_json(&()))
         }
         (Method::GET, ["v1", "keys"]) => Ok(to_json(&context.store().list_effective_keys().await?)),
-        (Method::POST, ["v1", "keys"]) => create_key(context, actor, read(body)?).await,
-        (Method::POST, ["v1", "keys", "import"]) => import(context, read(body)?).await,
-        (Method::POST, ["v1", "keys", "import", "check"]) => check_import(context, read(body)?).await,
+        (Method::POST, ["v1", "keys"]) => create_key(context, actor, parse_body(body)?).await,
+        (Method::POST, ["v1", "keys", "import"]) => import(context, parse_body(body)?).await,
+        (Method::POST, ["v1", "keys", "import", "check"]) => check_import(context, parse_body(body)?).await,
         (Method::POST, ["v1", "keys", id, "import-secret"]) => {
-            import_secret(context, &resolve_key_id(context, id).await?, read(body)?).await
+            import_secret(context, &resolve_key_id(context, id).await?, parse_body(body)?).await
         }
         (Method::POST, ["v1", "keys", id, "secret"]) => renew_key(context, &resolve_key_id(context, id).await?).await,
         (Method::POST, ["v1", "keys", id, "rights"]) => {
-            let new = read(body)?;
-            change_key(context, &resolve_key_id(context, id).await?, &new).await
+            let request = parse_body(body)?;
+            change_key(context, &resolve_key_id(context, id).await?, &request).await
         }
         (Method::POST, ["v1", "keys", id, "end"]) => {
-            let NewKeyEnd { after_s } = read(body)?;
+            let NewKeyEnd { after_s } = parse_body(body)?;
             let id = resolve_key_id(context, id).await?;
-            Ok(to_json(&context.store().end_key(&id, after_s).await?))
+            Ok(to_json(&context.store().set_key_expiry(&id, after_s).await?))
         }
         (Method::POST, ["v1", "keys", id, "rate"]) => {
-            let rate = read(body)?;
+            let rate = parse_body(body)?;
             let id = resolve_key_id(context, id).await?;
-            Ok(to_json(&context.store().limit_key(&id, rate).await?))
+            Ok(to_json(&context.store().set_key_rate_limit(&id, rate).await?))
         }
         (Method::POST, ["v1", "keys", id, "detach"]) => {
             let id = resolve_key_id(context, id).await?;
@@ -238,10 +238,10 @@ pub(crate) async fn route(
         }
         (Method::GET, ["v1", "permissions"]) => Ok(to_json(&permissions::list(context).await?)),
         (Method::GET, ["v1", "tokens"]) => tokens::list(context).await,
-        (Method::POST, ["v1", "tokens"]) => tokens::create(context, read(body)?).await,
+        (Method::POST, ["v1", "tokens"]) => tokens::create(context, parse_body(body)?).await,
         (Method::DELETE, ["v1", "tokens", name]) => tokens::delete(context, name).await,
         (Method::GET, ["v1", "secrets"]) => secrets::list(context).await,
-        (Method::POST, ["v1", "secrets"]) => secrets::create(context, read(body)?).await,
+        (Method::POST, ["v1", "secrets"]) => secrets::create(context, parse_body(body)?).await,
         (Method::POST, ["v1", "secrets", name, "rotate"]) => secrets::rotate(context, name).await,
         (Method::DELETE, ["v1", "secrets", name]) => secrets::delete(context, name).await,
         (Method::GET, ["v1", "webhooks"]) => Ok(webhooks::list(context)),
@@ -254,37 +254,39 @@ pub(crate) async fn route(
         }
         (Method::GET, ["v1", "buckets"]) => buckets::list(context, |_| true).await,
         (Method::GET, ["v1", "buckets", name]) => buckets::show(context, &bucket(name).await?).await,
-        (Method::POST, ["v1", "buckets"]) => buckets::create(context, read(body)?).await,
-        (Method::POST, ["v1", "buckets", name, "quota"]) => buckets::set_quota(context, name, read(body)?).await,
+        (Method::POST, ["v1", "buckets"]) => buckets::create(context, parse_body(body)?).await,
+        (Method::POST, ["v1", "buckets", name, "quota"]) => buckets::set_quota(context, name, parse_body(body)?).await,
         (Method::DELETE, ["v1", "buckets", name]) => buckets::delete(context, name).await,
-        (Method::POST, ["v1", "buckets", name, "aliases"]) => buckets::add_alias(context, name, read(body)?).await,
+        (Method::POST, ["v1", "buckets", name, "aliases"]) => {
+            buckets::add_alias(context, name, parse_body(body)?).await
+        }
         (Method::DELETE, ["v1", "buckets", name, "aliases", alias]) => {
             buckets::remove_alias(context, name, alias).await
         }
         (Method::GET, ["v1", "buckets", name, "documents"]) => documents::show(context, &bucket(name).await?).await,
         (Method::POST, ["v1", "buckets", name, "documents"]) => {
-            documents::set(context, &bucket(name).await?, read(body)?).await
+            documents::set(context, &bucket(name).await?, parse_body(body)?).await
         }
         (Method::POST, ["v1", "buckets", name, "confirm-lifecycle"]) => {
-            documents::confirm_lifecycle(context, &bucket(name).await?, read(body)?).await
+            documents::confirm_lifecycle(context, &bucket(name).await?, parse_body(body)?).await
         }
         (Method::POST, ["v1", "buckets", name, "consistency"]) => {
-            consistency::set(context, &bucket(name).await?, read(body)?).await
+            consistency::set(context, &bucket(name).await?, parse_body(body)?).await
         }
         (Method::POST, ["v1", "buckets", name, "purge"]) => {
             purge::purge(context, actor, &bucket(name).await?, body).await
         }
         (Method::POST, ["v1", "buckets", name, "versioning"]) => {
-            versioning::set(context, &bucket(name).await?, read(body)?).await
+            versioning::set(context, &bucket(name).await?, parse_body(body)?).await
         }
         (Method::POST, ["v1", "buckets", name, "object-lock"]) => {
-            versioning::set_lock(context, &bucket(name).await?, read(body)?).await
+            versioning::set_lock(context, &bucket(name).await?, parse_body(body)?).await
         }
         (Method::POST, ["v1", "buckets", name, "restore"]) => {
-            versioning::restore(context, &bucket(name).await?, read(body)?).await
+            versioning::restore(context, &bucket(name).await?, parse_body(body)?).await
         }
         (Method::POST, ["v1", "buckets", name, "search"]) => {
-            search::page(context, &bucket(name).await?, read(body)?).await
+            search::page(context, &bucket(name).await?, parse_body(body)?).await
         }
         (Method::GET, ["v1", "buckets", name, "shards"]) => shards::show(context, &bucket(name).await?).await,
         (Method::POST, ["v1", "buckets", name, "shards", "split"]) => {
@@ -301,10 +303,10 @@ pub(crate) async fn route(
             exposure::set_block(context, &bucket(name).await?, false).await
         }
         (Method::POST, ["v1", "buckets", name, "rights"]) => {
-            bucket_keys::change_right(context, actor, &bucket(name).await?, &read(body)?).await
+            bucket_keys::change_permission(context, actor, &bucket(name).await?, &parse_body(body)?).await
         }
         (Method::POST, ["v1", "buckets", name, "keys"]) => {
-            bucket_keys::create(context, actor, &bucket(name).await?, read(body)?).await
+            bucket_keys::create(context, actor, &bucket(name).await?, parse_body(body)?).await
         }
         (Method::DELETE, ["v1", "buckets", name, "keys", key]) => {
             bucket_keys::delete(context, actor, &bucket(name).await?, &percent_decode(key)).await
@@ -329,14 +331,14 @@ fn reconcile(context: &AdminContext) -> Result<Bytes, AdminError> {
 /// and a client that waits for it would wait forever.
 fn storage_coordinator(context: &AdminContext) -> Result<&Arc<Coordinator>, AdminError> {
     let coordinator = context.coordinator();
-    let known = coordinator.layouts().now();
-    let newest = known.peer.knowledge.newest();
-    let holds = |layout: &Layout| {
+    let snapshot = coordinator.layouts().now();
+    let newest = snapshot.peer.knowledge.newest();
+    let stores_replicas = |layout: &Layout| {
         layout
             .partitions()
-            .any(|partition| layout.holds(known.peer.me, partition))
+            .any(|partition| layout.holds(snapshot.peer.me, partition))
     };
-    if newest.is_some_and(holds) {
+    if newest.is_some_and(stores_replicas) {
         Ok(coordinator)
     } else {
         let message = "this node stores no replicas in the current layout; run the command on a storage node \
@@ -345,37 +347,37 @@ fn storage_coordinator(context: &AdminContext) -> Result<&Arc<Coordinator>, Admi
     }
 }
 
-fn connect(context: &AdminContext, new: NewNode) -> Result<Bytes, AdminError> {
-    let NewNode { id, address } = new.clone();
-    let introduced = context.membership().introduce(Hint { name: id, address });
-    introduced.map_err(|error| admin_error(StatusCode::BAD_REQUEST, error.to_string()))?;
-    Ok(to_json(&new))
+fn connect(context: &AdminContext, request: NewNode) -> Result<Bytes, AdminError> {
+    let NewNode { id, address } = request.clone();
+    let result = context.membership().introduce(Hint { name: id, address });
+    result.map_err(|error| admin_error(StatusCode::BAD_REQUEST, error.to_string()))?;
+    Ok(to_json(&request))
 }
 
-fn invite(context: &AdminContext, new: &NewInvitation) -> Result<Bytes, AdminError> {
-    let addresses = context.membership().mine().addresses;
+fn invite(context: &AdminContext, request: &NewInvitation) -> Result<Bytes, AdminError> {
+    let addresses = context.membership().own_contact().addresses;
     let address = addresses.into_iter().next().ok_or_else(|| {
         let message = "this node has no known address for other nodes to connect to; set `advertise` in the [links] \
                        section of its configuration";
         admin_error(StatusCode::CONFLICT, message.to_owned())
     })?;
-    let issued = context.invitations().give(address, new.machines, new.valid_s);
-    let invitation = issued.map_err(|error| admin_error(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+    let result = context.invitations().issue(address, request.machines, request.valid_s);
+    let invitation = result.map_err(|error| admin_error(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
     let invitation = invitation.to_string();
     Ok(to_json(&InvitationResponse { invitation }))
 }
 
-async fn create_key(context: &AdminContext, actor: &Actor, new: NewKeyName) -> Result<Bytes, AdminError> {
-    check_key_name(&new.name)?;
-    let rights = KeyRights {
-        creates_buckets: new.creates_buckets,
-        operator: new.operator,
+async fn create_key(context: &AdminContext, actor: &Actor, request: NewKeyName) -> Result<Bytes, AdminError> {
+    check_key_name(&request.name)?;
+    let permissions = KeyRights {
+        creates_buckets: request.creates_buckets,
+        operator: request.operator,
     };
     let (store, provenance) = (context.store(), actor.provenance(None));
-    let key = store.create_key_from(&new.name, rights, provenance).await?;
+    let key = store.create_key_from(&request.name, permissions, provenance).await?;
     Ok(to_json(&KeySecret {
         id: key.id.0,
-        name: new.name,
+        name: request.name,
         secret: key.secret.0,
     }))
 }
@@ -397,18 +399,18 @@ async fn resolve_key_id(context: &AdminContext, encoded: &str) -> Result<String,
 }
 
 /// Percent-decodes a path segment.
-pub(crate) fn percent_decode(part: &str) -> Cow<'_, str> {
-    percent_decode_str(part).decode_utf8_lossy()
+pub(crate) fn percent_decode(segment: &str) -> Cow<'_, str> {
+    percent_decode_str(segment).decode_utf8_lossy()
 }
 
-async fn change_key(context: &AdminContext, id: &str, new: &NewKeyRights) -> Result<Bytes, AdminError> {
+async fn change_key(context: &AdminContext, id: &str, request: &NewKeyRights) -> Result<Bytes, AdminError> {
     let store = context.store();
-    let mut changed = None;
-    if let Some(creates_buckets) = new.creates_buckets {
-        changed = Some(store.let_create_buckets(id, creates_buckets).await?);
+    let mut updated_key = None;
+    if let Some(creates_buckets) = request.creates_buckets {
+        updated_key = Some(store.set_creates_buckets(id, creates_buckets).await?);
     }
-    if let Some(operator) = new.operator {
-        changed = Some(store.let_operate(id, operator).await?);
+    if let Some(operator) = request.operator {
+        updated_key = Some(store.set_operator(id, operator).await?);
     }
     let no_change_error = || {
         admin_error(
@@ -416,11 +418,11 @@ async fn change_key(context: &AdminContext, id: &str, new: &NewKeyRights) -> Res
             "specify `creates_buckets`, `operator`, or both".to_owned(),
         )
     };
-    Ok(to_json(&changed.ok_or_else(no_change_error)?))
+    Ok(to_json(&updated_key.ok_or_else(no_change_error)?))
 }
 
 async fn renew_key(context: &AdminContext, id: &str) -> Result<Bytes, AdminError> {
-    let (key, secret) = context.store().renew_key(id).await?;
+    let (key, secret) = context.store().rotate_key(id).await?;
     Ok(to_json(&KeySecret {
         id: key.id,
         name: key.name,
@@ -428,7 +430,8 @@ async fn renew_key(context: &AdminContext, id: &str) -> Result<Bytes, AdminError
     }))
 }
 
-pub(crate) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
+/// Parses the JSON body of a request.
+pub(crate) fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
     serde_json::from_slice(body).map_err(|error| admin_error(StatusCode::BAD_REQUEST, error.to_string()))
 }
 

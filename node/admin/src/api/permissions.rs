@@ -31,9 +31,9 @@ pub(super) struct KeyPermission {
 pub(super) async fn list(context: &AdminContext) -> Result<Vec<KeyPermission>, StoreError> {
     let mut permissions = Vec::new();
     for (bucket, settings) in context.store().buckets_with_settings(|_| true).await? {
-        let in_policy = keys_in_policy(&bucket, &settings);
-        let granted = bucket.grants.iter().map(|grant| &grant.key);
-        let keys: BTreeSet<_> = granted.chain([&bucket.owner]).chain(&in_policy).collect();
+        let policy_keys = keys_in_policy(&bucket, &settings);
+        let grantees = bucket.grants.iter().map(|grant| &grant.key);
+        let keys: BTreeSet<_> = grantees.chain([&bucket.owner]).chain(&policy_keys).collect();
         for key in keys.into_iter().filter(|key| key.as_str() != EVERYONE) {
             let access = access(&Caller::Key(key.clone()), &bucket);
             permissions.push(KeyPermission {
@@ -42,7 +42,7 @@ pub(super) async fn list(context: &AdminContext) -> Result<Vec<KeyPermission>, S
                 owns: access == Access::Full,
                 reads: access.allows(Action::Read),
                 writes: access.allows(Action::Write),
-                in_policy: in_policy.contains(key),
+                in_policy: policy_keys.contains(key),
             });
         }
     }

@@ -26,11 +26,12 @@ use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_store::ClusterStore;
 
 use super::actor::Actor;
-use super::{read, to_json};
+use super::{parse_body, to_json};
 use crate::error::{AdminError, admin_error};
 use crate::status::context::AdminContext;
 
-/// Few enough objects that a request ends before the client's timeout, even between distant sites.
+/// The number of objects that one request deletes. It is small enough that the request ends before the client's
+/// timeout, even between distant sites.
 const PAGE_OBJECTS: usize = 256;
 const CONCURRENT_DELETES: usize = 32;
 
@@ -66,13 +67,13 @@ pub(super) async fn purge(
         let message = "purging a bucket requires an operator key, or a token with the scope `all`";
         return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
     }
-    let PurgeRequest { id, cursor } = read(body)?;
+    let PurgeRequest { id, cursor } = parse_body(body)?;
     let (store, name) = (context.store(), &bucket.name);
     if id != hex(&bucket.id.0) {
         let message = format!("bucket {name} does not have the ID {id:?}; see `trellis bucket show {name} --json`");
         return Err(admin_error(StatusCode::CONFLICT, message));
     }
-    let settings = store.settings_now(bucket).await?;
+    let settings = store.settings_uncached(bucket).await?;
     if !settings.forbids_deletion() {
         return Err(admin_error(StatusCode::CONFLICT, not_purgeable_message(name.as_str())));
     }
@@ -83,8 +84,8 @@ pub(super) async fn purge(
     store.require_reconciled().await?;
     require_no_items(store, bucket).await?;
     if cursor.is_none() {
-        let available = store.require_all_shards(bucket).await;
-        available.map_err(|error| {
+        let availability = store.require_all_shards(bucket).await;
+        availability.map_err(|error| {
             with_bucket_state(
                 error.into(),
                 "a shard of the bucket is unavailable, so nothing was deleted",
@@ -148,18 +149,18 @@ async fn stop_writes(
         bytes: None,
     };
     change.extend(no_objects.change());
-    let before = |setting: &Setting| (*setting, settings.get(*setting).map(str::to_owned));
-    let undo: SettingsChange = change.keys().map(before).collect();
+    let current_value = |setting: &Setting| (*setting, settings.get(*setting).map(str::to_owned));
+    let undo: SettingsChange = change.keys().map(current_value).collect();
     if change == undo {
         return Ok(());
     }
     store.change_settings(origin, bucket, change).await?;
     store.wait_for_cached_settings().await;
-    let checked = require_no_items(store, bucket).await;
-    if checked.is_err() {
+    let result = require_no_items(store, bucket).await;
+    if result.is_err() {
         store.change_settings(origin, bucket, undo).await?;
     }
-    checked
+    result
 }
 
 async fn require_no_items(store: &ClusterStore, bucket: &BucketInfo) -> Result<(), AdminError> {

@@ -85,7 +85,7 @@ pub(super) async fn page(
 
 impl From<FoundObject> for SearchMatch {
     fn from(FoundObject { listed, metadata }: FoundObject) -> Self {
-        let tags = Tags::of(&metadata);
+        let tags = Tags::from_metadata(&metadata);
         SearchMatch {
             key: listed.key.to_string(),
             size: listed.size,

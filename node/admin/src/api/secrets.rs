@@ -1,4 +1,4 @@
-//! Encryption keys.
+//! The routes for encryption keys, which the API and the store call *secrets* (`docs/use/encryption.md`).
 
 use hyper::StatusCode;
 use hyper::body::Bytes;
@@ -20,19 +20,19 @@ pub struct NewSecret {
 }
 
 pub(super) async fn list(context: &AdminContext) -> Result<Bytes, AdminError> {
-    Ok(to_json(&context.store().list_secrets().await?))
+    Ok(to_json(&context.store().list_encryption_keys().await?))
 }
 
-pub(super) async fn create(context: &AdminContext, new: NewSecret) -> Result<Bytes, AdminError> {
-    Ok(to_json(&context.store().create_secret(&new.name).await?))
+pub(super) async fn create(context: &AdminContext, request: NewSecret) -> Result<Bytes, AdminError> {
+    Ok(to_json(&context.store().create_encryption_key(&request.name).await?))
 }
 
 pub(super) async fn rotate(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
-    Ok(to_json(&context.store().rotate_secret(name).await?))
+    Ok(to_json(&context.store().rotate_encryption_key(name).await?))
 }
 
 pub(super) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
-    context.store().delete_secret(name).await?;
+    context.store().delete_encryption_key(name).await?;
     Ok(to_json(&()))
 }
 

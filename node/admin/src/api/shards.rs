@@ -1,4 +1,5 @@
-//! The shards of a bucket. Bucket owners cannot use these routes, because the responses identify nodes.
+//! The routes that show, split and merge the shards of a bucket. A shard is a contiguous range of the bucket's keys
+//! (`docs/operate/shards.md`). Bucket owners cannot use these routes, because the responses identify nodes.
 
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -9,7 +10,7 @@ use trellis_spec::shard::ShardMap;
 use trellis_store::ShardError;
 
 use super::actor::Actor;
-use super::{read, to_json};
+use super::{parse_body, to_json};
 use crate::error::{AdminError, admin_error};
 use crate::status::context::AdminContext;
 
@@ -43,10 +44,10 @@ pub(super) async fn split(
     body: &[u8],
 ) -> Result<Bytes, AdminError> {
     require_operator(actor)?;
-    let SplitShard { at } = read(body)?;
-    let at = at.map(object_key).transpose()?;
-    let started = context.store().split_shard(bucket, at.as_ref()).await?;
-    report(context, &started).await
+    let SplitShard { at: boundary } = parse_body(body)?;
+    let boundary = boundary.map(object_key).transpose()?;
+    let shard_map = context.store().split_shard(bucket, boundary.as_ref()).await?;
+    report(context, &shard_map).await
 }
 
 pub(super) async fn merge(
@@ -56,16 +57,17 @@ pub(super) async fn merge(
     body: &[u8],
 ) -> Result<Bytes, AdminError> {
     require_operator(actor)?;
-    let MergeShards { at } = read(body)?;
-    let started = context.store().merge_shards(bucket, &object_key(at)?).await?;
-    report(context, &started).await
+    let MergeShards { at: boundary } = parse_body(body)?;
+    let shard_map = context.store().merge_shards(bucket, &object_key(boundary)?).await?;
+    report(context, &shard_map).await
 }
 
 async fn report(context: &AdminContext, map: &ShardMap) -> Result<Bytes, AdminError> {
     Ok(to_json(&context.store().shard_report(map).await?))
 }
 
-/// A move changes where data is stored, like a layout, so the scope `buckets` does not cover it.
+/// Fails unless the actor is an operator. A split or merge changes where data is stored, as a layout change does, so
+/// the token scope `buckets` does not cover it.
 fn require_operator(actor: &Actor) -> Result<(), AdminError> {
     if actor.is_operator() {
         return Ok(());

@@ -13,13 +13,13 @@ use super::to_json;
 use crate::error::{AdminError, admin_error};
 use crate::status::context::AdminContext;
 
-/// The kind of the cluster entries that store tokens.
-const KIND: &str = "token";
+/// The kind of the entries that store tokens. An entry is a small named record that is replicated like an access key.
+const ENTRY_KIND: &str = "token";
 /// The prefix of every token, by which secret scanners can recognise it.
 const PREFIX: &str = "trellis";
 const SECRET_BYTES: usize = 24;
 const NAME_MAX_BYTES: usize = 64;
-const VALID_MAX_S: u64 = 10 * 366 * 86_400;
+const LIFETIME_MAX_S: u64 = 10 * 366 * 86_400;
 
 /// The permissions of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -96,7 +96,7 @@ impl Scope {
 }
 
 impl StoredToken {
-    fn read(text: &[u8]) -> Option<StoredToken> {
+    fn parse(text: &[u8]) -> Option<StoredToken> {
         serde_json::from_slice(text).ok()
     }
 
@@ -112,29 +112,29 @@ impl StoredToken {
 
 /// Lists all tokens, including expired ones.
 pub(crate) async fn list(context: &AdminContext) -> Result<Bytes, AdminError> {
-    let entries = context.store().entries(KIND).await?;
+    let entries = context.store().entries(ENTRY_KIND).await?;
     let tokens = entries
         .into_iter()
-        .filter_map(|(name, text)| Some(StoredToken::read(&text)?.summary(name)));
+        .filter_map(|(name, text)| Some(StoredToken::parse(&text)?.summary(name)));
     Ok(to_json(&tokens.collect::<Vec<_>>()))
 }
 
 /// Creates a token. The name of an expired token can be reused.
-pub(crate) async fn create(context: &AdminContext, new: NewToken) -> Result<Bytes, AdminError> {
-    let NewToken { name, scope, valid_s } = new;
+pub(crate) async fn create(context: &AdminContext, request: NewToken) -> Result<Bytes, AdminError> {
+    let NewToken { name, scope, valid_s } = request;
     if !is_valid_name(&name) {
-        let rules = format!("the name of a token must have 1 to {NAME_MAX_BYTES} letters, digits, `-` and `_`");
-        return Err(admin_error(StatusCode::BAD_REQUEST, rules));
+        let message = format!("the name of a token must have 1 to {NAME_MAX_BYTES} letters, digits, `-` and `_`");
+        return Err(admin_error(StatusCode::BAD_REQUEST, message));
     }
-    if !(1..=VALID_MAX_S).contains(&valid_s) {
+    if !(1..=LIFETIME_MAX_S).contains(&valid_s) {
         let message = "the lifetime of a token must be between one second and ten years";
         return Err(admin_error(StatusCode::BAD_REQUEST, message.to_owned()));
     }
     let (store, now_ms) = (context.store(), context.now_ms());
-    let before = store.entry(KIND, &name).await?;
-    let is_in_use = before
+    let old_entry = store.entry(ENTRY_KIND, &name).await?;
+    let is_in_use = old_entry
         .as_ref()
-        .and_then(|before| StoredToken::read(&before.text))
+        .and_then(|entry| StoredToken::parse(&entry.text))
         .is_some_and(|stored| now_ms < stored.ends_ms);
     let name_in_use_error = || {
         admin_error(
@@ -154,8 +154,8 @@ pub(crate) async fn create(context: &AdminContext, new: NewToken) -> Result<Byte
         ends_ms,
     };
     let text = Blob::from(&to_json(&stored)[..]);
-    let before = before.map(|before| before.made_by);
-    if !store.change_entry(KIND, &name, before, Some(text)).await? {
+    let last_write = old_entry.map(|entry| entry.made_by);
+    if !store.change_entry(ENTRY_KIND, &name, last_write, Some(text)).await? {
         return Err(name_in_use_error());
     }
     Ok(to_json(&TokenSecret {
@@ -175,8 +175,11 @@ pub(crate) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, 
             format!("there is no token {name}; run `trellis token list` to see the existing tokens"),
         )
     };
-    let before = store.entry(KIND, name).await?.ok_or_else(not_found_error)?;
-    if !store.change_entry(KIND, name, Some(before.made_by), None).await? {
+    let old_entry = store.entry(ENTRY_KIND, name).await?.ok_or_else(not_found_error)?;
+    if !store
+        .change_entry(ENTRY_KIND, name, Some(old_entry.made_by), None)
+        .await?
+    {
         let message = "the token was modified concurrently, so nothing was changed; retry the command";
         return Err(admin_error(StatusCode::CONFLICT, message.to_owned()));
     }
@@ -192,8 +195,8 @@ pub(crate) async fn find(context: &AdminContext, token: &str) -> Result<Option<T
     if !is_valid_name(name) {
         return Ok(None);
     }
-    let entry = context.store().entry(KIND, name).await?;
-    let stored = entry.and_then(|entry| StoredToken::read(&entry.text));
+    let entry = context.store().entry(ENTRY_KIND, name).await?;
+    let stored = entry.and_then(|entry| StoredToken::parse(&entry.text));
     let valid = stored.filter(|stored| stored.hash == hash(secret) && context.now_ms() < stored.ends_ms);
     Ok(valid.map(|stored| stored.summary(name.to_owned())))
 }

@@ -88,14 +88,17 @@ pub(super) async fn show(context: &AdminContext) -> Traffic {
     let coordinator = context.coordinator();
     // The time is read first, because a slow peer must not make the last interval appear longer than its samples.
     let end_ms = context.now_ms();
-    let own = TrafficReply::History(NodeHistory::of(&coordinator.replica));
+    let local_reply = TrafficReply::History(NodeHistory::of(&coordinator.replica));
     let peers = traffic_of_peers(coordinator).await.into_iter();
     let peers = peers.map(|(member, reply)| (NodeName::of(&member).to_string(), reply));
-    combine(end_ms, [(context.name().to_string(), own)].into_iter().chain(peers))
+    combine(
+        end_ms,
+        [(context.name().to_string(), local_reply)].into_iter().chain(peers),
+    )
 }
 
 fn combine(end_ms: u64, replies: impl Iterator<Item = (String, TrafficReply)>) -> Traffic {
-    let first = (end_ms / INTERVAL_MS + 1).saturating_sub(INTERVALS);
+    let first_interval = (end_ms / INTERVAL_MS + 1).saturating_sub(INTERVALS);
     let (mut sums, mut total) = (vec![Sample::default(); INTERVALS as usize], Sample::default());
     let mut nodes = Vec::new();
     for (id, reply) in replies {
@@ -106,7 +109,7 @@ fn combine(end_ms: u64, replies: impl Iterator<Item = (String, TrafficReply)>) -
         };
         for (interval, sample) in samples {
             let index = interval
-                .checked_sub(first)
+                .checked_sub(first_interval)
                 .and_then(|index| usize::try_from(index).ok());
             if let Some(sum) = index.and_then(|index| sums.get_mut(index)) {
                 sum.add(&sample);
@@ -116,7 +119,7 @@ fn combine(end_ms: u64, replies: impl Iterator<Item = (String, TrafficReply)>) -
         nodes.push(TrafficSource { id, state, version });
     }
     Traffic {
-        start_ms: first * INTERVAL_MS,
+        start_ms: first_interval * INTERVAL_MS,
         end_ms,
         interval_ms: INTERVAL_MS,
         intervals: sums.iter().map(TrafficTotals::from).collect(),
@@ -138,18 +141,21 @@ mod tests {
 
     #[test]
     fn samples_of_the_last_hour_are_added_and_all_others_ignored() {
-        let (first, last) = (1001 - INTERVALS, 1000);
+        let (first_interval, last_interval) = (1001 - INTERVALS, 1000);
         let replies = [
-            history(&[first - 1, first, last]),
-            history(&[last, last + 1]),
+            history(&[first_interval - 1, first_interval, last_interval]),
+            history(&[last_interval, last_interval + 1]),
             TrafficReply::Unsupported,
             TrafficReply::Unreachable,
         ];
         let replies = replies.into_iter().map(|reply| (String::new(), reply));
-        let traffic = combine(last * INTERVAL_MS + 1, replies);
+        let traffic = combine(last_interval * INTERVAL_MS + 1, replies);
         let sent: Vec<u64> = traffic.intervals.iter().map(|totals| totals.sent_bytes).collect();
         assert_eq!((sent.first(), sent.last()), (Some(&1), Some(&2)));
-        assert_eq!((traffic.total.sent_bytes, traffic.start_ms), (3, first * INTERVAL_MS));
+        assert_eq!(
+            (traffic.total.sent_bytes, traffic.start_ms),
+            (3, first_interval * INTERVAL_MS)
+        );
         let states: Vec<_> = traffic.nodes.iter().map(|node| &node.state).collect();
         assert_eq!(
             json!(states),

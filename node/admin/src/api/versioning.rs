@@ -171,10 +171,14 @@ impl fmt::Display for VersioningStatus {
     }
 }
 
-pub(super) async fn set(context: &AdminContext, bucket: &BucketInfo, new: NewVersioning) -> Result<Bytes, AdminError> {
-    let present = BucketVersioning::of(&*context.store().settings_now(bucket).await?);
-    present.check_change(bucket.name.as_str(), new.versioning)?;
-    let versioning = match new.versioning {
+pub(super) async fn set(
+    context: &AdminContext,
+    bucket: &BucketInfo,
+    request: NewVersioning,
+) -> Result<Bytes, AdminError> {
+    let current = BucketVersioning::of(&*context.store().settings_uncached(bucket).await?);
+    current.check_change(bucket.name.as_str(), request.versioning)?;
+    let versioning = match request.versioning {
         VersioningStatus::Enabled => Versioning::Enabled,
         VersioningStatus::Suspended => Versioning::Suspended,
     };
@@ -187,11 +191,11 @@ pub(super) async fn set_lock(
     bucket: &BucketInfo,
     lock: ObjectLock,
 ) -> Result<Bytes, AdminError> {
-    let both = [
+    let settings = [
         (Setting::Versioning, Versioning::Enabled.document()),
         (Setting::ObjectLock, Some(lock.validate()?.document())),
     ];
-    change(context, bucket, both.into()).await
+    change(context, bucket, settings.into()).await
 }
 
 async fn change(context: &AdminContext, bucket: &BucketInfo, change: SettingsChange) -> Result<Bytes, AdminError> {
@@ -201,7 +205,7 @@ async fn change(context: &AdminContext, bucket: &BucketInfo, change: SettingsCha
         invocation: None,
     };
     store.change_settings(&origin, bucket, change).await?;
-    let settings = store.settings_now(bucket).await?;
+    let settings = store.settings_uncached(bucket).await?;
     Ok(to_json(&VersioningReport {
         state: BucketVersioning::of(&settings),
         policy_warnings: policy_warnings(bucket, &settings),

@@ -1,4 +1,4 @@
-//! The event queues of this node.
+//! The routes that list and drop the event notifications which this node has queued for webhooks.
 
 use bytes::Bytes;
 use hyper::StatusCode;

@@ -115,10 +115,9 @@ static FILES_ETAG: LazyLock<HeaderValue> = LazyLock::new(|| {
 pub fn serve(path: &str, headers: &HeaderMap) -> Option<Response<Bytes>> {
     let path = if path.is_empty() { "index.html" } else { path };
     let (_, content) = FILES.iter().find(|(name, _)| *name == path)?;
-    let is_cached = headers.get_all(IF_NONE_MATCH).iter().any(|known| {
-        let known = known.to_str().unwrap_or_default().split(',');
-        known
-            .map(|tag| tag.trim().trim_start_matches("W/"))
+    let is_cached = headers.get_all(IF_NONE_MATCH).iter().any(|tags| {
+        let tags = tags.to_str().unwrap_or_default().split(',');
+        tags.map(|tag| tag.trim().trim_start_matches("W/"))
             .any(|tag| *FILES_ETAG == tag)
     });
     let mut response = Response::new(Bytes::from_static(if is_cached { b"" } else { content }));
@@ -149,28 +148,28 @@ mod tests {
 
     use super::*;
 
-    fn collect_names(directory: &Path, prefix: &str, found: &mut BTreeSet<String>) {
+    fn collect_names(directory: &Path, prefix: &str, files: &mut BTreeSet<String>) {
         for entry in std::fs::read_dir(directory).unwrap() {
             let entry = entry.unwrap();
             let name = format!("{prefix}{}", entry.file_name().to_str().unwrap());
             if entry.path().is_dir() {
-                collect_names(&entry.path(), &format!("{name}/"), found);
+                collect_names(&entry.path(), &format!("{name}/"), files);
             } else {
-                found.insert(name);
+                files.insert(name);
             }
         }
     }
 
     #[test]
     fn every_console_file_is_embedded() {
-        let mut found = BTreeSet::new();
+        let mut files = BTreeSet::new();
         collect_names(
             &Path::new(env!("CARGO_MANIFEST_DIR")).join("src/console/files"),
             "",
-            &mut found,
+            &mut files,
         );
-        let listed: BTreeSet<String> = FILES.iter().map(|(name, _)| (*name).to_owned()).collect();
-        assert_eq!(found, listed);
+        let embedded: BTreeSet<String> = FILES.iter().map(|(name, _)| (*name).to_owned()).collect();
+        assert_eq!(files, embedded);
     }
 
     #[test]
@@ -179,10 +178,13 @@ mod tests {
         assert_eq!(first.status(), StatusCode::OK);
         assert!(first.body().starts_with(b"<!doctype html>"));
         assert_eq!(first.headers()[CONTENT_TYPE], "text/html; charset=utf-8");
-        let known = format!("\"other\", W/{}", first.headers()[ETAG].to_str().unwrap());
-        let headers = HeaderMap::from_iter([(IF_NONE_MATCH, HeaderValue::try_from(known).unwrap())]);
-        let again = serve("index.html", &headers).unwrap();
-        assert_eq!((again.status(), again.body().len()), (StatusCode::NOT_MODIFIED, 0));
+        let if_none_match = format!("\"other\", W/{}", first.headers()[ETAG].to_str().unwrap());
+        let headers = HeaderMap::from_iter([(IF_NONE_MATCH, HeaderValue::try_from(if_none_match).unwrap())]);
+        let revalidated = serve("index.html", &headers).unwrap();
+        assert_eq!(
+            (revalidated.status(), revalidated.body().len()),
+            (StatusCode::NOT_MODIFIED, 0)
+        );
         assert!(serve("../mod.rs", &headers).is_none());
     }
 }

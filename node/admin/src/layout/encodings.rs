@@ -1,10 +1,13 @@
 //! Property tests: arbitrary layout requests, responses and staged changes, including meaningless ones, survive a JSON
 //! round trip.
+//!
+//! Each function generates a value from `Choices`, a sequence of random bytes. `one_of` lists the variants of an enum
+//! as a chain: its closure maps each variant to the next, so the compiler checks that none is omitted.
 
 use proptest::prelude::{any, proptest};
 use trellis_cluster::folder::NodeName;
 use trellis_config::Redundancy;
-use trellis_env::choices::{Choices, is_kept_as_json};
+use trellis_env::choices::{Choices, assert_json_round_trip};
 use trellis_spec::layout::assign::ZoneRedundancy;
 use trellis_strategies::{any_value, from_choices};
 
@@ -15,7 +18,7 @@ use super::{
 use crate::encodings::node;
 
 fn role(choices: &mut Choices) -> Role {
-    choices.one_of(|before, choices| match before {
+    choices.one_of(|previous, choices| match previous {
         None => Some(Role::Gateway),
         Some(Role::Gateway) => Some(Role::Storage {
             capacity_bytes: choices.any(),
@@ -32,16 +35,16 @@ fn redundancy(choices: &mut Choices) -> Redundancy {
 }
 
 /// Generates either a value or `None`.
-fn maybe<T>(choices: &mut Choices, of: impl Fn(&mut Choices) -> T) -> Option<T> {
-    choices.any::<bool>().then(|| of(choices))
+fn optional<T>(choices: &mut Choices, generate: impl Fn(&mut Choices) -> T) -> Option<T> {
+    choices.any::<bool>().then(|| generate(choices))
 }
 
 fn change(choices: &mut Choices) -> Change {
-    choices.one_of(|before, choices| match before {
+    choices.one_of(|previous, choices| match previous {
         None => Some(Change::Assign {
             node: choices.any(),
             zone: choices.any(),
-            role: maybe(choices, role),
+            role: optional(choices, role),
             tags: choices.any(),
         }),
         Some(Change::Assign { .. }) => Some(Change::Remove { node: choices.any() }),
@@ -52,7 +55,7 @@ fn change(choices: &mut Choices) -> Change {
         Some(Change::Replace { .. }) => Some(Change::Config {
             away: choices.any(),
             replication_factor: choices.any(),
-            zone_redundancy: maybe(choices, redundancy),
+            zone_redundancy: optional(choices, redundancy),
         }),
         Some(Change::Config { .. }) => None,
     })
@@ -60,7 +63,7 @@ fn change(choices: &mut Choices) -> Change {
 
 fn staged(choices: &mut Choices) -> Staged {
     let node = |choices: &mut Choices| {
-        choices.one_of(|before, choices| match before {
+        choices.one_of(|previous, choices| match previous {
             None => Some(StagedNode::Remove),
             Some(StagedNode::Remove) => Some(StagedNode::Assign {
                 zone: choices.any(),
@@ -70,18 +73,18 @@ fn staged(choices: &mut Choices) -> Staged {
             Some(StagedNode::Assign { .. }) => None,
         })
     };
-    let nodes = choices.some(|choices| (NodeName::arbitrary(choices), node(choices)));
+    let nodes = choices.list_of(|choices| (NodeName::arbitrary(choices), node(choices)));
     Staged {
         away: choices.any(),
         nodes: nodes.into_iter().collect(),
         replication_factor: choices.any(),
-        zone_redundancy: maybe(choices, redundancy),
+        zone_redundancy: optional(choices, redundancy),
     }
 }
 
 fn staged_report(choices: &mut Choices) -> StagedReport {
     let new_role = |choices: &mut Choices| {
-        choices.one_of(|before, choices| match before {
+        choices.one_of(|previous, choices| match previous {
             None => Some(NewRole::Remove { id: choices.any() }),
             Some(NewRole::Remove { .. }) => Some(NewRole::Assign {
                 id: choices.any(),
@@ -94,9 +97,9 @@ fn staged_report(choices: &mut Choices) -> StagedReport {
     };
     StagedReport {
         away: choices.any(),
-        nodes: choices.some(new_role),
+        nodes: choices.list_of(new_role),
         replication_factor: choices.any(),
-        zone_redundancy: maybe(choices, redundancy),
+        zone_redundancy: optional(choices, redundancy),
     }
 }
 
@@ -125,8 +128,8 @@ pub(crate) fn layout(choices: &mut Choices) -> LayoutReport {
         placement: choices.any(),
         shares_synced: choices.any(),
         shares: choices.any(),
-        roles: choices.some(role),
-        nodes: choices.some(node),
+        roles: choices.list_of(role),
+        nodes: choices.list_of(node),
         staged: staged_report(choices),
         moving: choices.any(),
     }
@@ -136,19 +139,19 @@ fn stuck(choices: &mut Choices) -> Stuck {
     Stuck {
         partitions: choices.any(),
         of: choices.any(),
-        away: choices.some(NodeName::arbitrary),
+        away: choices.list_of(NodeName::arbitrary),
     }
 }
 
 fn preview(choices: &mut Choices) -> Preview {
-    let too_small = |choices: &mut Choices| CapacityShortfall {
+    let shortfall = |choices: &mut Choices| CapacityShortfall {
         id: NodeName::arbitrary(choices),
         lacking_bytes: choices.any(),
     };
     let node = |choices: &mut Choices| PreviewNode {
         id: choices.any(),
         zone: choices.any(),
-        role: maybe(choices, role),
+        role: optional(choices, role),
         usable_bytes: choices.any(),
         before: choices.any(),
         after: choices.any(),
@@ -170,19 +173,19 @@ fn preview(choices: &mut Choices) -> Preview {
         seconds_while_serving: choices.any(),
         bytes_to_move_at_most: choices.any(),
         room: CapacityCheck {
-            too_small: choices.some(too_small),
+            too_small: choices.list_of(shortfall),
             lacking_bytes_now: choices.any(),
             uncounted: choices.any(),
             is_known: choices.any(),
         },
         left: choices.any(),
-        nodes: choices.some(node),
+        nodes: choices.list_of(node),
         zones: choices.any(),
         follows: choices.any(),
         partitions_warning: choices.any(),
         not_connected: choices.any(),
         left_out: choices.any(),
-        stuck: maybe(choices, stuck),
+        stuck: optional(choices, stuck),
     }
 }
 
@@ -213,9 +216,9 @@ fn history(choices: &mut Choices) -> History {
         shares: choices.any(),
     };
     History {
-        versions: choices.some(version),
+        versions: choices.list_of(version),
         moving: choices.any(),
-        stuck: maybe(choices, stuck),
+        stuck: optional(choices, stuck),
     }
 }
 
@@ -227,13 +230,13 @@ proptest! {
         preview in from_choices(preview),
         force in from_choices(force_report),
         applied in any_value::<Applied>(),
-        cut in any::<usize>(),
+        prefix_len in any::<usize>(),
     ) {
-        is_kept_as_json(&layout, cut);
-        is_kept_as_json(&history, cut);
-        is_kept_as_json(&preview, cut);
-        is_kept_as_json(&force, cut);
-        is_kept_as_json(&applied, cut);
+        assert_json_round_trip(&layout, prefix_len);
+        assert_json_round_trip(&history, prefix_len);
+        assert_json_round_trip(&preview, prefix_len);
+        assert_json_round_trip(&force, prefix_len);
+        assert_json_round_trip(&applied, prefix_len);
     }
 
     #[test]
@@ -242,11 +245,11 @@ proptest! {
         staged in from_choices(staged),
         apply in any_value::<Apply>(),
         force in any_value::<Force>(),
-        cut in any::<usize>(),
+        prefix_len in any::<usize>(),
     ) {
-        is_kept_as_json(&change, cut);
-        is_kept_as_json(&staged, cut);
-        is_kept_as_json(&apply, cut);
-        is_kept_as_json(&force, cut);
+        assert_json_round_trip(&change, prefix_len);
+        assert_json_round_trip(&staged, prefix_len);
+        assert_json_round_trip(&apply, prefix_len);
+        assert_json_round_trip(&force, prefix_len);
     }
 }

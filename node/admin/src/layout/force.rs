@@ -3,6 +3,9 @@
 //!
 //! A request is rejected if forcing is unnecessary, if a node to be declared lost may still be running, or if the
 //! forced layout would depend on unreachable nodes.
+//!
+//! See `docs/design/forced-layouts.md`. [`Forced`] lists the lost nodes, the partitions that lost their quorum
+//! (`doubtful`), and those that lost all replicas (`gone`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,10 +17,10 @@ use trellis_link::PeerId;
 use trellis_spec::layout::{Epoch, Forced, Knowledge, Layout};
 use trellis_spec::quorum::{NodeId, majority};
 
-use super::messages::{explain, listed, short};
+use super::messages::{explain, join_short_ids, short_id};
 use super::preview::{build_preview, planner};
 use super::report::{Force, ForceReport, ForcedReport};
-use super::{Staged, bad_request, clear_applied, election_error, internal_error, load, names, newest};
+use super::{Staged, bad_request, clear_applied, election_error, internal_error, known_nodes, load_staged, newest};
 use crate::error::{AdminError, admin_error};
 use crate::plan::{Draft, DraftError, losses};
 use crate::status::context::AdminContext;
@@ -28,13 +31,13 @@ const RECENTLY_SEEN_WINDOW: Duration = Duration::from_secs(60);
 
 /// Reports the effects that forcing would have.
 pub async fn preview_force(context: &AdminContext, force: Force) -> Result<ForceReport, AdminError> {
-    let staged = load(context)?;
+    let staged = load_staged(context)?;
     Ok(build_report(context, draft_forced_layout(context, &force, &staged).await?).await)
 }
 
 /// Forces the layout that was previewed.
 pub async fn force(context: &AdminContext, force: Force) -> Result<ForceReport, AdminError> {
-    let staged = load(context)?;
+    let staged = load_staged(context)?;
     let draft = draft_forced_layout(context, &force, &staged).await?;
     let version = draft.next.version.0;
     if force.version != Some(version) {
@@ -45,22 +48,22 @@ pub async fn force(context: &AdminContext, force: Force) -> Result<ForceReport, 
     }
     let next = draft.next.clone();
     let report = build_report(context, draft).await;
-    let known = names(context, &context.layouts().peer.knowledge);
+    let node_names = known_nodes(context, &context.layouts().peer.knowledge);
     match cluster::force(context.coordinator(), &next).await {
         Ok(ElectionResult::Won) => {
             clear_applied(context, &staged)?;
             Ok(report)
         }
-        Ok(ElectionResult::Lost(other)) => Err(conflict(lost_election_message(&other))),
-        Err(error) => Err(force_error(&error, &known)),
+        Ok(ElectionResult::Lost(winner)) => Err(conflict(lost_election_message(&winner))),
+        Err(error) => Err(force_error(&error, &node_names)),
     }
 }
 
 /// The error message for a lost election. The winner may have been forced by an earlier request whose response was
 /// lost.
-fn lost_election_message(other: &Layout) -> String {
-    let version = other.version.0;
-    match &other.forced {
+fn lost_election_message(winner: &Layout) -> String {
+    let version = winner.version.0;
+    match &winner.forced {
         Some(forced) => format!(
             "layout {version} was already forced with epoch {}, so this command changed nothing. `trellis layout \
              history` lists its lost nodes; if they are the ones that you named, no action is needed",
@@ -75,8 +78,8 @@ fn lost_election_message(other: &Layout) -> String {
 
 /// The error for a failed attempt to force. If a majority of the storage nodes remains, it has to elect even a forced
 /// layout.
-fn force_error(error: &ElectError, known: &BTreeSet<NodeName>) -> AdminError {
-    let next = match error {
+fn force_error(error: &ElectError, node_names: &BTreeSet<NodeName>) -> AdminError {
+    let next_step = match error {
         ElectError::Unreached => {
             "no layout was committed. Most storage nodes are not declared lost, so they must agree: start them or, \
              if they have failed permanently, declare them lost too"
@@ -86,28 +89,28 @@ fn force_error(error: &ElectError, known: &BTreeSet<NodeName>) -> AdminError {
              force it again"
         }
         ElectError::Unfit(_) | ElectError::Fenced(_) | ElectError::Changed | ElectError::Layouts(_) => {
-            return election_error(error, known);
+            return election_error(error, node_names);
         }
     };
-    admin_error(StatusCode::SERVICE_UNAVAILABLE, format!("{error}; {next}"))
+    admin_error(StatusCode::SERVICE_UNAVAILABLE, format!("{error}; {next_step}"))
 }
 
 async fn draft_forced_layout(context: &AdminContext, force: &Force, staged: &Staged) -> Result<Draft, AdminError> {
     let planner = planner(context);
     let knowledge = &planner.known.peer.knowledge;
-    let named = names(context, knowledge);
-    let lost = lost_nodes(context, force, staged, &named)?;
+    let node_names = known_nodes(context, knowledge);
+    let lost = lost_nodes(context, force, staged, &node_names)?;
     let ids = lost.iter().map(NodeName::id).collect();
     let forced = Forced::assess(knowledge, Epoch(force.epoch), ids);
     require_force_needed(knowledge, &forced)?;
-    let wanted = staged.wanted(newest(&planner.known)?);
-    let draft = planner.plan_forced(wanted, forced).await.map_err(|error| {
-        let why = explain(&error, staged, &named);
+    let requirements = staged.requirements(newest(&planner.known)?);
+    let draft = planner.plan_forced(requirements, forced).await.map_err(|error| {
+        let reason = explain(&error, staged, &node_names);
         if matches!(error, DraftError::Interrupted(_)) {
-            return internal_error(why);
+            return internal_error(reason);
         }
         conflict(format!(
-            "{why}. If too few nodes remain for the replication factor, stage a lower one (`trellis layout config --replication-factor \
+            "{reason}. If too few nodes remain for the replication factor, stage a lower one (`trellis layout config --replication-factor \
              N`) or more nodes (`trellis layout assign`) first. Nothing was changed"
         ))
     })?;
@@ -121,24 +124,28 @@ fn lost_nodes(
     context: &AdminContext,
     force: &Force,
     staged: &Staged,
-    named: &BTreeSet<NodeName>,
+    node_names: &BTreeSet<NodeName>,
 ) -> Result<BTreeSet<NodeName>, AdminError> {
-    let found = force.lost.iter().map(|prefix| staged.find(named, prefix));
-    let lost: BTreeSet<NodeName> = found.collect::<Result<_, _>>().map_err(bad_request)?;
-    let me = context.membership().mine().name;
+    let matches = force.lost.iter().map(|prefix| staged.find(node_names, prefix));
+    let lost: BTreeSet<NodeName> = matches.collect::<Result<_, _>>().map_err(bad_request)?;
+    let own_name = context.membership().own_contact().name;
     let knowledge = &context.layouts().peer.knowledge;
     for node in &lost {
         let is_member = knowledge
             .newest_first()
             .any(|layout| layout.member(node.id()).is_some());
-        if *node == me || !is_member {
-            let why = if is_member { "is this node" } else { "is in no layout" };
-            return Err(conflict(format!("node {} {why}, so it cannot be lost", short(node))));
+        if *node == own_name || !is_member {
+            let reason = if is_member { "is this node" } else { "is in no layout" };
+            return Err(conflict(format!(
+                "node {} {reason}, so it cannot be lost",
+                short_id(node)
+            )));
         }
     }
     let was_recently_seen = |node: &&NodeName| {
-        let silence = context.membership().unheard(node.key);
-        context.is_connected(node.key) || silence.is_some_and(|silence| silence < RECENTLY_SEEN_WINDOW)
+        let since_last_seen = context.membership().time_since_seen(node.key);
+        context.is_connected(node.key)
+            || since_last_seen.is_some_and(|since_last_seen| since_last_seen < RECENTLY_SEEN_WINDOW)
     };
     let recently_seen: Vec<NodeName> = lost.iter().filter(was_recently_seen).copied().collect();
     if recently_seen.is_empty() || force.although_heard {
@@ -150,15 +157,15 @@ fn lost_nodes(
          --allow-recently-seen. \
          Nothing was changed",
         RECENTLY_SEEN_WINDOW.as_secs(),
-        listed(&recently_seen)
+        join_short_ids(&recently_seen)
     )))
 }
 
 /// Fails if no quorum is lost and no transition can be waiting for the lost nodes. An ordinary layout change then
 /// works, and loses no data.
 fn require_force_needed(knowledge: &Knowledge, forced: &Forced) -> Result<(), AdminError> {
-    let (electors, left) = electors(knowledge.newest(), &forced.lost);
-    if !forced.doubtful.is_empty() || !forced.gone.is_empty() || left < majority(electors) {
+    let (electors, survivors) = electors(knowledge.newest(), &forced.lost);
+    if !forced.doubtful.is_empty() || !forced.gone.is_empty() || survivors < majority(electors) {
         return Ok(());
     }
     Err(conflict(
@@ -171,13 +178,18 @@ fn require_force_needed(knowledge: &Knowledge, forced: &Forced) -> Result<(), Ad
 /// Fails if the layout would depend on nodes that are neither connected nor declared lost, because it would not restore
 /// service.
 fn require_reachable_quorums(context: &AdminContext, knowledge: &Knowledge, next: &Layout) -> Result<(), AdminError> {
-    let mut after = knowledge.clone();
-    after
+    let mut next_knowledge = knowledge.clone();
+    next_knowledge
         .learn(next.clone())
         .map_err(|error| internal_error(format!("{error:?}")))?;
-    let member = |node: NodeId| after.newest_first().find_map(|layout| layout.member(node)).cloned();
-    let is_up = |node| member(node).is_some_and(|member| context.is_connected(PeerId(member.key)));
-    let Some(unavailable) = Quorums::of(&after).find_unavailable(is_up) else {
+    let member = |node: NodeId| {
+        next_knowledge
+            .newest_first()
+            .find_map(|layout| layout.member(node))
+            .cloned()
+    };
+    let is_connected = |node| member(node).is_some_and(|member| context.is_connected(PeerId(member.key)));
+    let Some(unavailable) = Quorums::of(&next_knowledge).find_unavailable(is_connected) else {
         return Ok(());
     };
     let missing = unavailable.missing.into_iter().filter_map(member);
@@ -187,7 +199,7 @@ fn require_reachable_quorums(context: &AdminContext, knowledge: &Knowledge, next
          is needed or, if they have failed permanently, declare them lost too. Nothing was changed",
         unavailable.partitions,
         next.assignment.len(),
-        listed(&missing)
+        join_short_ids(&missing)
     )))
 }
 
@@ -198,8 +210,8 @@ fn electors(layout: Option<&Layout>, lost: &BTreeSet<NodeId>) -> (usize, usize) 
         .filter(|member| member.role.stores())
         .map(|member| member.id)
         .collect();
-    let left = electors.iter().filter(|node| !lost.contains(node)).count();
-    (electors.len(), left)
+    let survivors = electors.iter().filter(|node| !lost.contains(node)).count();
+    (electors.len(), survivors)
 }
 
 async fn build_report(context: &AdminContext, draft: Draft) -> ForceReport {
@@ -207,9 +219,9 @@ async fn build_report(context: &AdminContext, draft: Draft) -> ForceReport {
     let forced = draft.next.forced.clone().unwrap_or_default();
     let (electors, electors_left) = electors(Some(&draft.newest), &forced.lost);
     let members = knowledge.newest_first().flat_map(|layout| &layout.members);
-    let up = members.filter(|member| context.is_connected(PeerId(member.key)));
-    let up = up.map(|member| member.id).collect();
-    let losses = losses(context.coordinator(), &draft.newest, &forced, &up).await;
+    let connected = members.filter(|member| context.is_connected(PeerId(member.key)));
+    let connected = connected.map(|member| member.id).collect();
+    let losses = losses(context.coordinator(), &draft.newest, &forced, &connected).await;
     ForceReport {
         forced: report(knowledge, &draft.next, &forced),
         partitions: draft.next.assignment.len(),
@@ -226,22 +238,22 @@ pub(crate) fn report(knowledge: &Knowledge, layout: &Layout, forced: &Forced) ->
         let member = knowledge.newest_first().find_map(|layout| layout.member(*node));
         member.map_or_else(|| format!("{:016x}", node.0), |member| NodeName::of(member).to_string())
     };
-    let (mut doubtful, mut blocks_doubtful, mut gone) = (0, 0, 0);
+    let (mut lost_quorum, mut may_lose_blocks, mut lost_all_replicas) = (0, 0, 0);
     for (rows, blocks) in layout.row_partitions().zip(layout.block_partitions()) {
         if forced.gone.contains(&rows) || forced.gone.contains(&blocks) {
-            gone += 1;
+            lost_all_replicas += 1;
         } else if forced.doubtful.contains(&rows) {
-            doubtful += 1;
+            lost_quorum += 1;
         } else if forced.doubtful.contains(&blocks) {
-            blocks_doubtful += 1;
+            may_lose_blocks += 1;
         }
     }
     ForcedReport {
         epoch: forced.epoch.0,
         lost: forced.lost.iter().map(name).collect(),
-        doubtful,
-        blocks_doubtful,
-        gone,
+        doubtful: lost_quorum,
+        blocks_doubtful: may_lose_blocks,
+        gone: lost_all_replicas,
     }
 }
 
@@ -251,8 +263,9 @@ fn conflict(message: String) -> AdminError {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use trellis_spec::layout::{Member, initial};
+
+    use super::*;
 
     #[test]
     fn repeated_force_reports_that_the_layout_was_already_forced() {

@@ -11,17 +11,17 @@ use super::report::{NodeMigration, VersionReport};
 use crate::status::transition::{Progress, progress_of};
 
 /// Describes the known layouts, newest first.
-pub fn history_of(known: &LayoutSnapshot) -> Vec<VersionReport> {
-    let layouts = known.peer.knowledge.newest_first();
-    layouts.map(|layout| version(known, layout)).collect()
+pub fn history_of(snapshot: &LayoutSnapshot) -> Vec<VersionReport> {
+    let layouts = snapshot.peer.knowledge.newest_first();
+    layouts.map(|layout| version_report(snapshot, layout)).collect()
 }
 
-fn version(known: &LayoutSnapshot, layout: &Layout) -> VersionReport {
+fn version_report(snapshot: &LayoutSnapshot, layout: &Layout) -> VersionReport {
     let is_active = |partition: &Partition| {
-        let view = known.peer.knowledge.view(*partition);
+        let view = snapshot.peer.knowledge.view(*partition);
         (view.lo..=view.hi).contains(&layout.version)
     };
-    let (progress, dates) = (progress(known, layout), known.dates(layout.version));
+    let (progress, dates) = (progress(snapshot, layout), snapshot.dates(layout.version));
     VersionReport {
         version: layout.version.0,
         hash: hex(&layout.hash()),
@@ -30,7 +30,7 @@ fn version(known: &LayoutSnapshot, layout: &Layout) -> VersionReport {
         forced: layout
             .forced
             .as_ref()
-            .map(|forced| force::report(&known.peer.knowledge, layout, forced)),
+            .map(|forced| force::report(&snapshot.peer.knowledge, layout, forced)),
         nodes: layout.members.len(),
         replication_factor: layout.replication_factor,
         zone_redundancy: Redundancy(layout.redundancy),
@@ -41,32 +41,36 @@ fn version(known: &LayoutSnapshot, layout: &Layout) -> VersionReport {
     }
 }
 
-/// The nodes that are still copying partitions for the newest layout. A node is omitted if it has announced completion
-/// since the survey.
-pub(crate) fn moving(redundancy: &RedundancySurvey, known: &LayoutSnapshot, newest: &Layout) -> Vec<NodeMigration> {
+/// The nodes that are still copying partitions for the newest layout, according to a survey of all nodes. A node is
+/// omitted if it has announced completion since the survey.
+pub(crate) fn node_migrations(
+    survey: &RedundancySurvey,
+    snapshot: &LayoutSnapshot,
+    newest: &Layout,
+) -> Vec<NodeMigration> {
     let is_done = |node| {
-        let Progress { synced, shares } = progress_of(known, newest, node);
+        let Progress { synced, shares } = progress_of(snapshot, newest, node);
         synced == shares
     };
-    let syncing = redundancy.lacks.iter();
-    let syncing = syncing.filter(|lack| lack.why == Reason::Syncing && !is_done(lack.node));
-    let of = |lack: &MissingCopies| {
-        let member = newest.member(lack.node)?;
-        let evidence = redundancy.nodes.get(&lack.node);
+    let syncing = survey.lacks.iter();
+    let syncing = syncing.filter(|missing| missing.why == Reason::Syncing && !is_done(missing.node));
+    let migration = |missing: &MissingCopies| {
+        let member = newest.member(missing.node)?;
+        let report = survey.nodes.get(&missing.node);
         Some(NodeMigration {
             id: NodeName::of(member).to_string(),
-            partitions_left: lack.partitions,
-            missing: lack.missing,
-            work: evidence.and_then(|evidence| evidence.sync.clone()),
+            partitions_left: missing.partitions,
+            missing: missing.missing,
+            work: report.and_then(|report| report.sync.clone()),
         })
     };
-    syncing.filter_map(of).collect()
+    syncing.filter_map(migration).collect()
 }
 
 /// The sync progress of a layout, summed over its nodes.
-pub(super) fn progress(known: &LayoutSnapshot, layout: &Layout) -> Progress {
+pub(super) fn progress(snapshot: &LayoutSnapshot, layout: &Layout) -> Progress {
     layout.members.iter().fold(Progress::default(), |sum, member| {
-        let Progress { synced, shares } = progress_of(known, layout, member.id);
+        let Progress { synced, shares } = progress_of(snapshot, layout, member.id);
         Progress {
             synced: sum.synced + synced,
             shares: sum.shares + shares,

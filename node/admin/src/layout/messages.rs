@@ -15,19 +15,20 @@ const SHORT_DIGITS: usize = 16;
 const GIB: u64 = 1 << 30;
 
 /// Abbreviates a node ID.
-pub(crate) fn short(name: &NodeName) -> impl fmt::Display {
+pub(crate) fn short_id(name: &NodeName) -> impl fmt::Display {
     let mut text = name.to_string();
     text.truncate(SHORT_DIGITS);
     text
 }
 
-pub(crate) fn listed(names: &[NodeName]) -> String {
-    let names: Vec<String> = names.iter().map(|name| short(name).to_string()).collect();
+/// Formats abbreviated node IDs as a comma-separated list.
+pub(crate) fn join_short_ids(names: &[NodeName]) -> String {
+    let names: Vec<String> = names.iter().map(|name| short_id(name).to_string()).collect();
     names.join(", ")
 }
 
 /// Explains why no layout could be planned for the staged changes.
-pub(super) fn explain(error: &DraftError, staged: &Staged, known: &BTreeSet<NodeName>) -> String {
+pub(super) fn explain(error: &DraftError, staged: &Staged, node_names: &BTreeSet<NodeName>) -> String {
     match error {
         DraftError::Unchanged if staged.is_empty() => {
             "nothing is staged on this node; `trellis layout assign`, `remove` and `config` stage changes on the \
@@ -38,30 +39,33 @@ pub(super) fn explain(error: &DraftError, staged: &Staged, known: &BTreeSet<Node
         DraftError::Unchanged => {
             "the staged changes match the current layout; `trellis layout revert` discards them".to_owned()
         }
-        DraftError::Assign(error) => format!("no layout satisfies the staged changes: {}", with_names(error, known)),
+        DraftError::Assign(error) => format!(
+            "no layout satisfies the staged changes: {}",
+            with_node_names(error, node_names)
+        ),
         DraftError::NotProven(violation) => format!(
             "the computed layout is not optimal ({}); this is a bug in Trellis. \
              Nothing was changed",
-            with_names(violation, known)
+            with_node_names(violation, node_names)
         ),
-        DraftError::Unfit(candidate_error) => explain_candidate_error(candidate_error, known),
+        DraftError::Unfit(candidate_error) => explain_candidate_error(candidate_error, node_names),
         DraftError::Interrupted(error) => error.clone(),
     }
 }
 
 /// Explains why the stored data does not fit in a layout, or is not known to fit.
 pub(super) fn explain_capacity(error: &CapacityError) -> String {
-    let (lacking_bytes, nodes, uncounted) = match error {
+    let (excess_bytes, nodes, uncounted) = match error {
         CapacityError::Uncounted => {
             return "the layout has less capacity than the current one, and the stored data has not been counted yet. \
                 Nodes count it after they start, so apply again in a few minutes. Nothing was changed"
                 .to_owned();
         }
         CapacityError::TooSmall {
-            lacking_bytes,
+            lacking_bytes: excess_bytes,
             nodes,
             uncounted,
-        } => (lacking_bytes, nodes, uncounted),
+        } => (excess_bytes, nodes, uncounted),
     };
     let estimate_note = match uncounted {
         0 => String::new(),
@@ -74,20 +78,20 @@ pub(super) fn explain_capacity(error: &CapacityError) -> String {
         "the stored data would not fit: {} GiB too much for {}. Keep more nodes in the layout, add nodes, or \
          increase their capacity \
          (`trellis layout assign NODE --capacity SIZE`), and run `trellis layout preview`. {estimate_note}Nothing was changed",
-        lacking_bytes.div_ceil(GIB),
-        listed(nodes),
+        excess_bytes.div_ceil(GIB),
+        join_short_ids(nodes),
     )
 }
 
 /// Formats an error, and replaces the planner's internal node numbers with the node IDs that operators know.
-pub(super) fn with_names(error: &impl ToString, known: &BTreeSet<NodeName>) -> String {
-    known.iter().fold(error.to_string(), |text, name| {
-        text.replace(&format!("{:016x}", name.id().0), &short(name).to_string())
+pub(super) fn with_node_names(error: &impl ToString, node_names: &BTreeSet<NodeName>) -> String {
+    node_names.iter().fold(error.to_string(), |text, name| {
+        text.replace(&format!("{:016x}", name.id().0), &short_id(name).to_string())
     })
 }
 
 /// Explains why a layout cannot follow the newest one, and what to do about it.
-pub(super) fn explain_candidate_error(candidate_error: &CandidateError, known: &BTreeSet<NodeName>) -> String {
+pub(super) fn explain_candidate_error(candidate_error: &CandidateError, node_names: &BTreeSet<NodeName>) -> String {
     const WAIT: &str = "Wait for the migration to progress (see `trellis layout history`), and apply again; the \
         changes remain staged";
     match candidate_error {
@@ -107,7 +111,7 @@ pub(super) fn explain_candidate_error(candidate_error: &CandidateError, known: &
         CandidateError::Lost(node) => format!(
             "{} was declared permanently lost when a layout was forced; it can rejoin only as a new node with an \
              empty directory (`trellis node init`). `trellis layout revert` discards the staged changes",
-            node_name(*node, known)
+            node_name(*node, node_names)
         ),
         CandidateError::Epoch(epoch) => format!(
             "a forced layout needs an epoch greater than all earlier ones: at least {}. Nothing was changed",
@@ -115,13 +119,13 @@ pub(super) fn explain_candidate_error(candidate_error: &CandidateError, known: &
         ),
         CandidateError::ComesBack(node, partition) => format!(
             "{} left partition {} in a migration that is still in progress, and can rejoin it only afterwards. {WAIT}",
-            node_name(*node, known),
+            node_name(*node, node_names),
             partition.0
         ),
     }
 }
 
-fn node_name(node: NodeId, known: &BTreeSet<NodeName>) -> String {
-    let name = known.iter().find(|name| name.id() == node);
-    name.map_or_else(|| "a node".to_owned(), |name| format!("node {}", short(name)))
+fn node_name(node: NodeId, node_names: &BTreeSet<NodeName>) -> String {
+    let name = node_names.iter().find(|name| name.id() == node);
+    name.map_or_else(|| "a node".to_owned(), |name| format!("node {}", short_id(name)))
 }

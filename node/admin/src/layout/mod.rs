@@ -1,8 +1,9 @@
-//! Layout changes: staging, previewing and applying them. [`plan`](crate::plan) computes the next layout.
+//! Layout changes: staging, previewing and applying them. A layout assigns partitions to nodes
+//! (`docs/design/layouts.md`), and [`plan`](crate::plan) computes the next one.
 //!
 //! Changes are first staged in a file on the node that receives them, so that an operator can review several together.
-//! A preview computes the best layout for the staged changes, and applying proposes that layout in an election. Nothing
-//! changes for the cluster until the election succeeds.
+//! A preview computes the best layout for the staged changes, and applying proposes that layout in an election, a round
+//! of Paxos among the storage nodes. Nothing changes for the cluster until the election succeeds.
 
 #[cfg(test)]
 pub(crate) mod encodings;
@@ -30,15 +31,15 @@ use crate::error::{AdminError, admin_error};
 use crate::plan::Planned;
 use crate::status::context::AdminContext;
 use crate::status::nodes::find_nodes;
-use crate::status::transition::{active, roles};
-use messages::{explain_candidate_error, explain_capacity, listed};
+use crate::status::transition::{active_versions, roles};
+use messages::{explain_candidate_error, explain_capacity, join_short_ids};
 use preview::{plan_staged, planner};
 
 pub use crate::plan::{BucketLoss, CapacityCheck, CapacityShortfall, LossOutcome, Losses, MigrationSize, draft};
 pub use crate::status::transition::{LayoutState, Role, RoleReport, Stuck, Transition};
 pub use force::{force, preview_force};
 pub use history::history_of;
-pub(crate) use messages::short;
+pub(crate) use messages::short_id;
 pub use report::{
     Applied, Apply, Change, Force, ForceReport, ForcedReport, History, LayoutReport, NewRole, NodeMigration,
     OfflinePolicy, Placement, Preview, PreviewNode, PreviewZone, StagedReport, VersionReport,
@@ -51,14 +52,14 @@ const STAGED_FILE: &str = "layout-staged.json";
 /// Reports the newest layout, the staged changes and the nodes without a role.
 pub async fn show(context: &AdminContext) -> Result<LayoutReport, AdminError> {
     let survey = context.survey().await;
-    let known = context.layouts();
-    let newest = newest(&known)?;
-    let view = history::progress(&known, newest);
-    let active = active(&known, newest);
+    let snapshot = context.layouts();
+    let newest = newest(&snapshot)?;
+    let progress = history::progress(&snapshot, newest);
+    let active = active_versions(&snapshot, newest);
     Ok(LayoutReport {
         version: newest.version.0,
         hash: trellis_s3api::object::hex(&newest.hash()),
-        epoch: known.peer.knowledge.epoch().0,
+        epoch: snapshot.peer.knowledge.epoch().0,
         state: LayoutState::of(active.len()),
         active: active.into_iter().collect(),
         replication_factor: newest.replication_factor,
@@ -66,19 +67,21 @@ pub async fn show(context: &AdminContext) -> Result<LayoutReport, AdminError> {
         partitions: newest.assignment.len(),
         partition_bytes: newest.proof.partition_bytes,
         usable_bytes: newest.usable_bytes(),
-        placement: verify_proof(&known, newest),
-        shares_synced: view.synced,
-        shares: view.shares,
-        roles: roles(context, &known, newest),
+        placement: verify_proof(&snapshot, newest),
+        shares_synced: progress.synced,
+        shares: progress.shares,
+        roles: roles(context, &snapshot, newest),
         nodes: context.nodes(),
-        staged: load(context)?.report(newest),
-        moving: survey.map_or_else(Vec::new, |survey| history::moving(&survey.redundancy, &known, newest)),
+        staged: load_staged(context)?.report(newest),
+        moving: survey.map_or_else(Vec::new, |survey| {
+            history::node_migrations(&survey.redundancy, &snapshot, newest)
+        }),
     })
 }
 
 /// Verifies the optimality proof of the layout.
-fn verify_proof(known: &LayoutSnapshot, newest: &Layout) -> Placement {
-    match newest.check(known.before(newest)) {
+fn verify_proof(snapshot: &LayoutSnapshot, newest: &Layout) -> Placement {
+    match newest.check(snapshot.predecessor(newest)) {
         Ok(()) => Placement::Proven,
         Err(_) => Placement::NotProven,
     }
@@ -93,34 +96,34 @@ pub fn stage(context: &AdminContext, mut change: Change) -> Result<StagedReport,
             node.clone_from(&only.id);
         }
     }
-    let known = context.layouts();
-    let newest = newest(&known)?;
-    let knowledge = &known.peer.knowledge;
-    let _staging = context.staging();
-    let mut staged = load(context)?;
+    let snapshot = context.layouts();
+    let newest = newest(&snapshot)?;
+    let knowledge = &snapshot.peer.knowledge;
+    let _staging = context.lock_staged_changes();
+    let mut staged = load_staged(context)?;
     staged
-        .take(newest, &names(context, knowledge), knowledge.lost(), change)
+        .stage(newest, &known_nodes(context, knowledge), knowledge.lost(), change)
         .map_err(bad_request)?;
-    staged.save(&file(context)).map_err(internal_error)?;
+    staged.save(&staged_file(context)).map_err(internal_error)?;
     Ok(staged.report(newest))
 }
 
 /// Discards the staged changes, and returns them.
 pub fn revert(context: &AdminContext) -> Result<StagedReport, AdminError> {
-    let known = context.layouts();
-    let newest = newest(&known)?;
-    let _staging = context.staging();
-    let staged = load(context)?;
-    Staged::default().save(&file(context)).map_err(internal_error)?;
+    let snapshot = context.layouts();
+    let newest = newest(&snapshot)?;
+    let _staging = context.lock_staged_changes();
+    let staged = load_staged(context)?;
+    Staged::default().save(&staged_file(context)).map_err(internal_error)?;
     Ok(staged.report(newest))
 }
 
 /// Reports the effects that applying the staged changes would have.
 pub async fn preview(context: &AdminContext) -> Result<Preview, AdminError> {
-    let (planned, preview) = plan_staged(context, &load(context)?).await?;
-    let follows = verify_proof(&context.layouts(), &planned.draft.newest);
+    let (planned, preview) = plan_staged(context, &load_staged(context)?).await?;
+    let current_placement = verify_proof(&context.layouts(), &planned.draft.newest);
     Ok(Preview {
-        follows,
+        follows: current_placement,
         stuck: context.stuck(),
         ..preview
     })
@@ -129,47 +132,47 @@ pub async fn preview(context: &AdminContext) -> Result<Preview, AdminError> {
 /// Proposes the previewed layout in an election.
 pub async fn apply(context: &AdminContext, apply: Apply) -> Result<Applied, AdminError> {
     require_election_quorum(context, newest(&context.layouts())?)?;
-    let staged = load(context)?;
+    let staged = load_staged(context)?;
     let (planned, preview) = plan_staged(context, &staged).await?;
     let draft = &planned.draft;
     let version = draft.next.version.0;
-    let is_other_version = apply.version.is_some_and(|wanted| wanted != version);
+    let is_other_version = apply.version.is_some_and(|expected| expected != version);
     if is_other_version || !preview.hash.starts_with(&apply.hash.unwrap_or_default()) {
-        let would_be = match is_other_version {
+        let difference = match is_other_version {
             true => format!("the next layout would now be version {version}"),
             false => {
                 "the next layout has changed because of staged changes, node availability or data migration".to_owned()
             }
         };
         let message = format!(
-            "{would_be}, so it is not the previewed layout; run `trellis layout preview` again. Nothing was changed"
+            "{difference}, so it is not the previewed layout; run `trellis layout preview` again. Nothing was changed"
         );
         return Err(admin_error(StatusCode::CONFLICT, message));
     }
     require_applicable(context, &planned).await?;
     let Preview { moves, copies, .. } = preview;
-    let elected = cluster::elect(context.coordinator(), draft.next.clone()).await;
-    match elected {
+    let result = cluster::elect(context.coordinator(), draft.next.clone()).await;
+    match result {
         Ok(ElectionResult::Won) => {
             clear_applied(context, &staged)?;
             Ok(Applied { version, moves, copies })
         }
-        Ok(ElectionResult::Lost(other)) => Err(admin_error(StatusCode::CONFLICT, lost(&other))),
+        Ok(ElectionResult::Lost(winner)) => Err(admin_error(StatusCode::CONFLICT, lost_election_message(&winner))),
         Err(error) => Err(election_error(
             &error,
-            &names(context, &context.layouts().peer.knowledge),
+            &known_nodes(context, &context.layouts().peer.knowledge),
         )),
     }
 }
 
 /// Previews changes without staging them, and fails if applying them would fail.
 pub async fn check(context: &AdminContext, changes: Vec<Change>) -> Result<Preview, AdminError> {
-    let known = context.layouts();
-    let (newest, knowledge) = (newest(&known)?, &known.peer.knowledge);
-    let (mut staged, named) = (Staged::default(), names(context, knowledge));
+    let snapshot = context.layouts();
+    let (newest, knowledge) = (newest(&snapshot)?, &snapshot.peer.knowledge);
+    let (mut staged, node_names) = (Staged::default(), known_nodes(context, knowledge));
     for change in changes {
         staged
-            .take(newest, &named, knowledge.lost(), change)
+            .stage(newest, &node_names, knowledge.lost(), change)
             .map_err(bad_request)?;
     }
     require_election_quorum(context, newest)?;
@@ -179,52 +182,58 @@ pub async fn check(context: &AdminContext, changes: Vec<Change>) -> Result<Previ
 }
 
 /// Fails if the data could not move to the planned layout now.
-async fn require_applicable(context: &AdminContext, Planned { draft, stock }: &Planned) -> Result<(), AdminError> {
+async fn require_applicable(
+    context: &AdminContext,
+    Planned { draft, stock: sizes }: &Planned,
+) -> Result<(), AdminError> {
     require_no_stuck_partitions(context)?;
     require_reachable_replicas(context, &draft.next)?;
-    let older = cluster::nodes_too_old_for_layout(context.coordinator(), &draft.next).await;
-    if let Some(node) = older.first() {
+    let outdated_nodes = cluster::nodes_too_old_for_layout(context.coordinator(), &draft.next).await;
+    if let Some(node) = outdated_nodes.first() {
         let message = format!(
             "{node}, which cannot read the cluster's data format: upgrade it, and apply again. Nothing was changed"
         );
         return Err(admin_error(StatusCode::CONFLICT, message));
     }
     draft
-        .fits(stock)
+        .fits(sizes)
         .map_err(|error| admin_error(StatusCode::CONFLICT, explain_capacity(&error)))
 }
 
 /// Reports all layouts that this node knows, and the progress of the migration to the newest one.
 pub async fn history(context: &AdminContext) -> Result<History, AdminError> {
     let survey = context.survey().await;
-    let known = context.layouts();
-    let newest = newest(&known)?;
+    let snapshot = context.layouts();
+    let newest = newest(&snapshot)?;
     Ok(History {
-        moving: survey.map_or_else(Vec::new, |survey| history::moving(&survey.redundancy, &known, newest)),
-        versions: history_of(&known),
+        moving: survey.map_or_else(Vec::new, |survey| {
+            history::node_migrations(&survey.redundancy, &snapshot, newest)
+        }),
+        versions: history_of(&snapshot),
         stuck: context.stuck(),
     })
 }
 
 /// Clears the staged changes after they were applied, unless they were modified concurrently.
 fn clear_applied(context: &AdminContext, applied: &Staged) -> Result<(), AdminError> {
-    let _staging = context.staging();
-    if load(context)? == *applied {
-        Staged::default().save(&file(context)).map_err(internal_error)?;
+    let _staging = context.lock_staged_changes();
+    if load_staged(context)? == *applied {
+        Staged::default().save(&staged_file(context)).map_err(internal_error)?;
     }
     Ok(())
 }
 
 /// Fails immediately, and names the unreachable nodes, if this node cannot reach a majority of the storage nodes.
 fn require_election_quorum(context: &AdminContext, newest: &Layout) -> Result<(), AdminError> {
-    let is_up = |member: &&Member| context.is_connected(PeerId(member.key));
+    let is_connected = |member: &&Member| context.is_connected(PeerId(member.key));
     let electors: Vec<&Member> = newest.members.iter().filter(|member| member.role.stores()).collect();
-    let (up, away): (Vec<&Member>, Vec<&Member>) = electors.iter().partition(|member| is_up(member));
+    let (connected, offline_nodes): (Vec<&Member>, Vec<&Member>) =
+        electors.iter().partition(|member| is_connected(member));
     let needed = electors.len() / 2 + 1;
-    if up.len() >= needed {
+    if connected.len() >= needed {
         return Ok(());
     }
-    let away: Vec<NodeName> = away.into_iter().map(NodeName::of).collect();
+    let offline_nodes: Vec<NodeName> = offline_nodes.into_iter().map(NodeName::of).collect();
     let message = format!(
         "this node cannot change the layout, because it can reach only a minority: {needed} of the {} storage nodes \
          of layout {} must agree, and {} can be reached from here. Unreachable: {}. Nothing was changed, and the \
@@ -232,11 +241,11 @@ fn require_election_quorum(context: &AdminContext, newest: &Layout) -> Result<()
          more (`trellis node list`). If the nodes have failed permanently, see `trellis layout force --help`",
         electors.len(),
         newest.version.0,
-        match up.len() {
+        match connected.len() {
             0 => "none".to_owned(),
             count => format!("only {count}"),
         },
-        listed(&away),
+        join_short_ids(&offline_nodes),
     );
     Err(admin_error(StatusCode::SERVICE_UNAVAILABLE, message))
 }
@@ -244,23 +253,28 @@ fn require_election_quorum(context: &AdminContext, newest: &Layout) -> Result<()
 /// Fails if a partition has no quorum. It could not migrate to any new layout, and client requests would still need a
 /// quorum in the old one.
 fn require_no_stuck_partitions(context: &AdminContext) -> Result<(), AdminError> {
-    let Some(Stuck { partitions, of, away }) = context.stuck() else {
+    let Some(Stuck {
+        partitions,
+        of: total,
+        away: offline_nodes,
+    }) = context.stuck()
+    else {
         return Ok(());
     };
     let message = format!(
-        "{partitions} of {of} partitions have no quorum, so no layout can migrate them: {}. Start the offline nodes \
+        "{partitions} of {total} partitions have no quorum, so no layout can migrate them: {}. Start the offline nodes \
          (`trellis node list`) or, if they have failed permanently, see `trellis layout force --help`. Nothing was \
          changed, and the changes remain staged",
-        not_connected(&away)
+        not_connected_message(&offline_nodes)
     );
     Err(admin_error(StatusCode::CONFLICT, message))
 }
 
-fn not_connected(nodes: &[NodeName]) -> String {
-    let names: Vec<String> = nodes.iter().map(|name| short(name).to_string()).collect();
+fn not_connected_message(nodes: &[NodeName]) -> String {
+    let names: Vec<String> = nodes.iter().map(|name| short_id(name).to_string()).collect();
     match names.as_slice() {
-        [one] => format!("node {one} is not connected"),
-        more => format!("nodes {} are not connected", more.join(", ")),
+        [name] => format!("node {name} is not connected"),
+        several => format!("nodes {} are not connected", several.join(", ")),
     }
 }
 
@@ -272,33 +286,33 @@ fn require_reachable_replicas(context: &AdminContext, next: &Layout) -> Result<(
     if without_quorum == 0 {
         return Ok(());
     }
-    let away: Vec<NodeName> = planner.absent(next).map(NodeName::of).collect();
+    let offline_nodes: Vec<NodeName> = planner.unreachable_nodes(next).map(NodeName::of).collect();
     let message = format!(
         "{without_quorum} of {} partitions would have no quorum: {}. Start the offline nodes (`trellis node list`), or \
          stage their removal. Nothing was changed",
         next.assignment.len(),
-        not_connected(&away)
+        not_connected_message(&offline_nodes)
     );
     Err(admin_error(StatusCode::CONFLICT, message))
 }
 
-fn lost(other: &Layout) -> String {
-    let zones = match other.redundancy {
+fn lost_election_message(winner: &Layout) -> String {
+    let zones = match winner.redundancy {
         ZoneRedundancy::Maximum => "as many zones as possible".to_owned(),
         ZoneRedundancy::AtLeast(zones) => format!("at least {zones} zones"),
     };
     format!(
         "another layout was committed concurrently as version {}: {} nodes, {} replicas in {zones}. The changes \
          remain staged: run `trellis layout preview`, and apply them again",
-        other.version.0,
-        other.members.len(),
-        other.replication_factor,
+        winner.version.0,
+        winner.members.len(),
+        winner.replication_factor,
     )
 }
 
-fn election_error(error: &ElectError, named: &BTreeSet<NodeName>) -> AdminError {
+fn election_error(error: &ElectError, node_names: &BTreeSet<NodeName>) -> AdminError {
     let (status, message) = match error {
-        ElectError::Unfit(cause) => (StatusCode::CONFLICT, explain_candidate_error(cause, named)),
+        ElectError::Unfit(cause) => (StatusCode::CONFLICT, explain_candidate_error(cause, node_names)),
         ElectError::Unreached => (
             StatusCode::SERVICE_UNAVAILABLE,
             format!("{error}; no layout was committed, and the changes remain staged: retry once the nodes are back"),
@@ -320,32 +334,32 @@ fn election_error(error: &ElectError, named: &BTreeSet<NodeName>) -> AdminError 
     admin_error(status, message)
 }
 
-/// Finds the node in `known` whose ID starts with `prefix`.
-pub(crate) fn find(known: &BTreeSet<NodeName>, prefix: &str) -> Result<NodeName, StagedError> {
-    Staged::default().find(known, prefix)
+/// Finds the node in `node_names` whose ID starts with `prefix`.
+pub(crate) fn find(node_names: &BTreeSet<NodeName>, prefix: &str) -> Result<NodeName, StagedError> {
+    Staged::default().find(node_names, prefix)
 }
 
 /// The full IDs of all known nodes, including those of older layouts.
-fn names(context: &AdminContext, knowledge: &Knowledge) -> BTreeSet<NodeName> {
+fn known_nodes(context: &AdminContext, knowledge: &Knowledge) -> BTreeSet<NodeName> {
     let membership = context.membership();
-    let known = membership.known().into_iter().map(|known| known.name);
+    let peers = membership.known_peers().into_iter().map(|peer| peer.name);
     let members = knowledge
         .newest_first()
         .flat_map(|layout| layout.members.iter().map(NodeName::of));
-    known.chain(members).chain([membership.mine().name]).collect()
+    peers.chain(members).chain([membership.own_contact().name]).collect()
 }
 
-fn newest(known: &LayoutSnapshot) -> Result<&Layout, AdminError> {
-    let none = || admin_error(StatusCode::INTERNAL_SERVER_ERROR, "this node has no layout".to_owned());
-    known.peer.knowledge.newest().ok_or_else(none)
+fn newest(snapshot: &LayoutSnapshot) -> Result<&Layout, AdminError> {
+    let no_layout_error = || admin_error(StatusCode::INTERNAL_SERVER_ERROR, "this node has no layout".to_owned());
+    snapshot.peer.knowledge.newest().ok_or_else(no_layout_error)
 }
 
-fn file(context: &AdminContext) -> PathBuf {
-    context.data_folder().join(STAGED_FILE)
+fn staged_file(context: &AdminContext) -> PathBuf {
+    context.data_dir().join(STAGED_FILE)
 }
 
-fn load(context: &AdminContext) -> Result<Staged, AdminError> {
-    Staged::load(&file(context)).map_err(internal_error)
+fn load_staged(context: &AdminContext) -> Result<Staged, AdminError> {
+    Staged::load(&staged_file(context)).map_err(internal_error)
 }
 
 fn bad_request(error: StagedError) -> AdminError {

@@ -11,10 +11,10 @@ use trellis_spec::layout::assign::{self, NodeChange};
 use trellis_spec::layout::{Layout, LayoutHash, Member};
 use trellis_spec::quorum::NodeId;
 
-use super::messages::{explain, listed, with_names};
+use super::messages::{explain, join_short_ids, with_node_names};
 use super::report::{OfflinePolicy, Placement, Preview, PreviewNode, PreviewZone};
 use super::staged::Staged;
-use super::{internal_error, names, newest};
+use super::{internal_error, known_nodes, newest};
 use crate::error::{AdminError, admin_error};
 use crate::plan::{
     CapacityCheck, Draft, DraftError, PartitionSizes, Planned, Planner, RetainedNode, RetainedNodeReason,
@@ -31,54 +31,62 @@ pub(super) fn planner(context: &AdminContext) -> Planner<'_, impl Fn(&Member) ->
 /// Plans the next layout for the staged changes, and previews it.
 pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Result<(Planned, Preview), AdminError> {
     let planner = planner(context);
-    let named = names(context, &planner.known.peer.knowledge);
-    let wanted = staged.wanted(newest(&planner.known)?);
-    let (planned, stay) = planner.plan(&wanted, staged.away == Some(OfflinePolicy::Keep)).await;
-    let why = |RetainedNode { node, why }: &RetainedNode| {
-        let why = match why {
-            RetainedNodeReason::NoLayout(DraftError::Assign(error)) => with_names(error, &named),
-            RetainedNodeReason::NoLayout(error) => explain(error, staged, &named),
+    let node_names = known_nodes(context, &planner.known.peer.knowledge);
+    let requirements = staged.requirements(newest(&planner.known)?);
+    let (planned, retained) = planner
+        .plan(&requirements, staged.away == Some(OfflinePolicy::Keep))
+        .await;
+    let describe = |RetainedNode { node, why: reason }: &RetainedNode| {
+        let reason = match reason {
+            RetainedNodeReason::NoLayout(DraftError::Assign(error)) => with_node_names(error, &node_names),
+            RetainedNodeReason::NoLayout(error) => explain(error, staged, &node_names),
             RetainedNodeReason::NoRoom => "the other nodes have no capacity for its data".to_owned(),
             RetainedNodeReason::OthersAway => "its data would go to nodes that are also offline".to_owned(),
         };
-        format!("{}: {why}", listed(&[*node]))
+        format!("{}: {reason}", join_short_ids(&[*node]))
     };
-    let stay: Vec<String> = stay.iter().map(why).collect();
-    let stays = (!stay.is_empty()).then(|| stay.join("; "));
-    let planned = planned.map_err(|error| match (&error, &stays) {
+    let retained: Vec<String> = retained.iter().map(describe).collect();
+    let retained_message = (!retained.is_empty()).then(|| retained.join("; "));
+    let planned = planned.map_err(|error| match (&error, &retained_message) {
         (DraftError::Interrupted(error), _) => internal_error(error),
-        (DraftError::Unchanged, Some(stays)) if staged.is_empty() => admin_error(
+        (DraftError::Unchanged, Some(retained_message)) if staged.is_empty() => admin_error(
             StatusCode::CONFLICT,
-            format!("nothing is staged, and the offline nodes cannot be left out. {stays}"),
+            format!("nothing is staged, and the offline nodes cannot be left out. {retained_message}"),
         ),
-        (error, _) => admin_error(StatusCode::CONFLICT, explain(error, staged, &named)),
+        (error, _) => admin_error(StatusCode::CONFLICT, explain(error, staged, &node_names)),
     })?;
     let preview = build_preview(context, &planned);
-    Ok((planned, Preview { stays, ..preview }))
+    Ok((
+        planned,
+        Preview {
+            stays: retained_message,
+            ..preview
+        },
+    ))
 }
 
 /// Previews a planned layout, including the estimated duration of the migration and the nodes that are not connected.
-pub(super) fn build_preview(context: &AdminContext, Planned { draft, stock }: &Planned) -> Preview {
-    let per_s = context.coordinator().limits.sync_busy_bytes_per_s.max(1);
+pub(super) fn build_preview(context: &AdminContext, Planned { draft, stock: sizes }: &Planned) -> Preview {
+    let bytes_per_s = context.coordinator().limits.sync_busy_bytes_per_s.max(1);
     let planner = planner(context);
-    let away = planner
-        .absent(&draft.next)
+    let unreachable = planner
+        .unreachable_nodes(&draft.next)
         .map(|member| NodeName::of(member).to_string());
     Preview {
-        seconds_while_serving: draft.max_bytes_per_node(stock) / per_s,
-        not_connected: away.collect(),
-        ..draft.preview(stock)
+        seconds_while_serving: draft.max_bytes_per_node(sizes) / bytes_per_s,
+        not_connected: unreachable.collect(),
+        ..draft.preview(sizes)
     }
 }
 
 impl Draft {
     /// Describes the effects of this draft, given the sizes of the partitions.
-    pub fn preview(&self, stock: &PartitionSizes) -> Preview {
+    pub fn preview(&self, sizes: &PartitionSizes) -> Preview {
         let (next, plan) = (&self.next, &self.plan);
         let mut nodes: Vec<PreviewNode> = plan
             .nodes
             .iter()
-            .filter_map(|(id, node)| self.node(*id, node, stock))
+            .filter_map(|(id, node)| self.preview_node(*id, node, sizes))
             .collect();
         nodes.sort_by(|a, b| (&a.zone, &a.id).cmp(&(&b.zone, &b.id)));
         let zone = |(zone, change): (&String, &assign::Change)| PreviewZone {
@@ -98,7 +106,7 @@ impl Draft {
             copies: nodes.iter().map(|node| node.copies).sum(),
             seconds_while_serving: 0,
             bytes_to_move_at_most: plan.bytes_to_move_at_most,
-            room: CapacityCheck::of(&self.newest, next, stock),
+            room: CapacityCheck::of(&self.newest, next, sizes),
             left: plan.left.len(),
             nodes,
             zones: plan.zones.iter().map(zone).collect(),
@@ -112,20 +120,20 @@ impl Draft {
         }
     }
 
-    fn node(&self, id: NodeId, node: &NodeChange, stock: &PartitionSizes) -> Option<PreviewNode> {
-        let stays = self.next.member(id);
-        let member: &Member = stays.or_else(|| self.newest.member(id))?;
+    fn preview_node(&self, id: NodeId, node: &NodeChange, sizes: &PartitionSizes) -> Option<PreviewNode> {
+        let next_member = self.next.member(id);
+        let member: &Member = next_member.or_else(|| self.newest.member(id))?;
         let NodeChange { zone, change } = node;
         Some(PreviewNode {
             id: NodeName::of(member).to_string(),
             zone: zone.clone(),
-            role: stays.map(|member| Role::of(member.role)),
+            role: next_member.map(|member| Role::of(member.role)),
             usable_bytes: self.plan.partition_bytes_after.saturating_mul(change.after),
             before: change.before,
             after: change.after,
             gains: change.gains,
             loses: change.loses,
-            copies: self.copies(id, stock),
+            copies: self.migration_size(id, sizes),
         })
     }
 }

@@ -1,4 +1,7 @@
 //! The request and response types of the layout routes.
+//!
+//! The doc comments of these types are also the descriptions in the OpenAPI document. `docs/concepts/glossary.md`
+//! defines *layout*, *partition*, *epoch* and *sync*.
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::{Missing, WorkerReport};
@@ -56,8 +59,8 @@ impl LayoutReport {
             Transition::Moving | Transition::Copying { .. } => None,
             Transition::Done => Some(Vec::new()),
             Transition::Waiting { nodes } => {
-                let away = self.roles.iter().filter(|role| nodes.contains(&role.id));
-                Some(away.cloned().collect())
+                let offline = self.roles.iter().filter(|role| nodes.contains(&role.id));
+                Some(offline.cloned().collect())
             }
         }
     }

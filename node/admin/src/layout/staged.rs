@@ -1,4 +1,5 @@
-//! Staged layout changes. They are stored in a file on this node only.
+//! Staged layout changes: those that an operator has requested but not yet applied. They are stored in a file on this
+//! node only.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -10,7 +11,7 @@ use trellis_env::secret_file::{self, SecretFileError};
 use trellis_spec::layout::{Layout, LayoutRequirements, Member};
 use trellis_spec::quorum::NodeId;
 
-use super::messages::{listed, short};
+use super::messages::{join_short_ids, short_id};
 use super::report::{Change, NewRole, OfflinePolicy, StagedReport};
 use crate::status::transition::Role;
 
@@ -58,7 +59,10 @@ pub enum StagedError {
     )]
     UnknownNode(String),
     /// Several node IDs start with the prefix.
-    #[error("several node IDs start with {prefix}: {}; use a longer prefix", listed(candidates))]
+    #[error(
+        "several node IDs start with {prefix}: {}; use a longer prefix",
+        join_short_ids(candidates)
+    )]
     Ambiguous {
         /// The prefix that was given.
         prefix: String,
@@ -69,8 +73,8 @@ pub enum StagedError {
     #[error(
         "node {} has the key of node {}, which is in the layout with a different disk; create a new node with \
          `trellis node init` in an empty directory, or remove the old node from the layout and retry",
-        short(new),
-        short(old)
+        short_id(new),
+        short_id(old)
     )]
     SameKey {
         /// The node in the layout.
@@ -79,23 +83,23 @@ pub enum StagedError {
         new: NodeName,
     },
     /// The node has no role yet, and the change does not specify both a zone and a role.
-    #[error("node {} has no role yet: specify --zone ZONE and --capacity SIZE, or --gateway", short(.0))]
+    #[error("node {} has no role yet: specify --zone ZONE and --capacity SIZE, or --gateway", short_id(.0))]
     Incomplete(NodeName),
     /// The node to remove or replace is not in the layout.
-    #[error("node {} has no role in the layout, so there is nothing to remove", short(.0))]
+    #[error("node {} has no role in the layout, so there is nothing to remove", short_id(.0))]
     NotAMember(NodeName),
     /// The replacement node already has a role.
     #[error(
         "node {} already has a role; to move another node's data to it, stage the removal of that node, and increase \
          this node's capacity with `trellis layout assign`",
-        short(.0)
+        short_id(.0)
     )]
     HasRole(NodeName),
     /// The node was declared lost, and can never have a role again.
     #[error(
         "node {} was declared lost when a layout was forced, and can never have a role again. To reuse its machine, \
          create a new node there with `trellis node init` in an empty directory, start it, and assign the role to it",
-        short(.0)
+        short_id(.0)
     )]
     Lost(NodeName),
     /// A zone or tag is empty, is too long, or contains control characters.
@@ -114,7 +118,7 @@ impl Staged {
     pub fn load(file: &Path) -> Result<Self, SecretFileError> {
         match std::fs::read_to_string(file) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Staged::default()),
-            Err(error) => Err(secret_file::failed(file)(error)),
+            Err(error) => Err(secret_file::io_error(file)(error)),
             Ok(text) => serde_json::from_str(&text).map_err(|_| {
                 secret_file::malformed(file, "staged changes of the layout; remove it, and stage them again")
             }),
@@ -124,7 +128,7 @@ impl Staged {
     /// Writes the staged changes to a file.
     pub fn save(&self, file: &Path) -> Result<(), SecretFileError> {
         let text = serde_json::to_string_pretty(self).map_err(std::io::Error::from);
-        secret_file::write_public(file, &text.map_err(secret_file::failed(file))?)
+        secret_file::write_public(file, &text.map_err(secret_file::io_error(file))?)
     }
 
     /// Whether nothing is staged.
@@ -132,11 +136,11 @@ impl Staged {
         *self == Staged::default()
     }
 
-    /// Stages one change. `known` are the nodes that it may refer to, and `lost` are those that cannot get a role.
-    pub fn take(
+    /// Stages one change. `node_names` are the nodes that it may refer to, and `lost` are those that cannot get a role.
+    pub fn stage(
         &mut self,
         newest: &Layout,
-        known: &BTreeSet<NodeName>,
+        node_names: &BTreeSet<NodeName>,
         lost: &BTreeSet<NodeId>,
         change: Change,
     ) -> Result<(), StagedError> {
@@ -146,12 +150,12 @@ impl Staged {
         };
         match change {
             Change::Assign { node, zone, role, tags } => {
-                let name = self.find(known, &node).and_then(not_lost)?;
-                let assigned = self.assigned(newest, name, zone, role, tags)?;
-                self.nodes.insert(name, assigned);
+                let name = self.find(node_names, &node).and_then(not_lost)?;
+                let assignment = self.build_assignment(newest, name, zone, role, tags)?;
+                self.nodes.insert(name, assignment);
             }
             Change::Remove { node } => {
-                let name = self.find(known, &node)?;
+                let name = self.find(node_names, &node)?;
                 let is_member = newest.member(name.id()).is_some();
                 match self.nodes.remove(&name) {
                     Some(StagedNode::Assign { .. }) if !is_member => {}
@@ -162,8 +166,8 @@ impl Staged {
                 }
             }
             Change::Replace { old, new } => {
-                let new = self.find(known, &new).and_then(not_lost)?;
-                self.replace(newest, self.find(known, &old)?, new)?;
+                let new = self.find(node_names, &new).and_then(not_lost)?;
+                self.replace(newest, self.find(node_names, &old)?, new)?;
             }
             Change::Config {
                 replication_factor: None,
@@ -173,9 +177,9 @@ impl Staged {
             Change::Config {
                 replication_factor,
                 zone_redundancy,
-                away,
+                away: offline_policy,
             } => {
-                self.away = away.or(self.away);
+                self.away = offline_policy.or(self.away);
                 self.replication_factor = replication_factor.or(self.replication_factor);
                 self.zone_redundancy = zone_redundancy.or(self.zone_redundancy);
             }
@@ -183,17 +187,29 @@ impl Staged {
         Ok(())
     }
 
+    /// The released name of [`Self::stage`].
+    #[doc(hidden)]
+    pub fn take(
+        &mut self,
+        newest: &Layout,
+        node_names: &BTreeSet<NodeName>,
+        lost: &BTreeSet<NodeId>,
+        change: Change,
+    ) -> Result<(), StagedError> {
+        self.stage(newest, node_names, lost, change)
+    }
+
     /// Assigns the zone, role and tags of `old` to `new`, and removes `old`.
     fn replace(&mut self, newest: &Layout, old: NodeName, new: NodeName) -> Result<(), StagedError> {
-        let Some((zone, role, tags)) = self.before(newest, &old) else {
+        let Some((zone, role, tags)) = self.current_assignment(newest, &old) else {
             return Err(StagedError::NotAMember(old));
         };
-        let assigned = self.assigned(newest, new, Some(zone), Some(role), Some(tags))?;
-        let is_staged = self.nodes.get(&new) == Some(&assigned) && self.nodes.get(&old) == Some(&StagedNode::Remove);
-        if self.before(newest, &new).is_some() && !is_staged {
+        let assignment = self.build_assignment(newest, new, Some(zone), Some(role), Some(tags))?;
+        let is_staged = self.nodes.get(&new) == Some(&assignment) && self.nodes.get(&old) == Some(&StagedNode::Remove);
+        if self.current_assignment(newest, &new).is_some() && !is_staged {
             return Err(StagedError::HasRole(new));
         }
-        self.nodes.insert(new, assigned);
+        self.nodes.insert(new, assignment);
         match newest.member(old.id()) {
             Some(_) => _ = self.nodes.insert(old, StagedNode::Remove),
             None => _ = self.nodes.remove(&old),
@@ -202,13 +218,13 @@ impl Staged {
     }
 
     /// The zone, role and tags of a node. A staged assignment takes precedence over the layout.
-    fn before(&self, newest: &Layout, name: &NodeName) -> Option<(String, Role, Vec<String>)> {
+    fn current_assignment(&self, newest: &Layout, name: &NodeName) -> Option<(String, Role, Vec<String>)> {
         match self.nodes.get(name) {
             Some(StagedNode::Assign { zone, role, tags }) => Some((zone.clone(), *role, tags.clone())),
             Some(StagedNode::Remove) | None => newest.member(name.id()).map(|member| {
                 (
                     member.zone.clone(),
-                    Role::of(member.role.when(false)),
+                    Role::of(member.role.absent_if(false)),
                     member.tags.clone(),
                 )
             }),
@@ -216,9 +232,9 @@ impl Staged {
     }
 
     /// Finds the known or staged node whose ID starts with `prefix`.
-    pub fn find(&self, known: &BTreeSet<NodeName>, prefix: &str) -> Result<NodeName, StagedError> {
-        let all = known.iter().chain(self.nodes.keys());
-        let matches: BTreeSet<NodeName> = all
+    pub fn find(&self, node_names: &BTreeSet<NodeName>, prefix: &str) -> Result<NodeName, StagedError> {
+        let candidates = node_names.iter().chain(self.nodes.keys());
+        let matches: BTreeSet<NodeName> = candidates
             .filter(|name| name.to_string().starts_with(prefix))
             .copied()
             .collect();
@@ -234,7 +250,7 @@ impl Staged {
     }
 
     /// Builds an assignment. Each omitted field keeps its staged value, or else its value in the layout.
-    fn assigned(
+    fn build_assignment(
         &self,
         newest: &Layout,
         name: NodeName,
@@ -246,13 +262,13 @@ impl Staged {
         if let Some(old) = newest.members.iter().find(same_key).map(NodeName::of) {
             return Err(StagedError::SameKey { old, new: name });
         }
-        let before = self.before(newest, &name);
-        let (old_zone, old_role, old_tags) = match before {
+        let current = self.current_assignment(newest, &name);
+        let (old_zone, old_role, old_tags) = match current {
             Some((zone, role, tags)) => (Some(zone), Some(role), tags),
             None => (None, None, Vec::new()),
         };
-        let both = zone.or(old_zone).zip(role.or(old_role));
-        let (zone, role) = both.ok_or(StagedError::Incomplete(name))?;
+        let zone_and_role = zone.or(old_zone).zip(role.or(old_role));
+        let (zone, role) = zone_and_role.ok_or(StagedError::Incomplete(name))?;
         let tags = tags.unwrap_or(old_tags);
         if tags.len() > TAGS_MAX {
             return Err(StagedError::Tags);
@@ -262,10 +278,10 @@ impl Staged {
     }
 
     /// The requirements for the next layout: the newest layout with the staged changes applied.
-    pub fn wanted(&self, newest: &Layout) -> LayoutRequirements {
-        let stays = |member: &&Member| !self.nodes.contains_key(&NodeName::of(member));
-        let mut members: Vec<Member> = newest.members.iter().filter(stays).cloned().collect();
-        let assigned = self.nodes.iter().filter_map(|(name, node)| match node {
+    pub fn requirements(&self, newest: &Layout) -> LayoutRequirements {
+        let is_unchanged = |member: &&Member| !self.nodes.contains_key(&NodeName::of(member));
+        let mut members: Vec<Member> = newest.members.iter().filter(is_unchanged).cloned().collect();
+        let assigned_members = self.nodes.iter().filter_map(|(name, node)| match node {
             StagedNode::Assign { zone, role, tags } => Some(Member {
                 id: name.id(),
                 key: name.key.0,
@@ -276,7 +292,7 @@ impl Staged {
             }),
             StagedNode::Remove => None,
         });
-        members.extend(assigned);
+        members.extend(assigned_members);
         LayoutRequirements {
             members,
             replication_factor: self.replication_factor.unwrap_or(newest.replication_factor),
@@ -286,11 +302,17 @@ impl Staged {
         }
     }
 
+    /// The released name of [`Self::requirements`].
+    #[doc(hidden)]
+    pub fn wanted(&self, newest: &Layout) -> LayoutRequirements {
+        self.requirements(newest)
+    }
+
     /// Reports the staged changes that differ from the newest layout.
     pub fn report(&self, newest: &Layout) -> StagedReport {
         let is_new = |(name, node): &(&NodeName, &StagedNode)| match node {
             StagedNode::Assign { zone, role, tags } => newest.member(name.id()).is_none_or(|member| {
-                (&member.zone, Role::of(member.role.when(false)), &member.tags) != (zone, *role, tags)
+                (&member.zone, Role::of(member.role.absent_if(false)), &member.tags) != (zone, *role, tags)
             }),
             StagedNode::Remove => true,
         };

@@ -1,4 +1,5 @@
-//! The usage and the shards of each bucket. Every node reports all buckets.
+//! Metrics for the usage and the shards of each bucket. Every node reports all buckets. A *move* is the transfer of a
+//! key range when shards are split or merged.
 
 use futures_util::future::join;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -52,59 +53,59 @@ pub(super) fn register(gauges: &mut Gauges<'_>, buckets: &BucketFigures) {
 }
 
 fn register_shards(gauges: &mut Gauges<'_>, shards: &[(String, u64)], moves: &[BucketMove]) {
-    let named = |bucket: &str| BucketLabels {
+    let labels = |bucket: &str| BucketLabels {
         bucket: bucket.to_owned(),
     };
-    let counts = shards.iter().map(|(bucket, count)| (named(bucket), *count));
-    gauges.each("bucket_shards", "Number of shards of a bucket", counts);
+    let counts = shards.iter().map(|(bucket, count)| (labels(bucket), *count));
+    gauges.gauge_family("bucket_shards", "Number of shards of a bucket", counts);
     let stages = moves.iter().map(|BucketMove { bucket, moving }| {
         let (bucket, stage) = (bucket.clone(), moving.stage.name());
         (MoveLabels { bucket, stage }, 1)
     });
-    gauges.each(
+    gauges.gauge_family(
         "bucket_move_in_progress",
         "1 for the stage of a move between shards",
         stages,
     );
-    let each = |figure: fn(&ShardMove) -> Option<u64>| {
+    let samples = |value_of: fn(&ShardMove) -> Option<u64>| {
         moves
             .iter()
-            .filter_map(move |one| Some((named(&one.bucket), figure(&one.moving)?)))
+            .filter_map(move |bucket_move| Some((labels(&bucket_move.bucket), value_of(&bucket_move.moving)?)))
     };
-    gauges.each(
+    gauges.gauge_family(
         "bucket_move_started_timestamp_seconds",
         "Time at which the move started",
-        each(|moving| Some(moving.started_ms / 1000)),
+        samples(|moving| Some(moving.started_ms / 1000)),
     );
-    gauges.each(
+    gauges.gauge_family(
         "bucket_move_estimated_bytes",
         "Estimated size of the rows to move",
-        each(|moving| Some(moving.estimated_bytes)),
+        samples(|moving| Some(moving.estimated_bytes)),
     );
-    gauges.each(
+    gauges.gauge_family(
         "bucket_move_copied_bytes",
         "Size of the rows that have arrived in the new shard",
-        each(|moving| moving.copied_bytes),
+        samples(|moving| moving.copied_bytes),
     );
 }
 
 fn register_usage(gauges: &mut Gauges<'_>, buckets: &[(String, Usage)]) {
-    let each = |count: fn(&Usage) -> u64| {
+    let samples = |count: fn(&Usage) -> u64| {
         buckets.iter().map(move |(name, usage)| {
             let bucket = name.clone();
             (BucketLabels { bucket }, count(usage))
         })
     };
-    gauges.each(
+    gauges.gauge_family(
         "bucket_objects",
         "Number of objects in a bucket",
-        each(|usage| usage.objects),
+        samples(|usage| usage.objects),
     );
-    gauges.each(
+    gauges.gauge_family(
         "bucket_bytes",
         "Total size of the objects in a bucket",
-        each(|usage| usage.bytes),
+        samples(|usage| usage.bytes),
     );
-    let uploads = "Number of incomplete multipart uploads in a bucket";
-    gauges.each("bucket_unfinished_uploads", uploads, each(|usage| usage.uploads));
+    let help = "Number of incomplete multipart uploads in a bucket";
+    gauges.gauge_family("bucket_unfinished_uploads", help, samples(|usage| usage.uploads));
 }

@@ -1,4 +1,4 @@
-//! The certificates of the node.
+//! Metrics for the expiry of the node's TLS certificates.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use trellis_s3api::front::WallTime;
@@ -15,7 +15,7 @@ struct FileLabels {
 #[derive(Default)]
 pub(super) struct CertificateFigures {
     /// The number of certificates that clients reject, or soon will.
-    pub(super) ending: u64,
+    pub(super) expiring: u64,
     /// The file of each certificate, and its expiry in seconds since the Unix epoch.
     pub(super) expiries: Vec<(String, u64)>,
 }
@@ -26,20 +26,20 @@ pub(super) fn collect_figures(context: &AdminContext) -> CertificateFigures {
     };
     let now = WallTime::from_seconds((context.now_ms() / 1000).cast_signed());
     let expiries = certificates.expiries().into_iter();
-    let expiries = expiries.map(|(file, end)| (file.display().to_string(), end.seconds().max(0).cast_unsigned()));
+    let expiries = expiries.map(|(file, expiry)| (file.display().to_string(), expiry.seconds().max(0).cast_unsigned()));
     CertificateFigures {
-        ending: certificates.warnings(now).len() as u64,
+        expiring: certificates.warnings(now).len() as u64,
         expiries: expiries.collect(),
     }
 }
 
 pub(super) fn register(gauges: &mut Gauges<'_>, figures: &CertificateFigures) {
-    let ending = "Certificates of this node that are invalid or overdue for renewal";
-    gauges.one("certificates_ending", ending, figures.ending);
+    let help = "Certificates of this node that are invalid or overdue for renewal";
+    gauges.gauge("certificates_ending", help, figures.expiring);
     let expiries = figures.expiries.iter();
-    gauges.each(
+    gauges.gauge_family(
         "certificate_expiry_timestamp_seconds",
         "Time at which a certificate in use expires",
-        expiries.map(|(file, end)| (FileLabels { file: file.clone() }, *end)),
+        expiries.map(|(file, expiry)| (FileLabels { file: file.clone() }, *expiry)),
     );
 }

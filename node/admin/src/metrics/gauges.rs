@@ -20,24 +20,29 @@ impl<L: EncodeLabelSet + Clone + Debug + Hash + Eq + Send + Sync + 'static> Labe
 
 impl Gauges<'_> {
     /// Registers a gauge.
-    pub(super) fn one(&mut self, name: &str, help: &str, value: u64) {
+    pub(super) fn gauge(&mut self, name: &str, help: &str, value: u64) {
         self.0.register(name, help, ConstGauge::new(value));
     }
 
     /// Registers a gauge, unless its value is unknown.
-    pub(super) fn known(&mut self, name: &str, help: &str, value: Option<u64>) {
+    pub(super) fn optional_gauge(&mut self, name: &str, help: &str, value: Option<u64>) {
         if let Some(value) = value {
-            self.one(name, help, value);
+            self.gauge(name, help, value);
         }
     }
 
     /// Registers a counter. `_total` is appended to the name.
-    pub(super) fn total(&mut self, name: &str, help: &str, value: u64) {
+    pub(super) fn counter(&mut self, name: &str, help: &str, value: u64) {
         self.0.register(name, help, ConstCounter::new(value));
     }
 
     /// Registers a gauge for each label set.
-    pub(super) fn each<L: Labels>(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (L, u64)>) {
+    pub(super) fn gauge_family<L: Labels>(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl IntoIterator<Item = (L, u64)>,
+    ) {
         let family = Family::<L, Gauge>::default();
         for (labels, value) in values {
             let value = i64::try_from(value).unwrap_or(i64::MAX);
@@ -47,7 +52,12 @@ impl Gauges<'_> {
     }
 
     /// Registers a floating-point gauge, in seconds, for each label set.
-    pub(super) fn each_time<L: Labels>(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (L, f64)>) {
+    pub(super) fn seconds_family<L: Labels>(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl IntoIterator<Item = (L, f64)>,
+    ) {
         let family = Family::<L, Gauge<f64, AtomicU64>>::default();
         for (labels, value) in values {
             family.get_or_create(&labels).set(value);
@@ -56,7 +66,12 @@ impl Gauges<'_> {
     }
 
     /// Registers a counter for each label set. `_total` is appended to the name.
-    pub(super) fn each_total<L: Labels>(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (L, u64)>) {
+    pub(super) fn counter_family<L: Labels>(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl IntoIterator<Item = (L, u64)>,
+    ) {
         let family = Family::<L, Counter>::default();
         for (labels, value) in values {
             family.get_or_create(&labels).inc_by(value);

@@ -87,17 +87,17 @@ impl Metrics {
     }
 
     /// Records a completed request.
-    pub fn count(&self, served: RequestMetrics) {
+    pub fn record(&self, request: RequestMetrics) {
         let RequestMetrics {
             operation,
             status: code,
-            took,
+            took: duration,
             received_bytes,
             sent_bytes,
-        } = served;
+        } = request;
         let labels = OperationLabels { operation };
         self.requests.get_or_create(&ResponseLabels { operation, code }).inc();
-        self.durations.get_or_create(&labels).observe(took.as_secs_f64());
+        self.durations.get_or_create(&labels).observe(duration.as_secs_f64());
         for (bytes, family) in [(received_bytes, &self.received), (sent_bytes, &self.sent)] {
             if bytes > 0 {
                 family.get_or_create(&labels).inc_by(bytes);
@@ -106,32 +106,32 @@ impl Metrics {
     }
 
     /// Encodes all metrics in the Prometheus text format.
-    fn text(&self, snapshot: &Snapshot) -> String {
+    fn encode(&self, snapshot: &Snapshot) -> String {
         let mut registry = Registry::with_prefix("trellis");
-        let requests = "Completed S3 and K2V requests";
-        registry.register("s3_requests", requests, self.requests.clone());
-        let durations = "Time from the request headers to the response headers";
-        registry.register_with_unit("s3_request_duration", durations, Unit::Seconds, self.durations.clone());
-        let received = "Request body bytes received before the response";
-        registry.register("s3_received_bytes", received, self.received.clone());
-        let sent = "Response body bytes sent";
-        registry.register("s3_sent_bytes", sent, self.sent.clone());
+        let help = "Completed S3 and K2V requests";
+        registry.register("s3_requests", help, self.requests.clone());
+        let help = "Time from the request headers to the response headers";
+        registry.register_with_unit("s3_request_duration", help, Unit::Seconds, self.durations.clone());
+        let help = "Request body bytes received before the response";
+        registry.register("s3_received_bytes", help, self.received.clone());
+        let help = "Response body bytes sent";
+        registry.register("s3_sent_bytes", help, self.sent.clone());
         let version = vec![("version", env!("CARGO_PKG_VERSION"))];
         registry.register("build", "Version of Trellis", Info::new(version));
         let mut gauges = Gauges(&mut registry);
-        gauges.one(
+        gauges.gauge(
             "uptime_seconds",
             "Time since the node started",
             snapshot.uptime.as_secs(),
         );
         verdict::register(&mut gauges, &snapshot.overall);
         copies::register(&mut gauges, &snapshot.health);
-        copies::register_repairs(&mut gauges, &snapshot.evidence);
-        storage::register(&mut gauges, &snapshot.storage, &snapshot.data_folder);
+        copies::register_repairs(&mut gauges, &snapshot.replica_report);
+        storage::register(&mut gauges, &snapshot.storage, &snapshot.data_dir);
         storage::register_disks(&mut gauges, &snapshot.disks);
         storage::register_inodes(&mut gauges, &snapshot.inodes);
         storage::register_uploads(&mut gauges, snapshot.uploads.as_ref());
-        gauges.one(
+        gauges.gauge(
             "layout_version",
             "Latest layout version known to this node",
             snapshot.layout_version,
@@ -143,18 +143,18 @@ impl Metrics {
         workers::register(&mut gauges, &snapshot.workers);
         buckets::register(&mut gauges, &snapshot.buckets);
         webhooks::register(&mut gauges, &snapshot.webhooks);
-        let slowed = "Requests rejected because their access key exceeded its rate limit";
-        gauges.each_total("s3_slowed_requests", slowed, snapshot.slowed.iter().map(key_sample));
+        let help = "Requests rejected because their access key exceeded its rate limit";
+        gauges.counter_family("s3_slowed_requests", help, snapshot.rate_limited.iter().map(key_sample));
         certificates::register(&mut gauges, &snapshot.certificates);
-        let corrupt = "Corrupt rows on this node that have not been repaired";
-        gauges.one("corrupt_rows", corrupt, snapshot.corrupt_rows);
-        let [ended, rounds] = snapshot.lifecycle;
-        gauges.total(
+        let help = "Corrupt rows on this node that have not been repaired";
+        gauges.gauge("corrupt_rows", help, snapshot.corrupt_rows);
+        let [expired, runs] = snapshot.lifecycle;
+        gauges.counter(
             "lifecycle_ended",
             "Objects expired and multipart uploads aborted by lifecycle rules on this node",
-            ended,
+            expired,
         );
-        gauges.total("lifecycle_rounds", "Completed runs of lifecycle rules", rounds);
+        gauges.counter("lifecycle_rounds", "Completed runs of lifecycle rules", runs);
         let mut text = String::new();
         for registry in [registry, process::registry()] {
             prometheus_text::encode(&mut text, &registry).expect("writing to a string cannot fail");
@@ -168,8 +168,8 @@ struct Snapshot {
     uptime: Duration,
     overall: Assessment,
     health: HealthReport,
-    evidence: ReplicaReport,
-    data_folder: PathBuf,
+    replica_report: ReplicaReport,
+    data_dir: PathBuf,
     storage: StorageStatus,
     disks: Vec<DiskReport>,
     inodes: Vec<(String, Inodes)>,
@@ -183,7 +183,7 @@ struct Snapshot {
     buckets: buckets::BucketFigures,
     webhooks: Vec<WebhookStatus>,
     /// The number of rate-limited requests of each access key.
-    slowed: Vec<(String, u64)>,
+    rate_limited: Vec<(String, u64)>,
     /// The number of objects and uploads that lifecycle rules have expired or aborted, and the number of completed
     /// runs.
     lifecycle: [u64; 2],
@@ -194,7 +194,8 @@ struct Snapshot {
 impl Snapshot {
     async fn of(context: &AdminContext, metrics: &Metrics) -> Self {
         let cluster = async {
-            // The status refreshes the survey that the other two use.
+            // The status refreshes the cached survey of all nodes, which the health report and the layout report then
+            // use.
             let status = context.recent_status().await;
             (status, join(context.health_report(), layouts::show(context)).await)
         };
@@ -205,17 +206,17 @@ impl Snapshot {
             context.uplink(),
         )
         .await;
-        let own = status.disks.into_iter().filter(|node| node.id == status.id);
-        let lifecycle = context.store().lifecycle_work();
-        let rate_limited = metrics.rates.refused().into_iter();
+        let local_disks = status.disks.into_iter().filter(|node| node.id == status.id);
+        let lifecycle = context.store().lifecycle_counters();
+        let rate_limited = metrics.rates.rejections().into_iter();
         Snapshot {
             uptime: context.uptime(),
             overall: status.overall,
             health,
-            evidence: context.evidence(),
-            data_folder: context.data_folder().to_owned(),
+            replica_report: context.replica_report(),
+            data_dir: context.data_dir().to_owned(),
             storage: status.storage,
-            disks: own.flat_map(|node| node.disks).collect(),
+            disks: local_disks.flat_map(|node| node.disks).collect(),
             inodes,
             uploads: context.uploads(),
             layout_version: context.layouts().newest().0,
@@ -225,8 +226,8 @@ impl Snapshot {
             workers: cluster::worker_reports(context.coordinator()),
             buckets,
             webhooks: context.webhooks(),
-            slowed: rate_limited.map(|(key, count)| (key.0, count)).collect(),
-            lifecycle: [&lifecycle.ended, &lifecycle.rounds].map(|count| count.load(Ordering::Relaxed)),
+            rate_limited: rate_limited.map(|(key, count)| (key.0, count)).collect(),
+            lifecycle: [&lifecycle.expirations, &lifecycle.rounds].map(|count| count.load(Ordering::Relaxed)),
             certificates: certificates::collect_figures(context),
             corrupt_rows: context.coordinator().replica.repairs().corrupt.get().count,
         }

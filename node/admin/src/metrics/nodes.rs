@@ -18,43 +18,43 @@ pub(super) fn register(gauges: &mut Gauges<'_>, nodes: &[NodeStatus], uplink: &U
     let members = nodes
         .iter()
         .filter(|node| matches!(node.role, NodeRole::Storage | NodeRole::Gateway));
-    let members: Vec<(NodeLabels, &NodeStatus)> = members.map(|node| (member(node), node)).collect();
-    let each = || members.iter().map(|(member, node)| (member.clone(), *node));
+    let members: Vec<(NodeLabels, &NodeStatus)> = members.map(|node| (node_labels(node), node)).collect();
+    let labelled_nodes = || members.iter().map(|(labels, node)| (labels.clone(), *node));
     let is_connected = |node: &NodeStatus| matches!(node.state, LinkState::Connected | LinkState::ThisNode);
-    gauges.each(
+    gauges.gauge_family(
         "node_connected",
         "1 while a node of the layout is reachable",
-        each().map(|(member, node)| (member, is_connected(node).into())),
+        labelled_nodes().map(|(labels, node)| (labels, is_connected(node).into())),
     );
-    gauges.each_time(
+    gauges.seconds_family(
         "node_round_trip_seconds",
         "Round-trip time to a node",
-        each().filter_map(|(member, node)| Some((member, node.round_trip_ms? / 1000.0))),
+        labelled_nodes().filter_map(|(labels, node)| Some((labels, node.round_trip_ms? / 1000.0))),
     );
-    let others = each().filter(|(_, node)| node.state != LinkState::ThisNode);
-    gauges.each_total(
+    let peers = labelled_nodes().filter(|(_, node)| node.state != LinkState::ThisNode);
+    gauges.counter_family(
         "node_connections_lost",
         "Number of lost connections to a node",
-        others.map(|(member, node)| (member, node.connections_lost)),
+        peers.map(|(labels, node)| (labels, node.connections_lost)),
     );
-    let links = || each().filter_map(|(member, node)| Some((member, uplink.to(&node.id)?)));
-    let sent = links().map(|(member, link)| (member, link.sent_bytes));
-    gauges.each_total("node_sent_bytes", "Bytes sent to a node", sent);
-    let received = links().map(|(member, link)| (member, link.received_bytes));
-    gauges.each_total("node_received_bytes", "Bytes received from a node", received);
-    gauges.each(
+    let links = || labelled_nodes().filter_map(|(labels, node)| Some((labels, uplink.to(&node.id)?)));
+    let sent = links().map(|(labels, link)| (labels, link.sent_bytes));
+    gauges.counter_family("node_sent_bytes", "Bytes sent to a node", sent);
+    let received = links().map(|(labels, link)| (labels, link.received_bytes));
+    gauges.counter_family("node_received_bytes", "Bytes received from a node", received);
+    gauges.gauge_family(
         "node_send_capacity_bytes_per_second",
         "Rate at which blocks were last sent to a node, excluding pauses; omitted until it has been measured",
-        links().filter_map(|(member, link)| Some((member, link.send_capacity_bytes_per_s?))),
+        links().filter_map(|(labels, link)| Some((labels, link.send_capacity_bytes_per_s?))),
     );
-    gauges.known(
+    gauges.optional_gauge(
         "background_limit_bytes_per_second",
         "Current limit on the background traffic that this node sends to other zones; omitted if there is none",
         uplink.background_limit_bytes_per_s,
     );
 }
 
-fn member(node: &NodeStatus) -> NodeLabels {
+fn node_labels(node: &NodeStatus) -> NodeLabels {
     NodeLabels {
         node: node.id.chars().take(NODE_DIGITS).collect(),
         zone: node.zone.clone(),

@@ -49,9 +49,9 @@ pub async fn serve(env: Env, port: MetricsPort, metrics: Metrics, context: Admin
             env.clock.sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
-        let (clock, metrics, context) = (env.clone(), metrics.clone(), context.clone());
+        let (task_env, metrics, context) = (env.clone(), metrics.clone(), context.clone());
         let certificates = certificates.clone();
-        let serving = async move {
+        let task = async move {
             let serving = async {
                 match certificates {
                     None => serve_connection(stream, metrics, context).await,
@@ -63,10 +63,10 @@ pub async fn serve(env: Env, port: MetricsPort, metrics: Metrics, context: Admin
                 }
             };
             // A scraper that times out retries on its next scrape.
-            let _ = clock.timeout(CONNECTION_TIMEOUT, serving).await;
+            let _ = task_env.timeout(CONNECTION_TIMEOUT, serving).await;
             drop(permit);
         };
-        env.spawner.spawn("metrics", Box::pin(serving));
+        env.spawner.spawn("metrics", Box::pin(task));
     }
 }
 
@@ -89,12 +89,12 @@ async fn serve_connection(
 async fn respond(metrics: &Metrics, context: &AdminContext, request: &Request<Incoming>) -> Response<Full<Bytes>> {
     let is_scrape = request.method() == Method::GET && request.uri().path() == PATH;
     let (status, text) = match is_scrape {
-        true => (StatusCode::OK, metrics.text(&Snapshot::of(context, metrics).await)),
+        true => (StatusCode::OK, metrics.encode(&Snapshot::of(context, metrics).await)),
         false => (StatusCode::NOT_FOUND, format!("metrics are served at {PATH}\n")),
     };
     let mut response = Response::new(Full::new(text.into()));
     *response.status_mut() = status;
-    let kind = HeaderValue::from_static(prometheus_text::CONTENT_TYPE);
-    response.headers_mut().insert(CONTENT_TYPE, kind);
+    let content_type = HeaderValue::from_static(prometheus_text::CONTENT_TYPE);
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
     response
 }

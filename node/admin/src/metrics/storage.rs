@@ -1,4 +1,7 @@
 //! Metrics for the node's disks and their usage.
+//!
+//! Metrics and the fields of [`StorageStatus`] keep their released names: `taking` is the set of writes that the node
+//! accepts, and `returning` is the reclaimable space.
 
 use std::path::Path;
 
@@ -11,37 +14,42 @@ use crate::{StorageStatus, UploadsStatus};
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct DirectoryLabels {
+    /// The path of the directory. The field's name is the released name of the label.
     folder: String,
 }
 
-fn directory_labels(folder: &str) -> DirectoryLabels {
+fn directory_labels(directory: &str) -> DirectoryLabels {
     DirectoryLabels {
-        folder: folder.to_owned(),
+        folder: directory.to_owned(),
     }
 }
 
 /// Registers the used and free space of the node's directories.
-pub(super) fn register(gauges: &mut Gauges<'_>, storage: &StorageStatus, data: &Path) {
-    let takes_all = storage.taking == WriteAdmission::Everything;
-    let room = "0 while the data directory has no free space for new data, or cannot be written";
-    gauges.one("takes_new_data", room, takes_all.into());
-    gauges.one("log_bytes", "Size of the commit log", storage.log_bytes);
-    gauges.one("index_bytes", "Size of the row index", storage.index_bytes);
-    gauges.one(
+pub(super) fn register(gauges: &mut Gauges<'_>, storage: &StorageStatus, data_dir: &Path) {
+    let accepts_new_data = storage.taking == WriteAdmission::Everything;
+    let help = "0 while the data directory has no free space for new data, or cannot be written";
+    gauges.gauge("takes_new_data", help, accepts_new_data.into());
+    gauges.gauge("log_bytes", "Size of the commit log", storage.log_bytes);
+    gauges.gauge("index_bytes", "Size of the row index", storage.index_bytes);
+    gauges.gauge(
         "blocks_bytes",
         "Size of the blocks on all disks of the node",
         storage.blocks_bytes,
     );
-    let returning = storage.returning.map_or(0, |space| space.bytes);
-    gauges.one("returning_bytes", "Reclaimable space of deleted data", returning);
-    let starts = "Number of times that the node has started";
-    gauges.total("starts", starts, storage.start_counter);
+    let reclaimable_bytes = storage.returning.map_or(0, |space| space.bytes);
+    gauges.gauge(
+        "returning_bytes",
+        "Reclaimable space of deleted data",
+        reclaimable_bytes,
+    );
+    let help = "Number of times that the node has started";
+    gauges.counter("starts", help, storage.start_counter);
     let blocks = storage.block_folders.iter();
-    let blocks = blocks.filter_map(|folder| Some((directory_labels(&folder.path), folder.free_bytes?)));
+    let blocks = blocks.filter_map(|directory| Some((directory_labels(&directory.path), directory.free_bytes?)));
     let writable = storage.free_bytes.saturating_sub(storage.min_free_bytes);
-    let free = [(directory_labels(&data.display().to_string()), writable)];
+    let free = [(directory_labels(&data_dir.display().to_string()), writable)];
     let free = free.into_iter().chain(blocks);
-    gauges.each(
+    gauges.gauge_family(
         "disk_free_bytes",
         "Free space for new data on the file system of a directory, excluding the reserve",
         free,
@@ -53,7 +61,8 @@ pub(super) fn register_disks(gauges: &mut Gauges<'_>, disks: &[DiskReport]) {
     let sizes = disks
         .iter()
         .filter_map(|disk| Some((directory_labels(&disk.folder), disk.size_bytes?)));
-    gauges.each("disk_size_bytes", "Size of the file system of a directory", sizes);
+    gauges.gauge_family("disk_size_bytes", "Size of the file system of a directory", sizes);
+    // `Away` is a missing disk, and `Resting` one that is temporarily out of use.
     let is_in_use = |disk: &DiskReport| match disk.state {
         DiskState::InUse | DiskState::NearlyFull | DiskState::Full | DiskState::Stalled | DiskState::Other => true,
         DiskState::ReadOnly | DiskState::Away | DiskState::Resting => false,
@@ -61,15 +70,15 @@ pub(super) fn register_disks(gauges: &mut Gauges<'_>, disks: &[DiskReport]) {
     let in_use = disks
         .iter()
         .map(|disk| (directory_labels(&disk.folder), is_in_use(disk).into()));
-    gauges.each("disk_in_use", "0 while a disk is missing or read-only", in_use);
-    let is = |states: &'static [DiskState]| {
+    gauges.gauge_family("disk_in_use", "0 while a disk is missing or read-only", in_use);
+    let in_state = |states: &'static [DiskState]| {
         let disks = disks.iter();
         disks.map(move |disk| (directory_labels(&disk.folder), states.contains(&disk.state).into()))
     };
-    let full = is(&[DiskState::NearlyFull, DiskState::Full]);
-    gauges.each("disk_full", "1 if the disk has no free space for new data", full);
-    let stalled = is(&[DiskState::Stalled]);
-    gauges.each(
+    let full = in_state(&[DiskState::NearlyFull, DiskState::Full]);
+    gauges.gauge_family("disk_full", "1 if the disk has no free space for new data", full);
+    let stalled = in_state(&[DiskState::Stalled]);
+    gauges.gauge_family(
         "disk_stalled",
         "1 if writes to the disk neither complete nor fail",
         stalled,
@@ -80,12 +89,12 @@ pub(super) fn register_disks(gauges: &mut Gauges<'_>, disks: &[DiskReport]) {
 pub(super) fn register_inodes(gauges: &mut Gauges<'_>, inodes: &[(String, Inodes)]) {
     let total = inodes
         .iter()
-        .map(|(folder, inodes)| (directory_labels(folder), inodes.total));
-    gauges.each("disk_inodes", "Inodes of the file system of a directory", total);
+        .map(|(directory, inodes)| (directory_labels(directory), inodes.total));
+    gauges.gauge_family("disk_inodes", "Inodes of the file system of a directory", total);
     let free = inodes
         .iter()
-        .map(|(folder, inodes)| (directory_labels(folder), inodes.free.saturating_sub(Inodes::RESERVE)));
-    gauges.each(
+        .map(|(directory, inodes)| (directory_labels(directory), inodes.free.saturating_sub(Inodes::RESERVE)));
+    gauges.gauge_family(
         "disk_free_inodes",
         "Free inodes on the file system of a directory, excluding the reserve",
         free,
@@ -94,12 +103,8 @@ pub(super) fn register_inodes(gauges: &mut Gauges<'_>, inodes: &[(String, Inodes
 
 /// Registers the number and size of incomplete multipart uploads.
 pub(super) fn register_uploads(gauges: &mut Gauges<'_>, uploads: Option<&UploadsStatus>) {
-    let unfinished = "Incomplete multipart uploads whose rows this node stores";
-    gauges.known(
-        "unfinished_uploads",
-        unfinished,
-        uploads.map(|uploads| uploads.unfinished),
-    );
-    let bytes = "Size of the parts of incomplete multipart uploads, before replication";
-    gauges.known("unfinished_uploads_bytes", bytes, uploads.map(|uploads| uploads.bytes));
+    let help = "Incomplete multipart uploads whose rows this node stores";
+    gauges.optional_gauge("unfinished_uploads", help, uploads.map(|uploads| uploads.unfinished));
+    let help = "Size of the parts of incomplete multipart uploads, before replication";
+    gauges.optional_gauge("unfinished_uploads_bytes", help, uploads.map(|uploads| uploads.bytes));
 }

@@ -15,11 +15,11 @@ const ALERTS: &str = include_str!("../../../../deploy/monitoring/alerts.yaml");
 const DASHBOARD: &str = include_str!("../../../../deploy/monitoring/dashboard.json");
 
 /// The names of all exported metrics. Some are optional, so this collects them from many random node states.
-fn exported() -> BTreeSet<String> {
+fn exported_metrics() -> BTreeSet<String> {
     let mut random = fastrand::Rng::with_seed(1);
-    let mut choices = Choices::of(repeat_with(|| random.u8(..)).take(1 << 20).collect());
+    let mut choices = Choices::from_bytes(repeat_with(|| random.u8(..)).take(1 << 20).collect());
     let metrics = Metrics::new(Arc::default());
-    metrics.count(RequestMetrics {
+    metrics.record(RequestMetrics {
         operation: "GetObject",
         status: 200,
         took: Duration::from_millis(3),
@@ -42,8 +42,8 @@ fn exported() -> BTreeSet<String> {
             uptime: Duration::from_secs(status.uptime_seconds),
             overall: status.overall,
             health: choices.any(),
-            evidence: choices.any(),
-            data_folder: status.data_folder.into(),
+            replica_report: choices.any(),
+            data_dir: status.data_folder.into(),
             storage: status.storage,
             disks: choices.any(),
             inodes: vec![("/data".to_owned(), Inodes { total: 900, free: 200 })],
@@ -54,15 +54,15 @@ fn exported() -> BTreeSet<String> {
             workers: choices.any(),
             buckets: choices.any(),
             webhooks: status.webhooks,
-            slowed: choices.any(),
+            rate_limited: choices.any(),
             lifecycle: choices.any(),
             certificates: certificates::CertificateFigures {
-                ending: choices.any(),
+                expiring: choices.any(),
                 expiries: choices.any(),
             },
             corrupt_rows: choices.any(),
         };
-        let text = metrics.text(&snapshot);
+        let text = metrics.encode(&snapshot);
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         names.extend(types.filter_map(|line| Some(line.split(' ').next()?.to_owned())));
     }
@@ -70,7 +70,7 @@ fn exported() -> BTreeSet<String> {
 }
 
 /// The metric names in a text, without the `_bucket` suffix of histograms.
-fn mentioned(text: &str) -> BTreeSet<&str> {
+fn metrics_in(text: &str) -> BTreeSet<&str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let names = words.filter(|word| ["trellis_", "process_"].iter().any(|start| word.starts_with(start)));
     names.map(|name| name.strip_suffix("_bucket").unwrap_or(name)).collect()
@@ -78,11 +78,11 @@ fn mentioned(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn manual_alerts_and_dashboard_match_the_exported_metrics() {
-    let exported = exported();
+    let exported = exported_metrics();
     let exported: BTreeSet<&str> = exported.iter().map(String::as_str).collect();
-    assert_eq!(mentioned(MANUAL), exported, "docs/reference/metrics.md");
+    assert_eq!(metrics_in(MANUAL), exported, "docs/reference/metrics.md");
     for (text, file) in [(ALERTS, "alerts.yaml"), (DASHBOARD, "dashboard.json")] {
-        let unknown: Vec<_> = mentioned(text).difference(&exported).copied().collect();
+        let unknown: Vec<_> = metrics_in(text).difference(&exported).copied().collect();
         assert!(unknown.is_empty(), "{file}: {unknown:?}");
     }
 }

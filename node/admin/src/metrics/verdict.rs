@@ -1,4 +1,4 @@
-//! The overall verdict.
+//! Metrics for the verdict on the cluster (healthy, degraded or unavailable) and the problems behind it.
 
 use std::collections::BTreeMap;
 
@@ -17,19 +17,24 @@ struct KindLabels {
     kind: String,
 }
 
-pub(super) fn register(gauges: &mut Gauges<'_>, overall: &Assessment) {
-    gauges.each(
+pub(super) fn register(gauges: &mut Gauges<'_>, assessment: &Assessment) {
+    gauges.gauge_family(
         "health_state",
         "1 for the current verdict of this node: healthy, degraded or unavailable",
-        Verdict::ALL.map(|verdict| (StateLabels { state: verdict.name() }, (verdict == overall.state).into())),
+        Verdict::ALL.map(|verdict| {
+            (
+                StateLabels { state: verdict.name() },
+                (verdict == assessment.state).into(),
+            )
+        }),
     );
     let mut counts = BTreeMap::<String, u64>::new();
-    for problem in &overall.problems {
+    for problem in &assessment.problems {
         if let Ok(serde_json::Value::String(kind)) = serde_json::to_value(problem.kind) {
             *counts.entry(kind).or_default() += 1;
         }
     }
-    gauges.each(
+    gauges.gauge_family(
         "health_problems",
         "Number of problems behind the verdict, by kind",
         counts.into_iter().map(|(kind, count)| (KindLabels { kind }, count)),

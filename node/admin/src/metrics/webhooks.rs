@@ -1,4 +1,4 @@
-//! The event queues of this node.
+//! Metrics for the event notifications that this node has queued for webhooks.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use trellis_cluster::events::WebhookStatus;
@@ -11,22 +11,22 @@ struct WebhookLabels {
 }
 
 pub(super) fn register(gauges: &mut Gauges<'_>, webhooks: &[WebhookStatus]) {
-    let each = |count: fn(&WebhookStatus) -> u64| {
+    let samples = |count: fn(&WebhookStatus) -> u64| {
         webhooks.iter().map(move |status| {
             let webhook = status.name.clone();
             (WebhookLabels { webhook }, count(status))
         })
     };
-    let waiting = "Events that are queued for delivery to a webhook";
-    gauges.each("webhook_events_waiting", waiting, each(|status| status.waiting));
-    let lost = "Events that were discarded because the queue of a webhook was full";
-    gauges.each_total("webhook_events_lost", lost, each(|status| status.lost));
-    let dropped = "Events that an operator dropped from the queue of a webhook";
-    gauges.each_total("webhook_events_dropped", dropped, each(|status| status.dropped));
-    let failing = "Buckets whose events currently cannot be delivered to a webhook";
-    gauges.each(
+    let help = "Events that are queued for delivery to a webhook";
+    gauges.gauge_family("webhook_events_waiting", help, samples(|status| status.waiting));
+    let help = "Events that were discarded because the queue of a webhook was full";
+    gauges.counter_family("webhook_events_lost", help, samples(|status| status.lost));
+    let help = "Events that an operator dropped from the queue of a webhook";
+    gauges.counter_family("webhook_events_dropped", help, samples(|status| status.dropped));
+    let help = "Buckets whose events currently cannot be delivered to a webhook";
+    gauges.gauge_family(
         "webhook_failing_buckets",
-        failing,
-        each(|status| status.failing_buckets),
+        help,
+        samples(|status| status.failing_buckets),
     );
 }

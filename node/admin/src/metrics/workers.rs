@@ -13,39 +13,45 @@ struct WorkerLabels {
 pub(super) fn register(gauges: &mut Gauges<'_>, workers: &[WorkerReport]) {
     // The membership worker never finishes, and its peers already have their own metrics.
     let workers = workers.iter().filter(|report| report.worker != Worker::Membership);
-    let each = || workers.clone().map(|report| (worker_labels(report.worker), report));
-    let is = |state| move |(labels, report): (WorkerLabels, &WorkerReport)| (labels, u64::from(report.state == state));
-    gauges.each(
+    let labelled_reports = || workers.clone().map(|report| (worker_labels(report.worker), report));
+    let in_state =
+        |state| move |(labels, report): (WorkerLabels, &WorkerReport)| (labels, u64::from(report.state == state));
+    gauges.gauge_family(
         "worker_working",
         "1 while a background worker is running",
-        each().map(is(WorkerState::Working)),
+        labelled_reports().map(in_state(WorkerState::Working)),
     );
-    gauges.each(
+    gauges.gauge_family(
         "worker_paused",
         "1 while a background worker is blocked",
-        each().map(is(WorkerState::Paused)),
+        labelled_reports().map(in_state(WorkerState::Paused)),
     );
-    let steps = "Total steps (partitions, blocks or rows) of the current or last run; omitted if unknown";
-    let known = each().filter(|(_, report)| report.steps > 0);
-    gauges.each(
+    let help = "Total steps (partitions, blocks or rows) of the current or last run; omitted if unknown";
+    let with_steps = labelled_reports().filter(|(_, report)| report.steps > 0);
+    gauges.gauge_family(
         "worker_steps",
-        steps,
-        known.map(|(labels, report)| (labels, report.steps)),
+        help,
+        with_steps.map(|(labels, report)| (labels, report.steps)),
     );
-    let done = each().map(|(labels, report)| (labels, report.steps_done));
-    gauges.each("worker_steps_done", "Completed steps of the current or last run", done);
-    let left = each().filter_map(|(labels, report)| Some((labels, report.seconds_left?)));
-    gauges.each("worker_left_seconds", "Estimated time until the run finishes", left);
-    let runs = each().map(|(labels, report)| (labels, report.runs));
-    gauges.each_total("worker_runs", "Completed runs", runs);
-    let ended = each().filter_map(|(labels, report)| Some((labels, report.ended_ms? / 1000)));
-    gauges.each(
+    let done = labelled_reports().map(|(labels, report)| (labels, report.steps_done));
+    gauges.gauge_family("worker_steps_done", "Completed steps of the current or last run", done);
+    let seconds_left = labelled_reports().filter_map(|(labels, report)| Some((labels, report.seconds_left?)));
+    gauges.gauge_family(
+        "worker_left_seconds",
+        "Estimated time until the run finishes",
+        seconds_left,
+    );
+    let runs = labelled_reports().map(|(labels, report)| (labels, report.runs));
+    gauges.counter_family("worker_runs", "Completed runs", runs);
+    let end_times = labelled_reports().filter_map(|(labels, report)| Some((labels, report.ended_ms? / 1000)));
+    gauges.gauge_family(
         "worker_ended_timestamp_seconds",
         "Time at which the last run finished",
-        ended,
+        end_times,
     );
-    let failed = each().filter_map(|(labels, report)| Some((labels, report.last_error.as_ref()?.at_ms / 1000)));
-    gauges.each("worker_failed_timestamp_seconds", "Time of the last error", failed);
+    let error_times =
+        labelled_reports().filter_map(|(labels, report)| Some((labels, report.last_error.as_ref()?.at_ms / 1000)));
+    gauges.gauge_family("worker_failed_timestamp_seconds", "Time of the last error", error_times);
 }
 
 fn worker_labels(worker: Worker) -> WorkerLabels {

@@ -57,17 +57,21 @@ pub enum CapacityError {
 
 impl CapacityCheck {
     /// Checks the capacity of `next`, the successor of `newest`, given the sizes of the partitions.
-    pub fn of(newest: &Layout, next: &Layout, stock: &PartitionSizes) -> Self {
-        let rows = stock.average(next.row_partitions());
-        let blocks = stock.average(next.block_partitions());
+    pub fn of(newest: &Layout, next: &Layout, sizes: &PartitionSizes) -> Self {
+        let rows = sizes.average(next.row_partitions());
+        let blocks = sizes.average(next.block_partitions());
         let size = |partition: Partition| {
-            let estimate = if next.is_of_blocks(partition) { blocks } else { rows };
-            stock.bytes(partition).or(estimate).unwrap_or(0)
+            let estimate = if next.is_block_partition(partition) {
+                blocks
+            } else {
+                rows
+            };
+            sizes.bytes(partition).or(estimate).unwrap_or(0)
         };
-        let uncounted = next.partitions().filter(|partition| stock.bytes(*partition).is_none());
+        let uncounted = next.partitions().filter(|partition| sizes.bytes(*partition).is_none());
         CapacityCheck {
-            too_small: too_small(next, size),
-            lacking_bytes_now: total_shortfall(&too_small(newest, size)),
+            too_small: shortfalls(next, size),
+            lacking_bytes_now: total_shortfall(&shortfalls(newest, size)),
             uncounted: uncounted.count() as u64,
             is_known: rows.is_some() && blocks.is_some(),
         }
@@ -75,19 +79,21 @@ impl CapacityCheck {
 }
 
 /// The nodes that exceed their capacity in a layout, given the size of each partition.
-fn too_small(layout: &Layout, size: impl Fn(Partition) -> u64) -> Vec<CapacityShortfall> {
-    let mut held: BTreeMap<NodeId, u64> = BTreeMap::new();
+fn shortfalls(layout: &Layout, size: impl Fn(Partition) -> u64) -> Vec<CapacityShortfall> {
+    let mut stored_bytes: BTreeMap<NodeId, u64> = BTreeMap::new();
     for partition in layout.partitions() {
         for node in layout.replicas(partition) {
-            let bytes = held.entry(node).or_default();
+            let bytes = stored_bytes.entry(node).or_default();
             *bytes = bytes.saturating_add(size(partition));
         }
     }
     let shortfall = |member: &Member| {
-        let lacking_bytes = held.get(&member.id)?.saturating_sub(member.role.capacity_bytes());
-        (lacking_bytes > 0).then(|| CapacityShortfall {
+        let excess_bytes = stored_bytes
+            .get(&member.id)?
+            .saturating_sub(member.role.capacity_bytes());
+        (excess_bytes > 0).then(|| CapacityShortfall {
             id: NodeName::of(member),
-            lacking_bytes,
+            lacking_bytes: excess_bytes,
         })
     };
     layout.members.iter().filter_map(shortfall).collect()
@@ -102,19 +108,19 @@ fn total_shortfall(nodes: &[CapacityShortfall]) -> u64 {
 impl Draft {
     /// Fails if nodes would exceed their capacity by more than they do now. A smaller excess is accepted, because the
     /// layout may be the operator's remedy for it.
-    pub fn fits(&self, stock: &PartitionSizes) -> Result<(), CapacityError> {
-        let room = CapacityCheck::of(&self.newest, &self.next, stock);
-        if !room.is_known && self.plan.usable_bytes_after < self.plan.usable_bytes_before {
+    pub fn fits(&self, sizes: &PartitionSizes) -> Result<(), CapacityError> {
+        let check = CapacityCheck::of(&self.newest, &self.next, sizes);
+        if !check.is_known && self.plan.usable_bytes_after < self.plan.usable_bytes_before {
             return Err(CapacityError::Uncounted);
         }
-        let lacking_bytes = total_shortfall(&room.too_small);
-        if lacking_bytes <= room.lacking_bytes_now {
+        let excess_bytes = total_shortfall(&check.too_small);
+        if excess_bytes <= check.lacking_bytes_now {
             return Ok(());
         }
         Err(CapacityError::TooSmall {
-            lacking_bytes,
-            nodes: room.too_small.iter().map(|node| node.id).collect(),
-            uncounted: room.uncounted,
+            lacking_bytes: excess_bytes,
+            nodes: check.too_small.iter().map(|node| node.id).collect(),
+            uncounted: check.uncounted,
         })
     }
 }

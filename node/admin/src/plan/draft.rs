@@ -35,14 +35,18 @@ pub enum DraftError {
     Interrupted(String),
 }
 
-/// Drafts the best layout that meets the requirements and stores nothing on the nodes in `away`. Fails if that layout
-/// cannot follow the newest one now.
-pub fn draft(knowledge: &Knowledge, wanted: LayoutRequirements, away: &BTreeSet<NodeId>) -> Result<Draft, DraftError> {
+/// Drafts the best layout that meets the requirements and stores nothing on the nodes in `offline`. Fails if that
+/// layout cannot follow the newest one now.
+pub fn draft(
+    knowledge: &Knowledge,
+    requirements: LayoutRequirements,
+    offline: &BTreeSet<NodeId>,
+) -> Result<Draft, DraftError> {
     let newest = knowledge.newest().ok_or(DraftError::Unchanged)?;
-    let wanted = wanted.without(|node| away.contains(&node));
-    let lo = |partition| knowledge.view(partition).lo;
-    let next = successor(newest, wanted, barred(knowledge, lo)).map_err(DraftError::Assign)?;
-    if next.wanted() == newest.wanted() && next.assignment == newest.assignment {
+    let requirements = requirements.without_offline(|node| offline.contains(&node));
+    let oldest_active = |partition| knowledge.view(partition).lo;
+    let next = successor(newest, requirements, barred(knowledge, oldest_active)).map_err(DraftError::Assign)?;
+    if next.requirements() == newest.requirements() && next.assignment == newest.assignment {
         return Err(DraftError::Unchanged);
     }
     Draft::of(knowledge, newest, next)
@@ -51,15 +55,15 @@ pub fn draft(knowledge: &Knowledge, wanted: LayoutRequirements, away: &BTreeSet<
 /// Drafts the best layout that meets the requirements without the nodes that `forced` declares lost.
 pub fn draft_forced(
     knowledge: &Knowledge,
-    wanted: LayoutRequirements,
-    away: &BTreeSet<NodeId>,
+    requirements: LayoutRequirements,
+    offline: &BTreeSet<NodeId>,
     forced: Forced,
 ) -> Result<Draft, DraftError> {
     let newest = knowledge.newest().ok_or(DraftError::Unchanged)?;
-    let mut wanted = wanted.without(|node| away.contains(&node));
-    wanted.members.retain(|member| !forced.lost.contains(&member.id));
+    let mut requirements = requirements.without_offline(|node| offline.contains(&node));
+    requirements.members.retain(|member| !forced.lost.contains(&member.id));
     let barred = barred(knowledge, |partition| knowledge.view(partition).lo);
-    let next = successor(newest, wanted, barred).map_err(DraftError::Assign)?;
+    let next = successor(newest, requirements, barred).map_err(DraftError::Assign)?;
     let forced = Some(forced);
     Draft::of(knowledge, newest, Layout { forced, ..next })
 }
@@ -68,12 +72,12 @@ impl Draft {
     /// Verifies that `next` is optimal and can follow `newest`, and computes the differences.
     fn of(knowledge: &Knowledge, newest: &Layout, next: Layout) -> Result<Self, DraftError> {
         next.check(Some(newest)).map_err(DraftError::NotProven)?;
-        let lo = |partition| knowledge.view(partition).lo;
-        check_candidate::<NodeRules>(knowledge, &next, lo).map_err(DraftError::Unfit)?;
+        let oldest_active = |partition| knowledge.view(partition).lo;
+        check_candidate::<NodeRules>(knowledge, &next, oldest_active).map_err(DraftError::Unfit)?;
         let plan = Plan::new(
-            &newest.demand().nodes,
-            &next.past(Some(newest)),
-            &next.demand(),
+            &newest.placement_requirements().nodes,
+            &next.placement_history(Some(newest)),
+            &next.placement_requirements(),
             &next.placement(),
         );
         Ok(Draft {
@@ -85,12 +89,16 @@ impl Draft {
 
     /// The storage nodes that the draft leaves out because they are offline.
     pub fn left_out(&self) -> impl Iterator<Item = &Member> {
-        let stored = |member: &&Member| self.newest.member(member.id).is_some_and(|before| before.role.stores());
+        let stored_data = |member: &&Member| {
+            self.newest
+                .member(member.id)
+                .is_some_and(|old_member| old_member.role.stores())
+        };
         let absent = self
             .next
             .members
             .iter()
             .filter(|member| matches!(member.role, assign::Role::Absent { .. }));
-        absent.filter(stored)
+        absent.filter(stored_data)
     }
 }

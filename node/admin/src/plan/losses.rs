@@ -6,6 +6,10 @@
 //!
 //! Buckets, bucket names and access keys share one partition. If it is lost, no object is readable, and the affected
 //! buckets cannot be named.
+//!
+//! [`Forced`] lists the partitions that lost their quorum (`doubtful`) and those that lost all replicas (`gone`). The
+//! first byte of a row key selects the table: `n` for bucket names, `b` for buckets, `o` for objects, `v` for versions
+//! and `u` for uploads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +17,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::coordinator::Coordinator;
-use trellis_cluster::transition::surviving_rows::{holders, scan_remains};
+use trellis_cluster::transition::surviving_rows::{holders, scan_surviving_rows};
 use trellis_cluster::wire::{has_items, shard_map_in};
 use trellis_env::Boxed;
 use trellis_spec::layout::{Forced, Layout, Partition};
@@ -85,51 +89,58 @@ struct LossEstimator<'a> {
     coordinator: &'a Coordinator,
     newest: &'a Layout,
     forced: &'a Forced,
-    up: &'a BTreeSet<NodeId>,
-    /// The total number of block partitions, and the number of lost ones.
-    blocks: (u64, u64),
+    connected: &'a BTreeSet<NodeId>,
+    block_partitions: u64,
+    lost_block_partitions: u64,
 }
 
-/// Estimates the effect of a forced layout on each bucket from the data on the surviving nodes. Only the nodes in `up`
-/// are queried.
-pub async fn losses(coordinator: &Coordinator, newest: &Layout, forced: &Forced, up: &BTreeSet<NodeId>) -> Losses {
-    let gone = |partition: &Partition| forced.gone.contains(partition);
+/// Estimates the effect of a forced layout on each bucket from the data on the surviving nodes. Only the nodes in
+/// `connected` are queried.
+pub async fn losses(
+    coordinator: &Coordinator,
+    newest: &Layout,
+    forced: &Forced,
+    connected: &BTreeSet<NodeId>,
+) -> Losses {
+    let is_lost = |partition: &Partition| forced.gone.contains(partition);
     let estimator = LossEstimator {
         coordinator,
         newest,
         forced,
-        up,
-        blocks: (
-            newest.block_partitions().count() as u64,
-            newest.block_partitions().filter(gone).count() as u64,
-        ),
+        connected,
+        block_partitions: newest.block_partitions().count() as u64,
+        lost_block_partitions: newest.block_partitions().filter(is_lost).count() as u64,
     };
-    let system = Placement::System.partition(newest);
+    let system_partition = Placement::System.partition(newest);
     let clock = &coordinator.env.clock;
-    let until = clock.monotonic() + SCAN_TIMEOUT;
-    let left = || until.saturating_sub(clock.monotonic());
-    let names_and_keys = estimator.outcome(system);
-    let named = coordinator.env.timeout(left(), estimator.named(system)).await;
-    let Some(named) = named.ok().flatten() else {
+    let deadline = clock.monotonic() + SCAN_TIMEOUT;
+    let time_left = || deadline.saturating_sub(clock.monotonic());
+    let names_and_keys = estimator.outcome(system_partition);
+    let indexes_by_name = coordinator
+        .env
+        .timeout(time_left(), estimator.buckets_by_name(system_partition))
+        .await;
+    let Some(indexes_by_name) = indexes_by_name.ok().flatten() else {
         return Losses {
             names_and_keys: names_and_keys.max(LossOutcome::Unknown),
             buckets: Vec::new(),
             nameless_buckets: 0,
         };
     };
-    let estimate = |(name, bucket): (&String, &Option<Index>)| estimator.loss(name.clone(), bucket.clone(), until);
-    let scans: Vec<Boxed<'_, BucketLoss>> = named.iter().map(estimate).collect();
+    let estimate =
+        |(name, bucket): (&String, &Option<BucketIndex>)| estimator.bucket_loss(name.clone(), bucket.clone(), deadline);
+    let scans: Vec<Boxed<'_, BucketLoss>> = indexes_by_name.iter().map(estimate).collect();
     let buckets = futures_util::stream::iter(scans)
         .buffered(CONCURRENT_SCANS)
         .collect()
         .await;
-    let indexes = named.values().flatten();
-    let known: BTreeSet<BucketId> = indexes
+    let indexes = indexes_by_name.values().flatten();
+    let named_ids: BTreeSet<BucketId> = indexes
         .flat_map(|(id, shards, _)| shards.iter().chain([id]))
         .copied()
         .collect();
     let nameless_buckets = match names_and_keys {
-        LossOutcome::Lost | LossOutcome::SomeLost => estimator.nameless(&known, left()).await,
+        LossOutcome::Lost | LossOutcome::SomeLost => estimator.count_nameless_buckets(&named_ids, time_left()).await,
         LossOutcome::Kept | LossOutcome::NewestInDoubt | LossOutcome::Unknown => 0,
     };
     Losses {
@@ -140,13 +151,13 @@ pub async fn losses(coordinator: &Coordinator, newest: &Layout, forced: &Forced,
 }
 
 /// A bucket, the shards of its index, and whether it has K2V items.
-type Index = (BucketId, Vec<ShardId>, bool);
+type BucketIndex = (BucketId, Vec<ShardId>, bool);
 
 impl LossEstimator<'_> {
     /// The outcome for the rows of a partition.
     fn outcome(&self, partition: Partition) -> LossOutcome {
         if self.forced.gone.contains(&partition) {
-            // New owners may have copied some data before the old owners were lost.
+            // Nodes that were newly assigned the partition may have copied some data before its old replicas were lost.
             let holders = holders(self.coordinator, partition);
             return match holders.iter().all(|node| self.forced.lost.contains(node)) {
                 true => LossOutcome::Lost,
@@ -159,29 +170,32 @@ impl LossEstimator<'_> {
         }
     }
 
-    /// Calls `each` for the surviving rows that start with `prefix`. It can stop the scan, or skip to another key.
+    /// Calls `visit` for the surviving rows that start with `prefix`. It can stop the scan, or skip to another key.
     /// Returns `None` if no surviving replica responds.
-    async fn rows(
+    async fn scan_rows(
         &self,
         partition: Partition,
         prefix: &[u8],
-        mut each: impl FnMut(&RowKey, &Row) -> ScanStep,
+        mut visit: impl FnMut(&RowKey, &Row) -> ScanStep,
     ) -> Option<()> {
         let holders = holders(self.coordinator, partition);
-        let left = holders.iter().filter(|node| !self.forced.lost.contains(node));
-        let left: Vec<NodeId> = left.copied().collect();
-        if left.is_empty() {
+        let survivors = holders.iter().filter(|node| !self.forced.lost.contains(node));
+        let survivors: Vec<NodeId> = survivors.copied().collect();
+        if survivors.is_empty() {
             return Some(());
         }
-        let reachable: Vec<NodeId> = left.into_iter().filter(|node| self.up.contains(node)).collect();
+        let reachable: Vec<NodeId> = survivors
+            .into_iter()
+            .filter(|node| self.connected.contains(node))
+            .collect();
         let (mut from, to) = (prefix.to_vec(), successor(prefix)?);
         'pages: loop {
-            let page = scan_remains(self.coordinator, partition, &reachable, &from, &to).await?;
-            for (key, held) in &page.rows {
-                let Some(row) = held.content.live() else { continue };
-                match each(key, row) {
-                    ScanStep::Row => {}
-                    ScanStep::From(next) => {
+            let page = scan_surviving_rows(self.coordinator, partition, &reachable, &from, &to).await?;
+            for (key, stored_row) in &page.rows {
+                let Some(row) = stored_row.content.live() else { continue };
+                match visit(key, row) {
+                    ScanStep::NextRow => {}
+                    ScanStep::SkipTo(next) => {
                         from = next;
                         continue 'pages;
                     }
@@ -196,23 +210,23 @@ impl LossEstimator<'_> {
     }
 
     /// All buckets by name. The index is `None` if the bucket's row is lost.
-    async fn named(&self, system: Partition) -> Option<BTreeMap<String, Option<Index>>> {
+    async fn buckets_by_name(&self, system: Partition) -> Option<BTreeMap<String, Option<BucketIndex>>> {
         let (mut names, mut buckets) = (Vec::new(), BTreeMap::new());
-        self.rows(system, b"n", |key, row| {
+        self.scan_rows(system, b"n", |key, row| {
             if let (Row::Name(name), Some((_, text))) = (row, key.split_first()) {
                 names.push((String::from_utf8_lossy(text).into_owned(), name.bucket));
             }
-            ScanStep::Row
+            ScanStep::NextRow
         })
         .await?;
-        self.rows(system, b"b", |_, row| {
+        self.scan_rows(system, b"b", |_, row| {
             if let Some(bucket) = row.bucket() {
                 let map = shard_map_in(row).unwrap_or_else(|| ShardMap::single(bucket.id));
                 let shards = map.shards().iter().map(|shard| shard.id).collect();
-                let index: Index = (bucket.id, shards, has_items(row));
+                let index: BucketIndex = (bucket.id, shards, has_items(row));
                 buckets.insert(bucket.id, (index, bucket.state == BucketState::Deleted));
             }
-            ScanStep::Row
+            ScanStep::NextRow
         })
         .await?;
         let indexed = names.into_iter().filter_map(|(name, id)| match buckets.get(&id) {
@@ -223,25 +237,25 @@ impl LossEstimator<'_> {
         Some(indexed.collect())
     }
 
-    fn loss(&self, name: String, index: Option<Index>, until: Duration) -> Boxed<'_, BucketLoss> {
+    fn bucket_loss(&self, name: String, index: Option<BucketIndex>, deadline: Duration) -> Boxed<'_, BucketLoss> {
         let env = &self.coordinator.env;
         Box::pin(async move {
-            let left = until.saturating_sub(env.clock.monotonic());
-            let (objects, lost_percent) = match env.timeout(left, self.bucket(index.as_ref())).await {
-                Ok(found) => found,
+            let time_left = deadline.saturating_sub(env.clock.monotonic());
+            let (objects, lost_percent) = match env.timeout(time_left, self.objects_outcome(index.as_ref())).await {
+                Ok(estimate) => estimate,
                 Err(_) => (LossOutcome::Unknown, None),
             };
             BucketLoss {
                 name,
                 objects,
                 lost_percent,
-                items: index.and_then(|(id, _, has_items)| has_items.then(|| self.items(id))),
+                items: index.and_then(|(id, _, has_items)| has_items.then(|| self.items_outcome(id))),
             }
         })
     }
 
     /// The outcome for the shards of a bucket's K2V items.
-    fn items(&self, bucket: BucketId) -> LossOutcome {
+    fn items_outcome(&self, bucket: BucketId) -> LossOutcome {
         let shards = (0..ITEM_SHARDS).map(|shard| self.outcome(Placement::Items(bucket, shard).partition(self.newest)));
         let outcomes: BTreeSet<LossOutcome> = shards.collect();
         match outcomes.last() {
@@ -250,21 +264,22 @@ impl LossEstimator<'_> {
         }
     }
 
-    async fn bucket(&self, index: Option<&Index>) -> (LossOutcome, Option<u8>) {
+    /// The outcome for the objects of a bucket, and the percentage that is lost if it can be estimated.
+    async fn objects_outcome(&self, index: Option<&BucketIndex>) -> (LossOutcome, Option<u8>) {
         let Some((_, shards, _)) = index else {
             return (LossOutcome::Lost, Some(100));
         };
-        let (mut worst, mut lost, mut is_known) = (LossOutcome::Kept, 0, true);
+        let (mut worst, mut lost_ppm, mut is_known) = (LossOutcome::Kept, 0, true);
         for &shard in shards {
             let partition = Placement::Index(shard, 0).partition(self.newest);
             let outcome = self.outcome(partition);
             worst = worst.max(outcome);
             match outcome {
-                LossOutcome::Lost => lost += PPM_SCALE,
+                LossOutcome::Lost => lost_ppm += PPM_SCALE,
                 LossOutcome::SomeLost | LossOutcome::Unknown => is_known = false,
-                LossOutcome::Kept | LossOutcome::NewestInDoubt if self.blocks.1 == 0 => {}
-                LossOutcome::Kept | LossOutcome::NewestInDoubt => match self.lost_objects(partition, shard).await {
-                    Some(some) => lost += some,
+                LossOutcome::Kept | LossOutcome::NewestInDoubt if self.lost_block_partitions == 0 => {}
+                LossOutcome::Kept | LossOutcome::NewestInDoubt => match self.lost_fraction(partition, shard).await {
+                    Some(shard_lost_ppm) => lost_ppm += shard_lost_ppm,
                     None => return (LossOutcome::Unknown, None),
                 },
             }
@@ -272,14 +287,14 @@ impl LossEstimator<'_> {
         if !is_known {
             return (LossOutcome::SomeLost, None);
         }
-        let lost = lost / shards.len().max(1) as u64;
+        let lost_ppm = lost_ppm / shards.len().max(1) as u64;
         let mut blocks = self.newest.block_partitions();
-        match lost {
+        match lost_ppm {
             PPM_SCALE.. => (LossOutcome::Lost, Some(100)),
             // A partial loss is never rounded to 0 or 100 percent.
             1.. => (
                 LossOutcome::SomeLost,
-                u8::try_from((lost * 100 / PPM_SCALE).clamp(1, 99)).ok(),
+                u8::try_from((lost_ppm * 100 / PPM_SCALE).clamp(1, 99)).ok(),
             ),
             0 if blocks.any(|partition| self.forced.doubtful.contains(&partition)) => {
                 (worst.max(LossOutcome::NewestInDoubt), Some(0))
@@ -288,64 +303,64 @@ impl LossEstimator<'_> {
         }
     }
 
-    /// Estimates the fraction of a shard's objects and versions that have lost a block, in parts per million. Current
-    /// rows are copies of versions, and are not counted.
-    async fn lost_objects(&self, partition: Partition, bucket: BucketId) -> Option<u64> {
-        let (mut seen, mut lost) = (0, 0);
+    /// Estimates the fraction of a shard's objects and versions that have lost a block, in parts per million. In a
+    /// versioned bucket, the row of a key's current version is a copy of that version's row, and is not counted.
+    async fn lost_fraction(&self, partition: Partition, bucket: BucketId) -> Option<u64> {
+        let (mut sampled, mut lost_ppm) = (0, 0);
         for table in [bucket.objects_from(b""), bucket.versions_from(b"")] {
-            let limit = seen + SAMPLE_ROWS;
-            self.rows(partition, &table, |_, row| {
+            let limit = sampled + SAMPLE_ROWS;
+            self.scan_rows(partition, &table, |_, row| {
                 if let Some(object) = row.object() {
-                    seen += 1;
-                    lost += self.loss_probability(object);
+                    sampled += 1;
+                    lost_ppm += self.loss_probability(object);
                 }
-                match seen < limit {
-                    true => ScanStep::Row,
+                match sampled < limit {
+                    true => ScanStep::NextRow,
                     false => ScanStep::Stop,
                 }
             })
             .await?;
         }
-        Some(match (lost, seen) {
+        Some(match (lost_ppm, sampled) {
             (0, _) | (_, 0) => 0,
-            (lost, seen) => (lost / seen).max(1),
+            (lost_ppm, sampled) => (lost_ppm / sampled).max(1),
         })
     }
 
     /// The probability that an object is lost, in parts per million.
     fn loss_probability(&self, object: &Object) -> u64 {
-        let is_gone = |partition| self.forced.gone.contains(&partition);
+        let is_lost = |partition| self.forced.gone.contains(&partition);
         match &object.body {
             Body::Inline(_) => 0,
             Body::Blocks(blocks) => {
                 let mut names = blocks.iter().map(|block| self.newest.block_partition_of(&block.name.0));
-                if names.any(is_gone) { PPM_SCALE } else { 0 }
+                if names.any(is_lost) { PPM_SCALE } else { 0 }
             }
-            Body::Paged(pages) if is_gone(Placement::Manifest(pages.manifest).partition(self.newest)) => PPM_SCALE,
+            Body::Paged(pages) if is_lost(Placement::Manifest(pages.manifest).partition(self.newest)) => PPM_SCALE,
             // The block list is in other rows, so assume that the blocks are spread evenly over all partitions.
             Body::Paged(_) => {
-                let (all, gone) = self.blocks;
-                let keeps = |kept: u64, _| kept * all.saturating_sub(gone) / all.max(1);
-                PPM_SCALE - (0..object.size.div_ceil(BLOCK_BYTES).min(BLOCKS_MAX)).fold(PPM_SCALE, keeps)
+                let (total, lost) = (self.block_partitions, self.lost_block_partitions);
+                let survive_block = |survival_ppm: u64, _| survival_ppm * total.saturating_sub(lost) / total.max(1);
+                PPM_SCALE - (0..object.size.div_ceil(BLOCK_BYTES).min(BLOCKS_MAX)).fold(PPM_SCALE, survive_block)
             }
         }
     }
 
-    /// Counts the buckets that still have objects or uploads, but are not among the `known` ones, which have names.
-    async fn nameless(&self, known: &BTreeSet<BucketId>, within: Duration) -> u64 {
+    /// Counts the buckets that still have objects or uploads, but are not in `named_ids`.
+    async fn count_nameless_buckets(&self, named_ids: &BTreeSet<BucketId>, timeout: Duration) -> u64 {
         let mut found = BTreeSet::new();
         let partitions = self.newest.row_partitions();
         let scans: Vec<Boxed<'_, BTreeSet<BucketId>>> =
             partitions.map(|partition| self.buckets_in(partition)).collect();
         let mut scans = futures_util::stream::iter(scans).buffer_unordered(CONCURRENT_SCANS);
-        let all = async {
-            while let Some(more) = scans.next().await {
-                found.extend(more);
+        let scan_all = async {
+            while let Some(buckets) = scans.next().await {
+                found.extend(buckets);
             }
         };
         // After a timeout, the buckets found so far are counted.
-        let _ = self.coordinator.env.timeout(within, all).await;
-        found.difference(known).count() as u64
+        let _ = self.coordinator.env.timeout(timeout, scan_all).await;
+        found.difference(named_ids).count() as u64
     }
 
     /// The buckets that have objects, versions or uploads in a partition.
@@ -354,13 +369,13 @@ impl LossEstimator<'_> {
             let mut found = BTreeSet::new();
             for table in [b"o", b"v", b"u"] {
                 // A partition that cannot be scanned contributes no buckets.
-                self.rows(partition, table, |key, _| {
+                self.scan_rows(partition, table, |key, _| {
                     let Some(bucket) = bucket_of(key) else {
-                        return ScanStep::Row;
+                        return ScanStep::NextRow;
                     };
                     found.insert(bucket);
                     let bucket_end = key.get(..1 + bucket.0.len()).and_then(successor);
-                    bucket_end.map_or(ScanStep::Stop, ScanStep::From)
+                    bucket_end.map_or(ScanStep::Stop, ScanStep::SkipTo)
                 })
                 .await;
             }
@@ -371,7 +386,7 @@ impl LossEstimator<'_> {
 
 /// How a scan continues after a row.
 enum ScanStep {
-    Row,
-    From(RowKey),
+    NextRow,
+    SkipTo(RowKey),
     Stop,
 }

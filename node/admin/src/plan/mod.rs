@@ -74,62 +74,79 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
         }
     }
 
-    /// Plans the best layout that meets the requirements. Unless `keeps_away` is set, it leaves out nodes that have
-    /// been offline for a long time, where possible. Also returns the nodes that could not be left out.
+    /// Plans the best layout that meets the requirements. Unless `keep_offline_nodes` is set, it leaves out nodes that
+    /// have been offline for a long time, where possible. Also returns the nodes that could not be left out.
     pub async fn plan(
         &self,
-        wanted: &LayoutRequirements,
-        keeps_away: bool,
+        requirements: &LayoutRequirements,
+        keep_offline_nodes: bool,
     ) -> (Result<Planned, DraftError>, Vec<RetainedNode>) {
-        let long_away = if keeps_away { Vec::new() } else { self.long_away(wanted) };
-        let all = [long_away.clone()];
+        let long_offline = if keep_offline_nodes {
+            Vec::new()
+        } else {
+            self.long_offline_nodes(requirements)
+        };
+        let all_nodes = [long_offline.clone()];
         // First try to leave out all of them, because the nodes of a site go offline together. Then try each one
         // separately, because there may be capacity for only some.
-        let each = long_away.iter().map(|node| vec![*node]).filter(|_| long_away.len() > 1);
-        let (mut left_out, mut best, mut stay) = (self.left_out(), None, Vec::new());
-        for nodes in all.into_iter().chain(each).filter(|nodes| !nodes.is_empty()) {
-            let mut away = left_out.clone();
-            away.extend(nodes.iter().map(NodeName::id));
-            let why = match self.plan_without(wanted, &away).await {
-                Err(error @ DraftError::Interrupted(_)) => return (Err(error), stay),
+        let single_nodes = long_offline
+            .iter()
+            .map(|node| vec![*node])
+            .filter(|_| long_offline.len() > 1);
+        let (mut left_out, mut best, mut retained) = (self.left_out(), None, Vec::new());
+        for nodes in all_nodes
+            .into_iter()
+            .chain(single_nodes)
+            .filter(|nodes| !nodes.is_empty())
+        {
+            let mut excluded = left_out.clone();
+            excluded.extend(nodes.iter().map(NodeName::id));
+            let reason = match self.plan_without(requirements, &excluded).await {
+                Err(error @ DraftError::Interrupted(_)) => return (Err(error), retained),
                 Err(error) => RetainedNodeReason::NoLayout(error),
                 Ok(planned) if planned.draft.fits(&planned.stock).is_err() => RetainedNodeReason::NoRoom,
                 Ok(planned) if self.moves_to_unreachable_node(&planned.draft) => RetainedNodeReason::OthersAway,
                 Ok(planned) => {
-                    (left_out, best) = (away, Some(planned));
-                    if nodes.len() == long_away.len() {
+                    (left_out, best) = (excluded, Some(planned));
+                    if nodes.len() == long_offline.len() {
                         break;
                     }
                     continue;
                 }
             };
             if let [node] = *nodes {
-                stay.push(RetainedNode { node, why });
+                retained.push(RetainedNode { node, why: reason });
             }
         }
         let planned = match best {
             Some(planned) => Ok(planned),
-            None => self.plan_without(wanted, &left_out).await,
+            None => self.plan_without(requirements, &left_out).await,
         };
-        (planned, stay)
+        (planned, retained)
     }
 
     /// Plans the best layout without the nodes that `forced` declares lost.
-    pub async fn plan_forced(&self, wanted: LayoutRequirements, forced: Forced) -> Result<Draft, DraftError> {
-        let away = self.left_out();
-        self.draft(move |knowledge| draft_forced(knowledge, wanted, &away, forced))
+    pub async fn plan_forced(&self, requirements: LayoutRequirements, forced: Forced) -> Result<Draft, DraftError> {
+        let excluded = self.left_out();
+        self.draft(move |knowledge| draft_forced(knowledge, requirements, &excluded, forced))
             .await
     }
 
     /// Counts the data in the partitions that a draft moves.
     pub async fn count(&self, draft: Draft) -> Planned {
-        let stock = PartitionSizes::take(self.coordinator, &draft).await;
-        Planned { draft, stock }
+        let sizes = PartitionSizes::count(self.coordinator, &draft).await;
+        Planned { draft, stock: sizes }
     }
 
-    async fn plan_without(&self, wanted: &LayoutRequirements, away: &BTreeSet<NodeId>) -> Result<Planned, DraftError> {
-        let (wanted, away) = (wanted.clone(), away.clone());
-        let draft = self.draft(move |knowledge| draft(knowledge, wanted, &away)).await?;
+    async fn plan_without(
+        &self,
+        requirements: &LayoutRequirements,
+        excluded: &BTreeSet<NodeId>,
+    ) -> Result<Planned, DraftError> {
+        let (requirements, excluded) = (requirements.clone(), excluded.clone());
+        let draft = self
+            .draft(move |knowledge| draft(knowledge, requirements, &excluded))
+            .await?;
         Ok(self.count(draft).await)
     }
 
@@ -138,8 +155,8 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
         &self,
         draft: impl FnOnce(&Knowledge) -> Result<Draft, DraftError> + Send + 'static,
     ) -> Result<Draft, DraftError> {
-        let known = self.known.clone();
-        let planning = tokio::task::spawn_blocking(move || draft(&known.peer.knowledge));
+        let snapshot = self.known.clone();
+        let planning = tokio::task::spawn_blocking(move || draft(&snapshot.peer.knowledge));
         planning
             .await
             .unwrap_or_else(|error| Err(DraftError::Interrupted(error.to_string())))
@@ -155,21 +172,23 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
     }
 
     /// The nodes that store data now and would continue to, but have been offline long enough to be left out.
-    fn long_away(&self, wanted: &LayoutRequirements) -> Vec<NodeName> {
-        let (newest, long_away) = (self.known.peer.knowledge.newest(), long_absent_nodes(self.coordinator));
-        let before = |member: &Member| newest.and_then(|newest| newest.member(member.id));
-        let stored = |member: &Member| before(member).is_some_and(|before| before.role.stores());
-        let members = wanted.members.iter();
-        let away = members.filter(|member| member.role.stores() && stored(member) && long_away.contains(&member.id));
-        away.filter(|member| !(self.is_reachable)(member))
+    fn long_offline_nodes(&self, requirements: &LayoutRequirements) -> Vec<NodeName> {
+        let (newest, long_offline) = (self.known.peer.knowledge.newest(), long_absent_nodes(self.coordinator));
+        let old_member = |member: &Member| newest.and_then(|newest| newest.member(member.id));
+        let stores_data = |member: &Member| old_member(member).is_some_and(|old_member| old_member.role.stores());
+        let members = requirements.members.iter();
+        let candidates =
+            members.filter(|member| member.role.stores() && stores_data(member) && long_offline.contains(&member.id));
+        candidates
+            .filter(|member| !(self.is_reachable)(member))
             .map(NodeName::of)
             .collect()
     }
 
     /// Whether the draft moves a partition to an unreachable node.
     fn moves_to_unreachable_node(&self, draft: &Draft) -> bool {
-        let mut absent = self.absent(&draft.next);
-        absent.any(|member| {
+        let mut unreachable = self.unreachable_nodes(&draft.next);
+        unreachable.any(|member| {
             draft
                 .plan
                 .nodes
@@ -179,9 +198,15 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
     }
 
     /// The storage nodes of a layout that are unreachable.
-    pub fn absent<'l>(&'l self, layout: &'l Layout) -> impl Iterator<Item = &'l Member> {
+    pub fn unreachable_nodes<'l>(&'l self, layout: &'l Layout) -> impl Iterator<Item = &'l Member> {
         let members = layout.members.iter();
         members.filter(|member| member.role.stores() && !(self.is_reachable)(member))
+    }
+
+    /// The released name of [`Self::unreachable_nodes`].
+    #[doc(hidden)]
+    pub fn absent<'l>(&'l self, layout: &'l Layout) -> impl Iterator<Item = &'l Member> {
+        self.unreachable_nodes(layout)
     }
 
     /// The number of row partitions that would have no reachable majority in `next`.

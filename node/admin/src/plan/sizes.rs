@@ -32,7 +32,7 @@ pub struct MigrationSize {
 
 impl PartitionSizes {
     /// Counts the partitions that the draft moves, and uses existing counts for the others.
-    pub async fn take(coordinator: &Coordinator, draft: &Draft) -> Self {
+    pub async fn count(coordinator: &Coordinator, draft: &Draft) -> Self {
         let members = draft.next.members.iter();
         let gained: BTreeSet<Partition> = members.flat_map(|member| draft.gained(member.id)).collect();
         // Row and block partitions alternate, so that some of each are counted even if time runs out.
@@ -61,8 +61,8 @@ impl PartitionSizes {
     }
 
     /// The amount of data in these partitions.
-    pub fn copies(&self, partitions: impl Iterator<Item = Partition>) -> MigrationSize {
-        let copy = |partition| match self.counts.get(&partition) {
+    pub fn migration_size(&self, partitions: impl Iterator<Item = Partition>) -> MigrationSize {
+        let size_of_partition = |partition| match self.counts.get(&partition) {
             Some(count) => MigrationSize {
                 counted: count.amount,
                 uncounted: 0,
@@ -73,37 +73,37 @@ impl PartitionSizes {
                 ..MigrationSize::default()
             },
         };
-        partitions.map(copy).sum()
+        partitions.map(size_of_partition).sum()
     }
 }
 
 impl Draft {
     /// The row and block partitions that the draft adds to a node.
     fn gained(&self, node: NodeId) -> impl Iterator<Item = Partition> {
-        let all = self.next.partitions();
-        all.filter(move |partition| self.next.holds(node, *partition) && !self.newest.holds(node, *partition))
+        let partitions = self.next.partitions();
+        partitions.filter(move |partition| self.next.holds(node, *partition) && !self.newest.holds(node, *partition))
     }
 
     /// The amount of data that a node has to copy.
-    pub fn copies(&self, node: NodeId, stock: &PartitionSizes) -> MigrationSize {
-        stock.copies(self.gained(node))
+    pub fn migration_size(&self, node: NodeId, sizes: &PartitionSizes) -> MigrationSize {
+        sizes.migration_size(self.gained(node))
     }
 
     /// The largest number of bytes that any node has to copy. It determines the duration of the migration, because
     /// nodes copy in parallel, and each has its own rate limit.
-    pub(crate) fn max_bytes_per_node(&self, stock: &PartitionSizes) -> u64 {
+    pub(crate) fn max_bytes_per_node(&self, sizes: &PartitionSizes) -> u64 {
         let members = self.next.members.iter();
-        let bytes = members.map(|member| self.copies(member.id, stock).counted.bytes);
+        let bytes = members.map(|member| self.migration_size(member.id, sizes).counted.bytes);
         bytes.max().unwrap_or(0)
     }
 }
 
 impl std::iter::Sum for MigrationSize {
-    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
-        all.fold(MigrationSize::default(), |sum, more| MigrationSize {
-            counted: Amount::plus(sum.counted, more.counted),
-            uncounted: sum.uncounted + more.uncounted,
-            counted_seconds_ago: sum.counted_seconds_ago.max(more.counted_seconds_ago),
+    fn sum<I: Iterator<Item = Self>>(sizes: I) -> Self {
+        sizes.fold(MigrationSize::default(), |sum, size| MigrationSize {
+            counted: Amount::plus(sum.counted, size.counted),
+            uncounted: sum.uncounted + size.uncounted,
+            counted_seconds_ago: sum.counted_seconds_ago.max(size.counted_seconds_ago),
         })
     }
 }

@@ -1,4 +1,4 @@
-//! The warning about a clock that nothing confirms.
+//! The warning about a clock that jumped, or that the other nodes do not confirm (`docs/design/dates.md`).
 
 use time::OffsetDateTime;
 use trellis_spec::date::{GRACE_US, Trust};
@@ -28,7 +28,7 @@ pub(super) fn warning(trust: Trust, wall_us: u64) -> Option<String> {
             remaining_us,
         } => {
             let (shown, expected) = (utc_date(wall_us), utc_date(expected_us));
-            let (cause, end) = match remaining_us {
+            let (cause, wait_advice) = match remaining_us {
                 Some(remaining_us) => (
                     "jumped forward, or the node was off for more than a day",
                     format!(
@@ -42,7 +42,7 @@ pub(super) fn warning(trust: Trust, wall_us: u64) -> Option<String> {
             Some(format!(
                 "the clock of this node has {cause}: it shows {shown} (UTC), but {expected} was expected. {PAUSED}; reads \
                  and writes continue. If the clock is wrong, correct it. If it is right, run `trellis node confirm-date` \
-                 with today's date{end}"
+                 with today's date{wait_advice}"
             ))
         }
     }

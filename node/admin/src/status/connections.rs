@@ -16,33 +16,35 @@ pub(super) fn warnings(context: &AdminContext) -> Vec<String> {
     if missing.is_empty() {
         return Vec::new();
     }
-    let (nodes, me) = (context.nodes(), context.name().key);
-    let warnings = missing.into_iter().filter_map(|missing| describe(missing, me, &nodes));
+    let (nodes, own_key) = (context.nodes(), context.name().key);
+    let warnings = missing
+        .into_iter()
+        .filter_map(|missing| describe(missing, own_key, &nodes));
     warnings.take(SHOWN_MAX).collect()
 }
 
-fn describe(missing: MissingConnection, me: PeerId, nodes: &[NodeStatus]) -> Option<String> {
+fn describe(missing: MissingConnection, own_key: PeerId, nodes: &[NodeStatus]) -> Option<String> {
     let find = |peer: PeerId| nodes.iter().find(|node| node.id.starts_with(&peer.to_string()));
-    let (from, to, older) = match missing {
-        MissingConnection::Between(one, other) => (one, other, None),
-        MissingConnection::ToOlderPeer(peer) => (me, peer, Some(peer)),
-        MissingConnection::FromOlderPeer(peer) => (peer, me, Some(peer)),
+    let (from, to, older_peer) = match missing {
+        MissingConnection::Between(first, second) => (first, second, None),
+        MissingConnection::ToOlderPeer(peer) => (own_key, peer, Some(peer)),
+        MissingConnection::FromOlderPeer(peer) => (peer, own_key, Some(peer)),
     };
-    let ends = [find(from)?, find(to)?];
+    let endpoints = [find(from)?, find(to)?];
     // Other nodes do not need a node without a role, but its own operator needs to know why it is cut off.
-    if ends.iter().any(|node| node.role == NodeRole::None) && ![from, to].contains(&me) {
+    if endpoints.iter().any(|node| node.role == NodeRole::None) && ![from, to].contains(&own_key) {
         return None;
     }
-    let [from, to] = ends.map(|node| node_label(nodes, &node.id));
-    Some(match older {
+    let [from, to] = endpoints.map(|node| node_label(nodes, &node.id));
+    Some(match older_peer {
         None => format!(
             "{from} and {to} are both running, but neither can connect to the other. Forward the peer port to one of \
              them and allow it in the firewall, or connect their sites with a VPN"
         ),
-        Some(older) => {
-            let older = node_label(nodes, &find(older)?.id);
+        Some(older_peer) => {
+            let older_peer = node_label(nodes, &find(older_peer)?.id);
             format!(
-                "{from} cannot connect to {to}, although the opposite direction works. Upgrade {older}, whose version \
+                "{from} cannot connect to {to}, although the opposite direction works. Upgrade {older_peer}, whose version \
                  needs both directions, or forward the peer port to {to}"
             )
         }

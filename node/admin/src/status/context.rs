@@ -27,12 +27,12 @@ use trellis_store::ClusterStore;
 use super::descriptors;
 use super::health::{self, HealthReport, Quorums, UnavailablePartitions};
 use super::nodes::nodes;
-use super::storage::Storage;
+use super::storage::StorageMonitor;
 use super::survey::{self, Survey, Surveys};
 use super::transition::Stuck;
 use super::uploads::{self, UploadsStatus};
 use super::warnings::{
-    Mounted, corrupt_rows, duplicate_node_warning, missing_objects, paused_lifecycles, rejected_node,
+    HostMount, corrupt_rows, duplicate_node_warning, missing_objects, paused_lifecycles, rejected_node,
 };
 use super::{HealthState, HealthStatus, NodeStatus};
 
@@ -110,8 +110,8 @@ struct Inner {
     /// Serialises access to the file of staged layout changes.
     staging: Mutex<()>,
     surveys: Arc<Surveys>,
-    storage: Storage,
-    mounted: Mounted,
+    storage: StorageMonitor,
+    mounted: HostMount,
 }
 
 impl AdminContext {
@@ -134,8 +134,8 @@ impl AdminContext {
             stage: watch::Sender::new(Stage::Starting),
             staging: Mutex::new(()),
             surveys: Arc::default(),
-            storage: Storage::default(),
-            mounted: Mounted::detect(&components.data_folder),
+            storage: StorageMonitor::default(),
+            mounted: HostMount::detect(&components.data_folder),
             components,
         };
         AdminContext { inner: Arc::new(inner) }
@@ -182,12 +182,18 @@ impl AdminContext {
     }
 
     /// The data directory.
-    pub fn data_folder(&self) -> &Path {
+    pub fn data_dir(&self) -> &Path {
         &self.inner.components.data_folder
     }
 
+    /// The released name of [`Self::data_dir`].
+    #[doc(hidden)]
+    pub fn data_folder(&self) -> &Path {
+        self.data_dir()
+    }
+
     /// Locks the file of staged layout changes.
-    pub(crate) fn staging(&self) -> MutexGuard<'_, ()> {
+    pub(crate) fn lock_staged_changes(&self) -> MutexGuard<'_, ()> {
         self.inner.staging.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -219,14 +225,15 @@ impl AdminContext {
     /// The response of `/health`. It is public, so it reveals no files, names or addresses.
     pub async fn health_report(&self) -> HealthReport {
         let survey = self.survey().await;
-        let (known, now) = (self.layouts(), self.survey_time());
-        let is_away = health::is_storage_away(&known.peer.knowledge, |key| self.is_connected(key));
+        let (snapshot, now) = (self.layouts(), self.survey_time());
+        let is_storage_offline =
+            health::is_storage_node_offline(&snapshot.peer.knowledge, |key| self.is_connected(key));
         let HealthStatus { state, reason } = health_status(self.readiness());
         HealthReport {
             serving: state == HealthState::Well,
             // The report is public, so it does not identify the node.
             reason: reason.replace(&self.inner.components.name.to_string(), "ID"),
-            redundancy: health::redundancy(survey.as_deref(), now, known.newest(), is_away),
+            redundancy: health::redundancy(survey.as_deref(), now, snapshot.newest(), is_storage_offline),
         }
     }
 
@@ -236,8 +243,8 @@ impl AdminContext {
             tracing::debug!(%error, "unwell");
             return Health::Unwell("the row store of this node is closed; see its log for the cause\n".to_owned());
         }
-        let standing = &self.inner.components.standing;
-        if let Some(cause) = standing.refusal_cause() {
+        let peer_trust = &self.inner.components.standing;
+        if let Some(cause) = peer_trust.refusal_cause() {
             return Health::Unwell(format!("{}\n", cause.summary()));
         }
         if let Some(fenced) = self.layouts().fenced() {
@@ -245,7 +252,7 @@ impl AdminContext {
         }
         let unavailable = self
             .describe_unavailable(&self.inner.components.mesh.status())
-            .or_else(|| standing.clock_differs_us().map(clock_skew_message));
+            .or_else(|| peer_trust.clock_differs_us().map(clock_skew_message));
         let stage = *self.inner.stage.borrow();
         match (stage, unavailable) {
             (Stage::Starting, None) => Health::Unwell("starting\n".to_owned()),
@@ -267,16 +274,20 @@ impl AdminContext {
     }
 
     /// The reason why the peers reject this node. It is not among the warnings, because it has already been logged.
-    fn refusal(&self) -> Option<String> {
-        self.inner.components.standing.refused().map(|why| why.to_string())
+    fn rejection_reason(&self) -> Option<String> {
+        self.inner
+            .components
+            .standing
+            .refusal_message()
+            .map(|reason| reason.to_string())
     }
 
     /// The conditions on this node that need an operator's attention.
     pub async fn warnings(&self) -> Vec<String> {
         let components = &self.inner.components;
-        let double = components.membership.double();
-        let mut warnings: Vec<String> = double
-            .map(|other| duplicate_node_warning(&other, &components.membership.mine()))
+        let duplicate = components.membership.duplicate();
+        let mut warnings: Vec<String> = duplicate
+            .map(|other| duplicate_node_warning(&other, &components.membership.own_contact()))
             .into_iter()
             .collect();
         warnings.extend(super::connections::warnings(self));
@@ -292,15 +303,15 @@ impl AdminContext {
         warnings.extend(recovery.map(|report| report.to_string()));
         warnings.extend(paused_lifecycles(&components.store.paused_lifecycles()));
         warnings.extend(missing_objects(components.coordinator.recovery.losses()));
-        let (mounted, data) = (self.inner.mounted, components.data_folder.clone());
-        let check = move || [mounted.warning(&data), descriptors::warning()];
+        let (mounted, data_dir) = (self.inner.mounted, components.data_folder.clone());
+        let check = move || [mounted.warning(&data_dir), descriptors::warning()];
         warnings.extend(tokio::task::spawn_blocking(check).await.into_iter().flatten().flatten());
         warnings
     }
 
     /// Sleeps on the node's clock.
-    pub(super) async fn pause(&self, pause: Duration) {
-        self.inner.components.env.clock.sleep(pause).await;
+    pub(super) async fn sleep(&self, duration: Duration) {
+        self.inner.components.env.clock.sleep(duration).await;
     }
 
     /// The time since the node started.
@@ -321,19 +332,19 @@ impl AdminContext {
         self.inner.components.env.clock.wall_us() / 1000
     }
 
-    /// A recent survey of the cluster's redundancy, or `None` if no survey has finished yet.
+    /// A recent [`Survey`] of all nodes' replicas, or `None` if no survey has finished yet.
     pub(crate) async fn survey(&self) -> Option<Arc<Survey>> {
-        self.survey_within(survey::QUICK).await
+        self.survey_within(survey::HEALTH_CHECK_WAIT).await
     }
 
     /// This node's report on its own replicas.
-    pub fn evidence(&self) -> ReplicaReport {
+    pub fn replica_report(&self) -> ReplicaReport {
         let (coordinator, env) = (self.coordinator(), &self.inner.components.env);
-        coordinator.replica.repairs().evidence(env, &self.layouts())
+        coordinator.replica.repairs().replica_report(env, &self.layouts())
     }
 
-    /// Waits at most this long for a survey. Load balancers and monitoring poll every node, and a survey queries all nodes, so
-    /// a large cluster reuses it for longer.
+    /// Returns the cached survey if it is fresh, and otherwise waits up to `wait` for a new one. Load balancers and
+    /// monitoring poll every node, and a survey queries all nodes, so a large cluster reuses it for longer.
     async fn survey_within(&self, wait: Duration) -> Option<Arc<Survey>> {
         let surveys = &self.inner.surveys;
         match surveys.fresh(self.survey_time(), self.layouts().newest()) {
@@ -345,42 +356,50 @@ impl AdminContext {
     /// The time at which the age of a survey is evaluated: the present, less the extra age that the size of the
     /// cluster allows.
     fn survey_time(&self) -> Duration {
-        let extra = survey::FRESH * (fanout::rotation_rounds(self.layouts().peer_count()) - 1);
+        let extra = survey::CACHE_TTL * (fanout::rotation_rounds(self.layouts().peer_count()) - 1);
         self.inner.components.env.clock.monotonic().saturating_sub(extra)
     }
 
     /// The partitions that cannot migrate because they have no reachable quorum, if there are any.
     pub fn stuck(&self) -> Option<Stuck> {
-        let known = self.layouts();
-        let unavailable = self.out_of_reach(&known, &self.up(&self.inner.components.mesh.status()))?;
-        let away = unavailable.missing.iter().filter_map(|node| member(&known, *node));
+        let snapshot = self.layouts();
+        let unavailable =
+            self.unavailable_partitions(&snapshot, &self.connected_nodes(&self.inner.components.mesh.status()))?;
+        let offline_nodes = unavailable.missing.iter().filter_map(|node| member(&snapshot, *node));
         Some(Stuck {
             partitions: unavailable.partitions as u64,
-            of: known
+            of: snapshot
                 .peer
                 .knowledge
                 .newest()
                 .map_or(0, |newest| newest.assignment.len() as u64),
-            away: away.map(NodeName::of).collect(),
+            away: offline_nodes.map(NodeName::of).collect(),
         })
     }
 
     /// This node and its connected peers.
-    fn up(&self, peers: &[PeerStatus]) -> BTreeSet<PeerId> {
-        let up = peers.iter().filter(|peer| peer.is_connected()).map(|peer| peer.peer);
-        up.chain([self.inner.components.name.key]).collect()
+    fn connected_nodes(&self, peers: &[PeerStatus]) -> BTreeSet<PeerId> {
+        let connected = peers.iter().filter(|peer| peer.is_connected()).map(|peer| peer.peer);
+        connected.chain([self.inner.components.name.key]).collect()
     }
 
-    fn out_of_reach(&self, known: &Arc<LayoutSnapshot>, up: &BTreeSet<PeerId>) -> Option<UnavailablePartitions> {
-        let is_up = |node| member(known, node).is_some_and(|member| up.contains(&PeerId(member.key)));
-        self.quorums(known).find_unavailable(is_up)
+    fn unavailable_partitions(
+        &self,
+        snapshot: &Arc<LayoutSnapshot>,
+        connected: &BTreeSet<PeerId>,
+    ) -> Option<UnavailablePartitions> {
+        let is_connected = |node| member(snapshot, node).is_some_and(|member| connected.contains(&PeerId(member.key)));
+        self.quorums(snapshot).find_unavailable(is_connected)
     }
 
     /// Describes the partitions that have no reachable quorum, if there are any.
     fn describe_unavailable(&self, peers: &[PeerStatus]) -> Option<String> {
-        let (known, up) = (self.layouts(), self.up(peers));
-        let (knowledge, unavailable) = (&known.peer.knowledge, self.out_of_reach(&known, &up)?);
-        let advice = match up.len() {
+        let (snapshot, connected) = (self.layouts(), self.connected_nodes(peers));
+        let (knowledge, unavailable) = (
+            &snapshot.peer.knowledge,
+            self.unavailable_partitions(&snapshot, &connected)?,
+        );
+        let advice = match connected.len() {
             1 if peers.iter().any(PeerStatus::disagrees) => {
                 "; other nodes respond, but are incompatible with this node: `trellis status` shows why".to_owned()
             }
@@ -400,13 +419,13 @@ impl AdminContext {
     }
 
     /// Returns the cached quorums, and recomputes them if the layout knowledge has changed.
-    fn quorums(&self, known: &Arc<LayoutSnapshot>) -> Arc<Quorums> {
+    fn quorums(&self, snapshot: &Arc<LayoutSnapshot>) -> Arc<Quorums> {
         let mut cached = self.inner.quorums.lock().unwrap_or_else(PoisonError::into_inner);
         match &*cached {
-            Some((of, quorums)) if Arc::ptr_eq(of, known) => quorums.clone(),
+            Some((cached_snapshot, quorums)) if Arc::ptr_eq(cached_snapshot, snapshot) => quorums.clone(),
             Some(_) | None => {
-                let quorums = Arc::new(Quorums::of(&known.peer.knowledge));
-                *cached = Some((known.clone(), quorums.clone()));
+                let quorums = Arc::new(Quorums::of(&snapshot.peer.knowledge));
+                *cached = Some((snapshot.clone(), quorums.clone()));
                 quorums
             }
         }
@@ -417,8 +436,8 @@ impl AdminContext {
         let components = &self.inner.components;
         nodes(
             &self.layouts().peer.knowledge,
-            &components.membership.known(),
-            &components.membership.mine(),
+            &components.membership.known_peers(),
+            &components.membership.own_contact(),
             &components.mesh.status(),
         )
     }
@@ -447,8 +466,8 @@ fn clock_skew_message(ahead_us: i64) -> String {
 }
 
 /// Looks up a node in the newest layout that includes it.
-fn member(known: &LayoutSnapshot, node: NodeId) -> Option<&Member> {
-    let mut layouts = known.peer.knowledge.newest_first();
+fn member(snapshot: &LayoutSnapshot, node: NodeId) -> Option<&Member> {
+    let mut layouts = snapshot.peer.knowledge.newest_first();
     layouts.find_map(|layout| layout.member(node))
 }
 

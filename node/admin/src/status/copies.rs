@@ -1,4 +1,7 @@
 //! Replication status for operators: converts [`Redundancy`] to a form with node IDs and ages.
+//!
+//! In the released names of these types, *copies* are replicas, and a *lack* is the data that one node is missing for
+//! one reason.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -139,8 +142,14 @@ pub struct NodeCopies {
 
 impl NodeMissingData {
     /// The most specific reason that the node reported.
-    pub fn exactly(&self) -> Reason {
+    pub fn exact_reason(&self) -> Reason {
         self.reason.unwrap_or(self.why)
+    }
+
+    /// The released name of [`Self::exact_reason`].
+    #[doc(hidden)]
+    pub fn exactly(&self) -> Reason {
+        self.exact_reason()
     }
 }
 
@@ -148,8 +157,10 @@ impl CopiesStatus {
     /// Whether no data is known to be missing. Some replicas may still be unverified until their next anti-entropy
     /// repair.
     pub fn is_nothing_known_to_be_missing(&self) -> bool {
-        let is_only_unseen = |lack: &NodeMissingData| lack.exactly().is_only_unseen() && lack.cannot_reach.is_empty();
-        self.lacks.iter().all(is_only_unseen)
+        let is_only_unverified = |missing_data: &NodeMissingData| {
+            missing_data.exact_reason().is_only_unverified() && missing_data.cannot_reach.is_empty()
+        };
+        self.lacks.iter().all(is_only_unverified)
     }
 
     /// The number of partitions as the layout counts them. The fields of this type count the rows and the blocks of a
@@ -160,40 +171,47 @@ impl CopiesStatus {
 
     /// Counts the partitions of the layout whose rows or blocks are under-replicated and match `filter`.
     pub fn count_partitions(&self, filter: impl Fn(&PartitionCopies) -> bool) -> u64 {
-        let matching = self.below.iter().filter(|below| filter(below));
-        let numbers = matching.filter_map(|below| u64::from(below.partition).checked_rem(self.layout_partitions()));
+        let matching = self.below.iter().filter(|partition| filter(partition));
+        let numbers =
+            matching.filter_map(|partition| u64::from(partition.partition).checked_rem(self.layout_partitions()));
         numbers.collect::<BTreeSet<u64>>().len() as u64
     }
 
-    /// Counts the partitions of the layout that `lack` affects.
-    pub fn partitions_of(&self, lack: &NodeMissingData) -> u64 {
-        let is_affected = |of: &ReplicaCopies| of.id == lack.id && (of.why, of.reason) == (lack.why, lack.reason);
-        self.count_partitions(|below| below.replicas.iter().any(is_affected))
+    /// Counts the partitions of the layout that `missing_data` affects.
+    pub fn partitions_of(&self, missing_data: &NodeMissingData) -> u64 {
+        let is_affected = |replica: &ReplicaCopies| {
+            replica.id == missing_data.id && (replica.why, replica.reason) == (missing_data.why, missing_data.reason)
+        };
+        self.count_partitions(|partition| partition.replicas.iter().any(is_affected))
     }
 }
 
-/// Converts a survey into the status of replicas, disks and background work.
+/// Converts the result of querying all nodes into the status of replicas, disks and background work.
 pub fn status(
     context: &AdminContext,
     redundancy: Redundancy,
     now_ms: u64,
 ) -> (CopiesStatus, Vec<NodeDisks>, Vec<NodeWork>) {
     let coordinator = context.coordinator();
-    let known = coordinator.layouts().now();
-    let members = known.peer.knowledge.newest_first().flat_map(|layout| &layout.members);
+    let snapshot = coordinator.layouts().now();
+    let members = snapshot
+        .peer
+        .knowledge
+        .newest_first()
+        .flat_map(|layout| &layout.members);
     let names: BTreeMap<NodeId, String> = members
         .map(|member| (member.id, NodeName::of(member).to_string()))
         .collect();
-    let rows = known
+    let row_partitions = snapshot
         .peer
         .knowledge
         .newest()
         .into_iter()
         .flat_map(Layout::row_partitions);
-    let disks = disks::of_all(&redundancy, |node| name(&names, node));
-    let work = workers::of_all(&redundancy, |node| name(&names, node));
-    let away = cluster::absent_nodes(coordinator);
-    let copies = build_status(redundancy, &names, &rows.collect(), &away, now_ms);
+    let disks = disks::node_disks(&redundancy, |node| name(&names, node));
+    let work = workers::node_work(&redundancy, |node| name(&names, node));
+    let absences = cluster::absent_nodes(coordinator);
+    let copies = build_status(redundancy, &names, &row_partitions.collect(), &absences, now_ms);
     (copies, disks, work)
 }
 
@@ -204,41 +222,45 @@ fn name(names: &BTreeMap<NodeId, String>, node: NodeId) -> String {
 fn build_status(
     redundancy: Redundancy,
     names: &BTreeMap<NodeId, String>,
-    rows: &BTreeSet<Partition>,
-    away: &BTreeMap<NodeId, Absence>,
+    row_partitions: &BTreeSet<Partition>,
+    absences: &BTreeMap<NodeId, Absence>,
     now_ms: u64,
 ) -> CopiesStatus {
     let name = |node: &NodeId| name(names, *node);
     let full_until_ms = redundancy.full_until_us.map(|us| us / 1000);
     let seconds_ago = |since_ms: u64| now_ms.saturating_sub(since_ms) / 1000;
-    let absence = |lack: &MissingCopies| away.get(&lack.node).filter(|_| lack.why == Reason::Away);
-    let lack = |lack: &MissingCopies| NodeMissingData {
-        id: name(&lack.node),
-        partitions: lack.partitions,
-        why: lack.why.in_first_words(),
-        reason: Some(lack.why),
-        missing: lack.missing,
-        seconds_left: lack.left_s,
-        cannot_reach: match redundancy.nodes.get(&lack.node) {
-            Some(evidence) if lack.why == Reason::Outdated => evidence.away.iter().map(name).collect(),
+    let absence = |missing_data: &MissingCopies| {
+        absences
+            .get(&missing_data.node)
+            .filter(|_| missing_data.why == Reason::Away)
+    };
+    let describe_missing = |missing_data: &MissingCopies| NodeMissingData {
+        id: name(&missing_data.node),
+        partitions: missing_data.partitions,
+        why: missing_data.why.for_first_release(),
+        reason: Some(missing_data.why),
+        missing: missing_data.missing,
+        seconds_left: missing_data.left_s,
+        cannot_reach: match redundancy.nodes.get(&missing_data.node) {
+            Some(report) if missing_data.why == Reason::Outdated => report.away.iter().map(name).collect(),
             Some(_) | None => Vec::new(),
         },
-        away_seconds: absence(lack).map(|absence| absence.since.as_secs()),
-        is_long_away: absence(lack).is_some_and(|absence| absence.is_long),
+        away_seconds: absence(missing_data).map(|absence| absence.since.as_secs()),
+        is_long_away: absence(missing_data).is_some_and(|absence| absence.is_long),
     };
-    let replica = |(node, why, missing): &(NodeId, Reason, Missing)| ReplicaCopies {
+    let replica = |(node, reason, missing): &(NodeId, Reason, Missing)| ReplicaCopies {
         id: name(node),
-        why: why.in_first_words(),
-        reason: Some(*why),
+        why: reason.for_first_release(),
+        reason: Some(*reason),
         missing: *missing,
     };
-    let below = |below: &UnderReplicated| PartitionCopies {
-        partition: below.partition.0,
-        holds: match rows.contains(&below.partition) {
+    let describe_partition = |partition: &UnderReplicated| PartitionCopies {
+        partition: partition.partition.0,
+        holds: match row_partitions.contains(&partition.partition) {
             true => PartitionKind::Rows,
             false => PartitionKind::Blocks,
         },
-        replicas: below.replicas.iter().map(replica).collect(),
+        replicas: partition.replicas.iter().map(replica).collect(),
     };
     CopiesStatus {
         state: match redundancy.lacks.is_empty() {
@@ -247,22 +269,22 @@ fn build_status(
         },
         full_until_ms,
         full_until_seconds_ago: full_until_ms.map(seconds_ago),
-        blocks_read_since_seconds_ago: redundancy.all_read_since_us().map(|us| seconds_ago(us / 1000)),
+        blocks_read_since_seconds_ago: redundancy.scrubbed_since_us().map(|us| seconds_ago(us / 1000)),
         partitions: redundancy.partitions,
         partitions_whole: redundancy.partitions.saturating_sub(redundancy.below.len() as u64),
         partitions_below: redundancy.below.len() as u64,
         partitions_outdated: redundancy.outdated,
         worst_missing: redundancy.worst_missing,
         missing: redundancy.missing(),
-        seconds_left: redundancy.left_s().filter(|_| !redundancy.lacks.is_empty()),
-        lacks: redundancy.lacks.iter().map(lack).collect(),
-        below: redundancy.below.iter().map(below).collect(),
+        seconds_left: redundancy.seconds_left().filter(|_| !redundancy.lacks.is_empty()),
+        lacks: redundancy.lacks.iter().map(describe_missing).collect(),
+        below: redundancy.below.iter().map(describe_partition).collect(),
         nodes: redundancy
             .nodes
             .into_iter()
-            .map(|(node, evidence)| NodeCopies {
+            .map(|(node, report)| NodeCopies {
                 id: name(&node),
-                evidence,
+                evidence: report,
             })
             .collect(),
     }

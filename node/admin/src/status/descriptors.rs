@@ -11,11 +11,11 @@ const WARNING_PERCENT: u64 = 80;
 /// The warning, if few descriptors are free. It omits their number, so that it is logged only once.
 pub(super) fn warning() -> Option<String> {
     let limit = getrlimit(Resource::Nofile).current?;
-    let is_short = match read_dir("/proc/self/fd") {
+    let is_nearly_exhausted = match read_dir("/proc/self/fd") {
         Ok(open) => open.count() as u64 * 100 / WARNING_PERCENT >= limit,
         Err(error) => StorageFault::temporary(&error) == Some(StorageFault::NoDescriptors),
     };
-    is_short.then(|| {
+    is_nearly_exhausted.then(|| {
         format!(
             "this node is running out of file descriptors (the limit is {limit}), so new connections may have to wait. \
              Check for clients that leak connections, or raise the limit with `LimitNOFILE=` or `ulimit -n`"

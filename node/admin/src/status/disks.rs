@@ -1,4 +1,7 @@
 //! Monitors this node's disks, and converts the disk reports of all nodes for the status.
+//!
+//! The field `how` is the state of a block directory. One that is `Away` is missing, and one that is `Emptied` is
+//! temporarily out of use, which a disk report calls `Resting`.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -39,7 +42,7 @@ pub struct Disks {
 pub struct DiskMonitor {
     env: Env,
     disks: Arc<Disks>,
-    measured: Sampler<Vec<DiskReport>>,
+    sampler: Sampler<Vec<DiskReport>>,
     probes: Arc<Probes>,
 }
 
@@ -49,7 +52,7 @@ impl DiskMonitor {
         Arc::new(DiskMonitor {
             env: env.clone(),
             disks: Arc::new(disks),
-            measured: Sampler::default(),
+            sampler: Sampler::default(),
             probes: Arc::default(),
         })
     }
@@ -73,8 +76,8 @@ impl DiskMonitor {
                 if is_in_use || (disk.state == DiskState::ReadOnly && self.probes.is_read_only(&disk.folder)) {
                     self.probes.start(&disk.folder, self.env.clock.monotonic(), touch);
                 }
-                let before = states.insert(disk.folder.clone(), disk.state);
-                log_change(&disk, before.unwrap_or(DiskState::InUse));
+                let previous_state = states.insert(disk.folder.clone(), disk.state);
+                log_change(&disk, previous_state.unwrap_or(DiskState::InUse));
             }
             self.env.clock.sleep(PROBE_INTERVAL).await;
         }
@@ -82,11 +85,11 @@ impl DiskMonitor {
 
     async fn current(&self) -> Vec<DiskReport> {
         let disks = self.disks.clone();
-        let measured = self
-            .measured
+        let measurement = self
+            .sampler
             .measure(&self.env, MEASURE_TIMEOUT, move || disks.measure())
             .await;
-        let (mut disks, now) = (measured.unwrap_or_default(), self.env.clock.monotonic());
+        let (mut disks, now) = (measurement.unwrap_or_default(), self.env.clock.monotonic());
         for disk in &mut disks {
             if let Some(waited) = self.probes.stalled_for(&disk.folder, now) {
                 disk.state = DiskState::Stalled;
@@ -100,10 +103,10 @@ impl DiskMonitor {
     }
 }
 
-fn log_change(disk: &DiskReport, before: DiskState) {
+fn log_change(disk: &DiskReport, previous_state: DiskState) {
     let directory = &disk.folder;
-    match (before, disk.state) {
-        _ if before == disk.state => {}
+    match (previous_state, disk.state) {
+        _ if previous_state == disk.state => {}
         (_, DiskState::Stalled) => tracing::error!(directory, "disk is stalled: writes do not complete"),
         (DiskState::Stalled, _) => tracing::info!(directory, "disk is no longer stalled"),
         (DiskState::InUse, DiskState::NearlyFull | DiskState::Full) => {
@@ -114,48 +117,58 @@ fn log_change(disk: &DiskReport, before: DiskState) {
     }
 }
 
-/// What the row store accepts with this much free space. The store itself notices a full disk only when it writes.
-pub(super) fn taking(rows: &DiskRows, free_bytes: Option<u64>) -> WriteAdmission {
-    let is_below = |room| free_bytes.is_some_and(|free| free < rows.least_free_bytes(room));
-    match rows.taking() {
+/// The writes that the row store accepts with this much free space. The store itself notices a full disk only when it
+/// writes.
+pub(super) fn write_admission(rows: &DiskRows, free_bytes: Option<u64>) -> WriteAdmission {
+    let is_below = |class| free_bytes.is_some_and(|free| free < rows.least_free_bytes(class));
+    match rows.write_admission() {
         _ if is_below(SpaceClass::Upkeep) => WriteAdmission::Nothing,
         WriteAdmission::Everything if is_below(SpaceClass::New) => WriteAdmission::Upkeep,
-        taking @ (WriteAdmission::Everything | WriteAdmission::Upkeep | WriteAdmission::Nothing) => taking,
+        admission @ (WriteAdmission::Everything | WriteAdmission::Upkeep | WriteAdmission::Nothing) => admission,
     }
 }
 
 impl Disks {
     /// A function that measures the disks on demand. Unlike a running [`DiskMonitor`], it does not detect stalls.
-    pub fn look(self, env: &Env) -> DiskProbe {
+    pub fn into_probe(self, env: &Env) -> DiskProbe {
         DiskMonitor::new(env, self).reporter()
+    }
+
+    /// The released name of [`Self::into_probe`].
+    #[doc(hidden)]
+    pub fn look(self, env: &Env) -> DiskProbe {
+        self.into_probe(env)
     }
 
     /// Measures the disks. This blocks on the file systems.
     fn measure(&self) -> Vec<DiskReport> {
         let space = space(&self.data);
-        let (state, why) = self.data_state(space.map(|(_, free)| free));
-        let data = DiskReport {
+        let (state, reason) = self.data_state(space.map(|(_, free)| free));
+        let data_disk = DiskReport {
             folder: self.data.display().to_string(),
             holds: DiskContents::Data,
             size_bytes: space.map(|(size, _)| size),
             free_bytes: space.map(|(_, free)| free.saturating_sub(self.min_free_bytes)),
             state,
-            why,
+            why: reason,
         };
         // The default block directory is listed only if it has a problem or a file system of its own.
-        let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
-        let is_reported = |folder: &BlockDirectoryInfo| {
-            folder.capacity_bytes.is_some()
-                || folder.how != FolderState::InUse
-                || inodes(&folder.path).is_some_and(Inodes::are_exhausted)
-                || device(&folder.path) != device(&self.data)
+        let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
+        let is_reported = |directory: &BlockDirectoryInfo| {
+            directory.capacity_bytes.is_some()
+                || directory.how != FolderState::InUse
+                || inodes(&directory.path).is_some_and(Inodes::are_exhausted)
+                || device(&directory.path) != device(&self.data)
         };
-        let folders = self.blocks.folders().into_iter().filter(is_reported);
-        [data].into_iter().chain(folders.map(of_blocks)).collect()
+        let block_directories = self.blocks.directories().into_iter().filter(is_reported);
+        [data_disk]
+            .into_iter()
+            .chain(block_directories.map(block_disk_report))
+            .collect()
     }
 
     fn data_state(&self, free_bytes: Option<u64>) -> (DiskState, Option<String>) {
-        let is_read_only = statvfs(&self.data).is_ok_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY));
+        let is_read_only = statvfs(&self.data).is_ok_and(|stats| stats.f_flag.contains(StatVfsMountFlags::RDONLY));
         if let Some(fault) = is_read_only.then_some(StorageFault::ReadOnly).or(self.rows.fault()) {
             let state = match fault == StorageFault::ReadOnly {
                 true => DiskState::ReadOnly,
@@ -167,7 +180,7 @@ impl Disks {
         if let Some(inodes) = inodes(&self.data).filter(|inodes| inodes.free < Inodes::RESERVE / 2) {
             return (DiskState::Full, Some(out_of_inodes(inodes)));
         }
-        let state = match taking(&self.rows, free_bytes) {
+        let state = match write_admission(&self.rows, free_bytes) {
             WriteAdmission::Everything => DiskState::InUse,
             WriteAdmission::Upkeep => DiskState::NearlyFull,
             WriteAdmission::Nothing => DiskState::Full,
@@ -176,27 +189,27 @@ impl Disks {
     }
 }
 
-fn of_blocks(folder: BlockDirectoryInfo) -> DiskReport {
-    let (state, why) = match folder.how {
-        FolderState::InUse if folder.free_bytes == Some(0) => {
-            let exhausted = inodes(&folder.path).filter(|inodes| inodes.are_exhausted());
+fn block_disk_report(directory: BlockDirectoryInfo) -> DiskReport {
+    let (state, reason) = match directory.how {
+        FolderState::InUse if directory.free_bytes == Some(0) => {
+            let exhausted = inodes(&directory.path).filter(|inodes| inodes.are_exhausted());
             (DiskState::Full, exhausted.map(out_of_inodes))
         }
         FolderState::InUse => (DiskState::InUse, None),
-        FolderState::ReadOnly(why) => (DiskState::ReadOnly, Some(why)),
-        FolderState::Away(why) => (DiskState::Away, Some(why)),
-        FolderState::Emptied(why) => (DiskState::Resting, Some(why)),
+        FolderState::ReadOnly(reason) => (DiskState::ReadOnly, Some(reason)),
+        FolderState::Away(reason) => (DiskState::Away, Some(reason)),
+        FolderState::Emptied(reason) => (DiskState::Resting, Some(reason)),
     };
     DiskReport {
         // For an empty mount point, this would be the size of the parent file system.
-        size_bytes: space(&folder.path)
+        size_bytes: space(&directory.path)
             .map(|(size, _)| size)
-            .filter(|_| folder.free_bytes.is_some()),
-        folder: folder.path.display().to_string(),
+            .filter(|_| directory.free_bytes.is_some()),
+        folder: directory.path.display().to_string(),
         holds: DiskContents::Blocks,
-        free_bytes: folder.free_bytes,
+        free_bytes: directory.free_bytes,
         state,
-        why,
+        why: reason,
     }
 }
 
@@ -210,32 +223,32 @@ fn out_of_inodes(Inodes { total, free }: Inodes) -> String {
 }
 
 /// The size of a directory's file system and the space that is available to this user, in bytes.
-fn space(folder: &Path) -> Option<(u64, u64)> {
-    let found = statvfs(folder).ok()?;
-    let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-    Some((bytes(found.f_blocks), bytes(found.f_bavail)))
+fn space(directory: &Path) -> Option<(u64, u64)> {
+    let stats = statvfs(directory).ok()?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+    Some((bytes(stats.f_blocks), bytes(stats.f_bavail)))
 }
 
 /// The disks that the nodes of the layout reported.
-pub(super) fn of_all(redundancy: &Redundancy, name: impl Fn(NodeId) -> String) -> Vec<NodeDisks> {
-    let of_node = |(node, told): (&NodeId, &ConditionReply)| {
+pub(super) fn node_disks(redundancy: &Redundancy, name: impl Fn(NodeId) -> String) -> Vec<NodeDisks> {
+    let disks_of_node = |(node, reply): (&NodeId, &ConditionReply)| {
         let waiting = redundancy
             .lacks
             .iter()
-            .filter(|lack| lack.node == *node && lack.why == Reason::DiskFull);
+            .filter(|missing| missing.node == *node && missing.why == Reason::DiskFull);
         NodeDisks {
             id: name(*node),
-            told: match told {
+            told: match reply {
                 ConditionReply::Condition(_) => DiskReportState::Told,
                 ConditionReply::Unknown => DiskReportState::OlderVersion,
                 ConditionReply::Nothing => DiskReportState::NoAnswer,
             },
-            disks: told
+            disks: reply
                 .condition()
                 .map_or_else(Vec::new, |condition| condition.disks.clone()),
-            waiting_partitions: waiting.clone().map(|lack| lack.partitions).sum(),
-            waiting: waiting.fold(Missing::default(), |sum, lack| sum.plus(lack.missing)),
+            waiting_partitions: waiting.clone().map(|missing| missing.partitions).sum(),
+            waiting: waiting.fold(Missing::default(), |sum, missing| sum.plus(missing.missing)),
         }
     };
-    redundancy.conditions.iter().map(of_node).collect()
+    redundancy.conditions.iter().map(disks_of_node).collect()
 }

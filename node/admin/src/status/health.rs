@@ -86,19 +86,19 @@ pub struct Cause {
 }
 
 /// Whether a storage node of the newest layout is unreachable. Gateways are ignored, because they have no replicas.
-pub(super) fn is_storage_away(knowledge: &Knowledge, is_connected: impl Fn(PeerId) -> bool) -> bool {
+pub(super) fn is_storage_node_offline(knowledge: &Knowledge, is_connected: impl Fn(PeerId) -> bool) -> bool {
     let members = knowledge.newest().into_iter().flat_map(|newest| &newest.members);
     let mut storage = members.filter(|member| member.role.stores());
     storage.any(|member| !is_connected(PeerId(member.key)))
 }
 
-/// Derives the current redundancy from the latest survey. `is_away` is whether a storage node of the layout is
-/// unreachable.
+/// Derives the current redundancy from the latest survey. `is_storage_offline` is whether a storage node of the layout
+/// is unreachable.
 pub(crate) fn redundancy(
     survey: Option<&Survey>,
     now: Duration,
     newest: LayoutVersion,
-    is_away: bool,
+    is_storage_offline: bool,
 ) -> RedundancyReport {
     let Some(Survey {
         started,
@@ -125,7 +125,7 @@ pub(crate) fn redundancy(
         RedundancyState::Unknown
     } else if !redundancy.lacks.is_empty() {
         RedundancyState::Lacking
-    } else if is_away || redundancy.partitions == 0 {
+    } else if is_storage_offline || redundancy.partitions == 0 {
         RedundancyState::Unknown
     } else {
         RedundancyState::Full
@@ -135,33 +135,33 @@ pub(crate) fn redundancy(
         state,
         asked_ms: Some(*started_ms),
         full_until_ms: full_until_us.map(|us| us / 1000),
-        blocks_read_since_ms: redundancy.all_read_since_us().map(|us| us / 1000),
+        blocks_read_since_ms: redundancy.scrubbed_since_us().map(|us| us / 1000),
         partitions: redundancy.partitions,
         partitions_below: redundancy.below.len() as u64,
         partitions_outdated: redundancy.outdated,
         worst_missing: redundancy.worst_missing,
         missing: redundancy.missing(),
-        seconds_left: redundancy.left_s().filter(|_| !redundancy.lacks.is_empty()),
+        seconds_left: redundancy.seconds_left().filter(|_| !redundancy.lacks.is_empty()),
         causes: causes(&redundancy.lacks),
     }
 }
 
-fn causes(lacks: &[MissingCopies]) -> Vec<Cause> {
+fn causes(missing_data: &[MissingCopies]) -> Vec<Cause> {
     let mut causes: BTreeMap<Reason, Cause> = BTreeMap::new();
-    for lack in lacks {
-        let none = || Cause {
-            why: lack.why.in_first_words(),
-            reason: Some(lack.why),
+    for missing in missing_data {
+        let empty_cause = || Cause {
+            why: missing.why.for_first_release(),
+            reason: Some(missing.why),
             nodes: 0,
             copies: 0,
             missing: Missing::default(),
             seconds_left: Some(0),
         };
-        let cause = causes.entry(lack.why).or_insert_with(none);
+        let cause = causes.entry(missing.why).or_insert_with(empty_cause);
         cause.nodes += 1;
-        cause.copies += lack.partitions;
-        cause.missing = cause.missing.plus(lack.missing);
-        cause.seconds_left = cause.seconds_left.zip(lack.left_s).map(|(one, other)| one.max(other));
+        cause.copies += missing.partitions;
+        cause.missing = cause.missing.plus(missing.missing);
+        cause.seconds_left = cause.seconds_left.zip(missing.left_s).map(|(a, b)| a.max(b));
     }
     causes.into_values().collect()
 }
@@ -191,7 +191,7 @@ impl Quorums {
                 ..knowledge.view(rows)
             };
             let set = knowledge.replica_sets::<NodeRules>(rows, view);
-            match sets.binary_search_by(|(known, _)| known.cmp(&set)) {
+            match sets.binary_search_by(|(other_set, _)| other_set.cmp(&set)) {
                 Ok(index) => sets[index].1 += 1,
                 Err(index) => sets.insert(index, (set, 1)),
             }
@@ -202,28 +202,28 @@ impl Quorums {
     /// Finds the partitions that have no quorum among the connected nodes, if there are any.
     pub(crate) fn find_unavailable(&self, is_connected: impl Fn(NodeId) -> bool) -> Option<UnavailablePartitions> {
         let vote = |node| if is_connected(node) { Vote::Yes } else { Vote::No };
-        let mut lack = UnavailablePartitions {
+        let mut unavailable = UnavailablePartitions {
             partitions: 0,
             missing: BTreeSet::new(),
         };
         for (set, partitions) in &self.0 {
             if set.verdict(vote) != Verdict::Reached {
-                lack.partitions += partitions;
+                unavailable.partitions += partitions;
                 let missing = set.members().into_iter().filter(|node| !is_connected(*node));
-                lack.missing.extend(missing);
+                unavailable.missing.extend(missing);
             }
         }
-        (lack.partitions > 0).then_some(lack)
+        (unavailable.partitions > 0).then_some(unavailable)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use trellis_cluster::{Amount, Redundancy};
-
-    use super::*;
     use trellis_spec::layout::assign::Role;
     use trellis_spec::layout::{Member, initial};
+
+    use super::*;
 
     fn quorums(nodes: u64, replication_factor: u8) -> Quorums {
         let member = |id| Member {
@@ -236,12 +236,12 @@ mod tests {
 
     #[test]
     fn partitions_are_available_with_a_majority() {
-        let three = quorums(3, 3);
-        assert_eq!(three.0.len(), 1, "identical replica sets are merged");
-        assert_eq!(three.find_unavailable(|node| node != NodeId(2)), None);
-        let lack = three.find_unavailable(|node| node == NodeId(1)).unwrap();
-        assert_eq!(lack.partitions, 64);
-        assert_eq!(lack.missing, BTreeSet::from([NodeId(2), NodeId(3)]));
+        let three_nodes = quorums(3, 3);
+        assert_eq!(three_nodes.0.len(), 1, "identical replica sets are merged");
+        assert_eq!(three_nodes.find_unavailable(|node| node != NodeId(2)), None);
+        let unavailable = three_nodes.find_unavailable(|node| node == NodeId(1)).unwrap();
+        assert_eq!(unavailable.partitions, 64);
+        assert_eq!(unavailable.missing, BTreeSet::from([NodeId(2), NodeId(3)]));
     }
 
     #[test]
@@ -253,18 +253,19 @@ mod tests {
         };
         let layout = initial(vec![member(1), member(2), gateway], 2, 8).unwrap();
         let knowledge = Knowledge::of(layout);
-        let is_away_without = |off: u8| is_storage_away(&knowledge, |key| key != PeerId([off; 32]));
-        assert!(is_away_without(2) && !is_away_without(3));
+        let is_offline_without =
+            |offline_id: u8| is_storage_node_offline(&knowledge, |key| key != PeerId([offline_id; 32]));
+        assert!(is_offline_without(2) && !is_offline_without(3));
     }
 
-    fn survey(lacks: Vec<MissingCopies>) -> Survey {
+    fn survey(missing_data: Vec<MissingCopies>) -> Survey {
         Survey {
             started: Duration::from_secs(100),
             started_ms: 5,
             redundancy: Redundancy {
                 layout: LayoutVersion(2),
-                full_until_us: lacks.is_empty().then_some(3_000),
-                lacks,
+                full_until_us: missing_data.is_empty().then_some(3_000),
+                lacks: missing_data,
                 partitions: 8,
                 ..Redundancy::default()
             },
@@ -273,20 +274,28 @@ mod tests {
 
     #[test]
     fn full_redundancy_requires_a_current_survey() {
-        let of = |survey: &Survey, now_s, newest, is_away| {
-            redundancy(Some(survey), Duration::from_secs(now_s), LayoutVersion(newest), is_away)
+        let report_for = |survey: &Survey, now_s, newest, is_storage_offline| {
+            redundancy(
+                Some(survey),
+                Duration::from_secs(now_s),
+                LayoutVersion(newest),
+                is_storage_offline,
+            )
         };
         let full = survey(Vec::new());
-        let report = of(&full, 110, 2, false);
+        let report = report_for(&full, 110, 2, false);
         assert_eq!((report.state, report.full_until_ms), (RedundancyState::Full, Some(3)));
-        for (now_s, newest, is_away) in [(116, 2, false), (110, 3, false), (110, 2, true)] {
-            let report = of(&full, now_s, newest, is_away);
+        for (now_s, newest, is_storage_offline) in [(116, 2, false), (110, 3, false), (110, 2, true)] {
+            let report = report_for(&full, now_s, newest, is_storage_offline);
             assert_eq!((report.state, report.full_until_ms), (RedundancyState::Unknown, None));
         }
-        let never = redundancy(None, Duration::from_secs(1), LayoutVersion(2), false);
-        assert_eq!((never.state, never.asked_ms), (RedundancyState::Unknown, None));
+        let without_survey = redundancy(None, Duration::from_secs(1), LayoutVersion(2), false);
         assert_eq!(
-            of(&survey(vec![syncing(1, None)]), 110, 2, true).state,
+            (without_survey.state, without_survey.asked_ms),
+            (RedundancyState::Unknown, None)
+        );
+        assert_eq!(
+            report_for(&survey(vec![syncing(1, None)]), 110, 2, true).state,
             RedundancyState::Lacking
         );
     }
@@ -306,8 +315,8 @@ mod tests {
 
     #[test]
     fn causes_are_summed_and_use_the_longest_estimate() {
-        let all = causes(&[syncing(1, Some(3)), syncing(2, Some(7))]);
-        let [cause] = &all[..] else { panic!("{all:?}") };
+        let summed = causes(&[syncing(1, Some(3)), syncing(2, Some(7))]);
+        let [cause] = &summed[..] else { panic!("{summed:?}") };
         assert_eq!((cause.nodes, cause.copies, cause.seconds_left), (2, 8, Some(7)));
         assert_eq!(cause.missing.at_least.bytes, 20);
         assert_eq!(causes(&[syncing(1, Some(3)), syncing(2, None)])[0].seconds_left, None);
@@ -315,10 +324,10 @@ mod tests {
 
     #[test]
     fn cluster_majority_does_not_imply_a_quorum_for_each_partition() {
-        let five = quorums(5, 3);
-        assert_eq!(five.find_unavailable(|node| node != NodeId(4)), None);
-        let lack = five.find_unavailable(|node| node.0 < 4).unwrap();
-        assert!((1..64).contains(&lack.partitions), "{lack:?}");
-        assert_eq!(lack.missing, BTreeSet::from([NodeId(4), NodeId(5)]));
+        let five_nodes = quorums(5, 3);
+        assert_eq!(five_nodes.find_unavailable(|node| node != NodeId(4)), None);
+        let unavailable = five_nodes.find_unavailable(|node| node.0 < 4).unwrap();
+        assert!((1..64).contains(&unavailable.partitions), "{unavailable:?}");
+        assert_eq!(unavailable.missing, BTreeSet::from([NodeId(4), NodeId(5)]));
     }
 }

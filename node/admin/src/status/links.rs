@@ -1,4 +1,4 @@
-//! The throughput of a node's links, and its limit on background traffic.
+//! The throughput of a node's links (its connections to peers), and its limit on background traffic.
 
 use std::time::Duration;
 

@@ -83,29 +83,29 @@ pub(crate) fn find_mismatch(nodes: &[NodeStatus], is_clock_wrong: bool) -> Optio
         nodes.iter().filter(has_role)
     };
     if is_clock_wrong {
-        return Some(of(ClusterSetting::Clock, "that of most other nodes"));
+        return Some(mismatch_with(ClusterSetting::Clock, "that of most other nodes"));
     }
     if others().any(|node| node.state == LinkState::Connected) {
         return None;
     }
     let mut differing = others().filter_map(|node| node.differs);
-    let what = differing.next()?;
-    let more = differing.filter(|other| *other == what).count();
-    match (more, others().count()) {
-        (0, 1) => Some(of(what, "that of the other node")),
+    let setting = differing.next()?;
+    let also_differing = differing.filter(|other| *other == setting).count();
+    match (also_differing, others().count()) {
+        (0, 1) => Some(mismatch_with(setting, "that of the other node")),
         // With only one differing peer, it is unclear which of the two nodes is wrong.
         (0, _) => None,
-        _ => Some(of(what, "that of all nodes that respond")),
+        _ => Some(mismatch_with(setting, "that of all nodes that respond")),
     }
 }
 
-fn of(what: ClusterSetting, others: &str) -> SettingMismatch {
+fn mismatch_with(setting: ClusterSetting, others: &str) -> SettingMismatch {
     SettingMismatch {
-        what,
+        what: setting,
         advice: format!(
             "the {} of this node differs from {others}: {}",
-            what.name(),
-            what.advice()
+            setting.name(),
+            setting.advice()
         ),
     }
 }
@@ -138,15 +138,21 @@ mod tests {
     #[test]
     fn mismatch_is_reported_only_by_the_node_that_differs_from_all_peers() {
         let secret = Some(ClusterSetting::ClusterSecret);
-        let me = || node(LinkState::ThisNode, None);
+        let this_node = || node(LinkState::ThisNode, None);
         let differing = || node(LinkState::Failing, secret);
-        let what = |nodes: Vec<NodeStatus>| find_mismatch(&nodes, false).map(|odd| odd.what);
-        assert_eq!(what(vec![me(), differing(), differing()]), secret);
-        assert_eq!(what(vec![me(), differing(), node(LinkState::Connected, None)]), None);
-        assert_eq!(what(vec![me(), differing(), node(LinkState::Failing, None)]), None);
-        assert_eq!(what(vec![me(), differing()]), secret);
-        assert_eq!(what(vec![me(), node(LinkState::Failing, None)]), None);
-        let wrong = find_mismatch(&[me(), node(LinkState::Connected, None)], true).unwrap();
-        assert!(wrong.advice.contains("timedatectl"), "{wrong:?}");
+        let setting = |nodes: Vec<NodeStatus>| find_mismatch(&nodes, false).map(|mismatch| mismatch.what);
+        assert_eq!(setting(vec![this_node(), differing(), differing()]), secret);
+        assert_eq!(
+            setting(vec![this_node(), differing(), node(LinkState::Connected, None)]),
+            None
+        );
+        assert_eq!(
+            setting(vec![this_node(), differing(), node(LinkState::Failing, None)]),
+            None
+        );
+        assert_eq!(setting(vec![this_node(), differing()]), secret);
+        assert_eq!(setting(vec![this_node(), node(LinkState::Failing, None)]), None);
+        let clock_mismatch = find_mismatch(&[this_node(), node(LinkState::Connected, None)], true).unwrap();
+        assert!(clock_mismatch.advice.contains("timedatectl"), "{clock_mismatch:?}");
     }
 }

@@ -42,24 +42,24 @@ impl NoRole {
         if let Some(newest) = knowledge.newest()
             && newest.member(node).is_some_and(is_left_out)
         {
-            let is_kept = newest
+            let is_retained = newest
                 .partitions()
                 .any(|partition| retains_permanently(knowledge, node, partition));
-            return Some(if is_kept { NoRole::Kept } else { NoRole::LeftOut });
+            return Some(if is_retained { NoRole::Kept } else { NoRole::LeftOut });
         }
         let newest = knowledge.newest().filter(|newest| !is_member(newest))?;
         let is_needed = |partition| {
             let mut active = knowledge.since(knowledge.view(partition).lo);
             active.any(|layout| layout.holds(node, partition))
         };
-        let is_kept = |partition| retains_permanently(knowledge, node, partition);
+        let is_retained = |partition| retains_permanently(knowledge, node, partition);
         Some(if knowledge.lost().contains(&node) {
             NoRole::Lost
         } else if !knowledge.newest_first().any(is_member) {
             NoRole::New
         } else if newest.partitions().any(is_needed) {
             NoRole::Leaving
-        } else if newest.partitions().any(is_kept) {
+        } else if newest.partitions().any(is_retained) {
             NoRole::Kept
         } else {
             NoRole::Removed
@@ -100,27 +100,30 @@ impl NoRole {
 }
 
 /// Logs once that this node was removed or left out, and the next step. Being declared lost is logged elsewhere.
-pub async fn log_removal(env: Env, standing: Arc<PeerTrust>, layouts: Arc<Layouts>, me: NodeName) {
+pub async fn log_removal(env: Env, peer_trust: Arc<PeerTrust>, layouts: Arc<Layouts>, own_name: NodeName) {
     let (mut changes, mut logged) = (layouts.changes(), None);
     loop {
         env.clock.sleep(LOG_DELAY).await;
         // A node that was rejected for an outdated disk has already logged its advice, and must not be added again.
-        let why = NoRole::of(&layouts.now().peer.knowledge, me.id()).filter(|_| standing.refused().is_none());
+        let no_role =
+            NoRole::of(&layouts.now().peer.knowledge, own_name.id()).filter(|_| peer_trust.refusal_message().is_none());
         if let Some(reason @ (NoRole::LeftOut | NoRole::Leaving | NoRole::Removed | NoRole::Kept)) =
-            why.filter(|_| why != logged)
+            no_role.filter(|_| no_role != logged)
         {
-            tracing::warn!("this node {}", reason.advice(&me.to_string(), ""));
+            tracing::warn!("this node {}", reason.advice(&own_name.to_string(), ""));
         }
-        logged = why;
+        logged = no_role;
         changes.changed().await;
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::collections::{BTreeMap, BTreeSet};
+
     use trellis_spec::layout::{Forced, Member, Partition, View, initial, successor};
+
+    use super::*;
 
     fn member(id: u8) -> Member {
         Member::storage([id; 32], [id; 16], format!("zone-{id}"), 1 << 40)
@@ -128,14 +131,14 @@ mod tests {
 
     #[test]
     fn new_leaving_and_removed_nodes_are_distinguished() {
-        let [one, two, three, stranger] = [1, 2, 3, 4].map(member);
+        let [one, two, three, new_node] = [1, 2, 3, 4].map(member);
         let first = initial(vec![one.clone(), two, three], 2, 8).unwrap();
-        let mut wanted = first.wanted();
-        wanted.members.retain(|member| member.id != one.id);
-        let second = successor(&first, wanted, BTreeMap::new()).unwrap();
+        let mut requirements = first.requirements();
+        requirements.members.retain(|member| member.id != one.id);
+        let second = successor(&first, requirements, BTreeMap::new()).unwrap();
         let mut knowledge = Knowledge::of(first.clone());
         assert_eq!(NoRole::of(&knowledge, one.id), None);
-        assert_eq!(NoRole::of(&knowledge, stranger.id), Some(NoRole::New));
+        assert_eq!(NoRole::of(&knowledge, new_node.id), Some(NoRole::New));
 
         let (lo, hi) = (second.version, second.version);
         knowledge.learn(second).unwrap();
@@ -144,21 +147,21 @@ mod tests {
             knowledge.adopt_view(partition, View { lo, hi });
         }
         assert_eq!(NoRole::of(&knowledge, one.id), Some(NoRole::Removed));
-        assert_eq!(NoRole::of(&knowledge, stranger.id), Some(NoRole::New));
+        assert_eq!(NoRole::of(&knowledge, new_node.id), Some(NoRole::New));
     }
 
     #[test]
     fn removed_node_is_kept_if_a_forced_layout_may_have_lost_its_data() {
         let first = initial([1, 2, 3].map(member).to_vec(), 2, 8).unwrap();
-        let gone = member(1).id;
-        let mut wanted = first.wanted();
-        wanted.members.retain(|member| member.id != gone);
-        let second = successor(&first, wanted, BTreeMap::new()).unwrap();
-        let third = successor(&second, second.wanted(), BTreeMap::new()).unwrap();
+        let removed = member(1).id;
+        let mut requirements = first.requirements();
+        requirements.members.retain(|member| member.id != removed);
+        let second = successor(&first, requirements, BTreeMap::new()).unwrap();
+        let third = successor(&second, second.requirements(), BTreeMap::new()).unwrap();
         let (lo, hi) = (third.version, third.version);
-        let after_doubt = |doubtful: Partition| {
+        let role_after_quorum_loss = |affected: Partition| {
             let forced = Forced {
-                doubtful: BTreeSet::from([doubtful]),
+                doubtful: BTreeSet::from([affected]),
                 ..Forced::default()
             };
             let forced = Layout {
@@ -172,13 +175,13 @@ mod tests {
             for partition in first.partitions() {
                 knowledge.adopt_view(partition, View { lo, hi });
             }
-            NoRole::of(&knowledge, gone)
+            NoRole::of(&knowledge, removed)
         };
-        let any = |is_held: bool| {
-            let held = |partition: &Partition| first.holds(gone, *partition) == is_held;
-            first.partitions().find(held).unwrap()
+        let find_partition = |is_assigned: bool| {
+            let is_match = |partition: &Partition| first.holds(removed, *partition) == is_assigned;
+            first.partitions().find(is_match).unwrap()
         };
-        assert_eq!(after_doubt(any(false)), Some(NoRole::Removed));
-        assert_eq!(after_doubt(any(true)), Some(NoRole::Kept));
+        assert_eq!(role_after_quorum_loss(find_partition(false)), Some(NoRole::Removed));
+        assert_eq!(role_after_quorum_loss(find_partition(true)), Some(NoRole::Kept));
     }
 }

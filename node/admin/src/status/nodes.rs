@@ -1,4 +1,6 @@
 //! The status of all nodes, as seen from this one.
+//!
+//! Two nodes have two connections, or *lanes*: one for control messages and one for bulk data.
 
 use std::collections::BTreeMap;
 
@@ -30,62 +32,65 @@ struct ListedNode<'a> {
 /// Lists the nodes of the newest layout by zone, followed by the nodes without a role.
 pub(crate) fn nodes(
     knowledge: &Knowledge,
-    known: &[KnownPeer],
-    mine: &Contact,
+    known_peers: &[KnownPeer],
+    own_contact: &Contact,
     peers: &[PeerStatus],
 ) -> Vec<NodeStatus> {
     let Some(newest) = knowledge.newest() else {
         return Vec::new();
     };
-    let mut found: BTreeMap<NodeName, ListedNode<'_>> = BTreeMap::new();
-    let of = |name, state, host| ListedNode {
+    let mut listed_nodes: BTreeMap<NodeName, ListedNode<'_>> = BTreeMap::new();
+    let listed_node = |name, state, host| ListedNode {
         name,
         member: None,
         host,
         state,
     };
-    found.insert(mine.name, of(mine.name, LinkState::ThisNode, Some(mine.host.clone())));
-    found.extend(known.iter().map(|known| {
-        let state = match known.addresses.is_empty() {
+    listed_nodes.insert(
+        own_contact.name,
+        listed_node(own_contact.name, LinkState::ThisNode, Some(own_contact.host.clone())),
+    );
+    listed_nodes.extend(known_peers.iter().map(|peer| {
+        let state = match peer.addresses.is_empty() {
             true => LinkState::NoAddress,
             false => LinkState::Connecting,
         };
-        (known.name, of(known.name, state, known.host.clone()))
+        (peer.name, listed_node(peer.name, state, peer.host.clone()))
     }));
     for member in &newest.members {
         let name = NodeName::of(member);
-        let entry = found
+        let entry = listed_nodes
             .entry(name)
-            .or_insert_with(|| of(name, LinkState::NoAddress, None));
+            .or_insert_with(|| listed_node(name, LinkState::NoAddress, None));
         entry.member = Some(member);
     }
-    let names: BTreeMap<PeerId, NodeName> = found.keys().map(|name| (name.key, *name)).collect();
+    let names: BTreeMap<PeerId, NodeName> = listed_nodes.keys().map(|name| (name.key, *name)).collect();
     let peers: BTreeMap<PeerId, &PeerStatus> = peers.iter().map(|status| (status.peer, status)).collect();
-    let status = |found: ListedNode<'_>| {
-        let peer = peers.get(&found.name.key).copied();
-        let no_role = NoRole::of(knowledge, found.name.id());
-        let answered_by = peer.and_then(|peer| peer.taken.as_ref()).map(|taken| {
-            let name = names.get(&taken.by).map(NodeName::to_string);
-            name.unwrap_or_else(|| taken.by.to_string())
+    let status = |listed: ListedNode<'_>| {
+        let peer = peers.get(&listed.name.key).copied();
+        let no_role = NoRole::of(knowledge, listed.name.id());
+        let answered_by = peer.and_then(|peer| peer.taken.as_ref()).map(|conflict| {
+            let name = names.get(&conflict.by).map(NodeName::to_string);
+            name.unwrap_or_else(|| conflict.by.to_string())
         });
         NodeStatus {
             answered_by,
-            ..node_status(found, no_role, peer)
+            ..node_status(listed, no_role, peer)
         }
     };
-    let mut nodes: Vec<NodeStatus> = found.into_values().map(status).collect();
+    let mut nodes: Vec<NodeStatus> = listed_nodes.into_values().map(status).collect();
     let rank = |node: &NodeStatus| (node.role == NodeRole::None, node.zone.clone(), node.id.clone());
     nodes.sort_by_cached_key(rank);
     let display_names = self::names(&nodes);
     for (node, name) in nodes.iter_mut().zip(display_names) {
         node.name = name.unwrap_or_default();
     }
-    let moved: Vec<Option<String>> = nodes
+    let conflicts: Vec<Option<String>> = nodes
         .iter()
         .map(|node| describe_address_conflict(node, &nodes, ""))
         .collect();
-    for (node, moved) in nodes.iter_mut().zip(moved) {
-        node.problem = moved.or(node.problem.take());
+    for (node, conflict) in nodes.iter_mut().zip(conflicts) {
+        node.problem = conflict.or(node.problem.take());
     }
     nodes
 }
@@ -94,46 +99,48 @@ pub(crate) fn nodes(
 /// to the suggested commands.
 pub fn describe_address_conflict(node: &NodeStatus, nodes: &[NodeStatus], options: &str) -> Option<String> {
     let other = node.answered_by.as_ref()?;
-    let is_free = nodes
+    let is_other_unassigned = nodes
         .iter()
         .any(|node| node.id == *other && node.role == NodeRole::None);
     let [id, new] = [&node.id, other].map(|id| id.get(..ID_DIGITS).unwrap_or(id));
-    let next = match (node.role, node.no_role) {
+    let next_step = match (node.role, node.no_role) {
         (NodeRole::None, Some(NoRole::Leaving)) => format!(
             "If it was replaced, run `trellis node forget {id}{options}` once `trellis layout history{options}` \
              shows no migration in progress"
         ),
         (NodeRole::None, _) => format!("If it was replaced, run: trellis node forget {id}{options}"),
-        _ if is_free => format!("To make that node its replacement, run: trellis node replace {id} {new}{options}"),
+        _ if is_other_unassigned => {
+            format!("To make that node its replacement, run: trellis node replace {id} {new}{options}")
+        }
         _ => format!(
             "Start it so that it announces its address or, if it has failed permanently, run: trellis layout remove {id}{options}"
         ),
     };
     let address = node.address.as_deref().unwrap_or("its address");
     Some(format!(
-        "node {id} is no longer at {address}: node {new} responds there. {next}"
+        "node {id} is no longer at {address}: node {new} responds there. {next_step}"
     ))
 }
 
-fn node_status(found: ListedNode<'_>, no_role: Option<NoRole>, peer: Option<&PeerStatus>) -> NodeStatus {
+fn node_status(listed: ListedNode<'_>, no_role: Option<NoRole>, peer: Option<&PeerStatus>) -> NodeStatus {
     let mut status = NodeStatus {
-        id: found.name.to_string(),
-        role: found.member.map_or(NodeRole::None, |member| NodeRole::of(member.role)),
+        id: listed.name.to_string(),
+        role: listed.member.map_or(NodeRole::None, |member| NodeRole::of(member.role)),
         no_role,
-        zone: found.member.map_or_else(String::new, |member| member.zone.clone()),
-        capacity_bytes: found.member.map_or(0, |member| member.role.capacity_bytes()),
+        zone: listed.member.map_or_else(String::new, |member| member.zone.clone()),
+        capacity_bytes: listed.member.map_or(0, |member| member.role.capacity_bytes()),
         name: String::new(),
-        tags: found.member.map_or_else(Vec::new, |member| member.tags.clone()),
-        host: found.host,
+        tags: listed.member.map_or_else(Vec::new, |member| member.tags.clone()),
+        host: listed.host,
         address: peer.and_then(|peer| {
-            let taken = peer.taken.as_ref().map(|taken| taken.address.clone());
-            taken.or_else(|| peer.address.clone())
+            let conflicting_address = peer.taken.as_ref().map(|conflict| conflict.address.clone());
+            conflicting_address.or_else(|| peer.address.clone())
         }),
-        state: found.state,
+        state: listed.state,
         round_trip_ms: None,
         last_heard_ms: None,
         connections_lost: 0,
-        problem: (found.state == LinkState::NoAddress).then(|| NO_ADDRESS.to_owned()),
+        problem: (listed.state == LinkState::NoAddress).then(|| NO_ADDRESS.to_owned()),
         differs: None,
         answered_by: None,
     };
@@ -144,10 +151,10 @@ fn node_status(found: ListedNode<'_>, no_role: Option<NoRole>, peer: Option<&Pee
             .map(|lane| link_state(&lane.state))
             .fold(LinkState::Connected, worse);
         status.round_trip_ms = peer.round_trip.map(|time| (time.as_secs_f64() * 1e6).round() / 1e3);
-        status.last_heard_ms = lanes.iter().filter_map(|lane| silence(lane)).min();
-        status.connections_lost = lanes.iter().map(|lane| lost(lane)).sum();
+        status.last_heard_ms = lanes.iter().filter_map(|lane| idle_ms(lane)).min();
+        status.connections_lost = lanes.iter().map(|lane| connections_lost(lane)).sum();
         status.problem = lanes.iter().find_map(|lane| problem(lane));
-        status.differs = lanes.iter().find_map(|lane| differs(lane));
+        status.differs = lanes.iter().find_map(|lane| differing_setting(lane));
     }
     status
 }
@@ -175,14 +182,14 @@ fn worse(a: LinkState, b: LinkState) -> LinkState {
     std::cmp::max_by_key(a, b, rank)
 }
 
-fn silence(lane: &LaneStatus) -> Option<u64> {
+fn idle_ms(lane: &LaneStatus) -> Option<u64> {
     match &lane.state {
         LaneState::Connected { silence } => u64::try_from(silence.as_millis()).ok(),
         LaneState::Connecting | LaneState::Lost | LaneState::Failing(_) | LaneState::NoAddress => None,
     }
 }
 
-fn lost(lane: &LaneStatus) -> u64 {
+fn connections_lost(lane: &LaneStatus) -> u64 {
     match &lane.state {
         LaneState::Connected { .. } => lane.connections.saturating_sub(1),
         LaneState::Connecting | LaneState::Lost | LaneState::Failing(_) | LaneState::NoAddress => lane.connections,
@@ -197,7 +204,7 @@ fn problem(lane: &LaneStatus) -> Option<String> {
     }
 }
 
-fn differs(lane: &LaneStatus) -> Option<ClusterSetting> {
+fn differing_setting(lane: &LaneStatus) -> Option<ClusterSetting> {
     match &lane.state {
         LaneState::Failing(failure) => ClusterSetting::of(failure),
         LaneState::Connecting | LaneState::Connected { .. } | LaneState::Lost | LaneState::NoAddress => None,
@@ -226,18 +233,18 @@ fn candidates(node: &NodeStatus) -> [Option<String>; 2] {
     }
 }
 
-/// Finds the nodes whose ID starts with `wanted` or, if there are none, those with that name, tag or host name.
-pub fn find_nodes<'n>(nodes: &'n [NodeStatus], wanted: &str) -> Vec<&'n NodeStatus> {
-    if wanted.is_empty() {
+/// Finds the nodes whose ID starts with `query` or, if there are none, those with that name, tag or host name.
+pub fn find_nodes<'n>(nodes: &'n [NodeStatus], query: &str) -> Vec<&'n NodeStatus> {
+    if query.is_empty() {
         return Vec::new();
     }
-    let by_id: Vec<&NodeStatus> = nodes.iter().filter(|node| node.id.starts_with(wanted)).collect();
+    let by_id: Vec<&NodeStatus> = nodes.iter().filter(|node| node.id.starts_with(query)).collect();
     if !by_id.is_empty() {
         return by_id;
     }
     let is_match = |node: &&NodeStatus| {
-        let is_tagged = node.tags.iter().any(|tag| tag == wanted);
-        is_tagged || node.name == wanted || node.host.as_deref() == Some(wanted)
+        let is_tagged = node.tags.iter().any(|tag| tag == query);
+        is_tagged || node.name == query || node.host.as_deref() == Some(query)
     };
     nodes.iter().filter(is_match).collect()
 }
@@ -270,14 +277,14 @@ mod tests {
             control: lane.clone(),
             bulk: lane,
         };
-        let found = || ListedNode {
+        let listed = || ListedNode {
             name: name(2),
             member: None,
             host: None,
             state: LinkState::NoAddress,
         };
         for peer in [Some(&peer), None] {
-            let status = node_status(found(), Some(NoRole::New), peer);
+            let status = node_status(listed(), Some(NoRole::New), peer);
             assert_eq!((status.state, status.address), (LinkState::NoAddress, None));
             let problem = status.problem.unwrap();
             assert!(problem.contains("trellis node connect ID@HOST:PORT"), "{problem}");

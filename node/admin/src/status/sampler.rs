@@ -21,7 +21,7 @@ pub(crate) struct Sampler<T> {
 struct Measurement<T> {
     value: T,
     /// The monotonic time until which `measure_throttled` reuses this value.
-    due: Duration,
+    expires_at: Duration,
 }
 
 impl<T> Default for Sampler<T> {
@@ -39,13 +39,13 @@ impl<T: Clone + Send + 'static> Sampler<T> {
     pub(crate) async fn measure_throttled(
         &self,
         env: &Env,
-        within: Duration,
+        timeout: Duration,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let now = env.clock.monotonic();
-        match self.last().filter(|measurement| now < measurement.due) {
+        match self.last().filter(|measurement| now < measurement.expires_at) {
             Some(measurement) => Some(measurement.value),
-            None => self.measure(env, within, read).await,
+            None => self.measure(env, timeout, read).await,
         }
     }
 
@@ -53,12 +53,12 @@ impl<T: Clone + Send + 'static> Sampler<T> {
         self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Runs `read` on a blocking thread and returns its result. After the timeout `within`, returns the previous
+    /// Runs `read` on a blocking thread and returns its result. After `timeout`, returns the previous
     /// result, if there is one.
     pub(crate) async fn measure(
         &self,
         env: &Env,
-        within: Duration,
+        timeout: Duration,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let (last, permit, clock) = (self.last.clone(), self.permit.clone(), env.clock.clone());
@@ -68,33 +68,34 @@ impl<T: Clone + Send + 'static> Sampler<T> {
                 let started = clock.monotonic();
                 let value = read();
                 let now = clock.monotonic();
-                let due = now + now.saturating_sub(started) * CACHE_TIME_FACTOR;
-                *last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Measurement { value, due });
+                let expires_at = now + now.saturating_sub(started) * CACHE_TIME_FACTOR;
+                *last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Measurement { value, expires_at });
                 drop(permit);
             });
             // The blocking task continues even if the caller times out.
             let _ = task.await;
         };
-        let _ = env.timeout(within, refresh).await;
+        let _ = env.timeout(timeout, refresh).await;
         self.last().map(|measurement| measurement.value)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+
     use trellis_env::{Boxed, Clock};
 
     use super::*;
-    use std::sync::mpsc;
 
     #[tokio::test]
     async fn hung_measurement_returns_the_previous_value() {
         let (env, sampler) = (Env::real(), Sampler::default());
         let (long_timeout, short_timeout) = (Duration::from_secs(60), Duration::from_millis(1));
         assert_eq!(sampler.measure(&env, long_timeout, || 1).await, Some(1));
-        let (release, hangs) = mpsc::channel::<()>();
+        let (release, blocker) = mpsc::channel::<()>();
         let hang = move || {
-            let _ = hangs.recv();
+            let _ = blocker.recv();
             2
         };
         assert_eq!(

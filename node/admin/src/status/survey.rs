@@ -1,6 +1,7 @@
 //! Cached surveys of the cluster's redundancy, for frequent callers such as load balancers and monitoring.
 //!
-//! A caller waits briefly for a fresh survey. Concurrent callers share one survey, and none runs without a caller.
+//! A *survey* queries every node for the state of its replicas. A caller waits briefly for a fresh survey. Concurrent
+//! callers share one survey, and none runs without a caller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,11 +12,11 @@ use trellis_spec::layout::LayoutVersion;
 use crate::sync::{Mutex, MutexGuard, Notify, PoisonError};
 
 /// A survey is reused until it reaches this age.
-pub(super) const FRESH: Duration = Duration::from_secs(5);
+pub(super) const CACHE_TTL: Duration = Duration::from_secs(5);
 /// How long a load balancer's request waits for a new survey.
-pub(super) const QUICK: Duration = Duration::from_secs(1);
-/// Long enough for a survey in which some node does not respond.
-pub(super) const COMPLETE: Duration = Duration::from_secs(3);
+pub(super) const HEALTH_CHECK_WAIT: Duration = Duration::from_secs(1);
+/// How long a status request waits for a new survey. This is long enough for one in which some node does not respond.
+pub(super) const STATUS_WAIT: Duration = Duration::from_secs(3);
 
 /// The result of a survey, and the time at which it started.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +29,7 @@ pub(crate) struct Survey {
 /// Runs at most one survey at a time, and caches the latest result.
 #[derive(Debug, Default)]
 pub(super) struct Surveys {
-    now: Mutex<SurveyState>,
+    state: Mutex<SurveyState>,
     done: Notify,
 }
 
@@ -40,14 +41,17 @@ struct SurveyState {
 
 impl Survey {
     fn is_fresh(&self, now: Duration, newest: LayoutVersion) -> bool {
-        self.redundancy.layout == newest && now.saturating_sub(self.started) <= FRESH
+        self.redundancy.layout == newest && now.saturating_sub(self.started) <= CACHE_TTL
     }
 }
 
 impl Surveys {
     /// The last survey, if it is of the newest layout and was fresh at `time`.
     pub(super) fn fresh(&self, time: Duration, newest: LayoutVersion) -> Option<Arc<Survey>> {
-        self.now().last.clone().filter(|last| last.is_fresh(time, newest))
+        self.lock_state()
+            .last
+            .clone()
+            .filter(|last| last.is_fresh(time, newest))
     }
     /// Waits up to `wait` for a fresh survey, and returns the latest one regardless of its age. Returns `None` if no
     /// survey has finished yet.
@@ -61,33 +65,33 @@ impl Surveys {
         // Subscribe before reading the state, so that a survey which finishes in between is not missed.
         let done = self.done.notified();
         let is_running = {
-            let mut known = self.now();
-            if let Some(last) = known.last.as_ref().filter(is_fresh) {
+            let mut state = self.lock_state();
+            if let Some(last) = state.last.as_ref().filter(is_fresh) {
                 return Some(last.clone());
             }
-            std::mem::replace(&mut known.is_running, true)
+            std::mem::replace(&mut state.is_running, true)
         };
         if !is_running {
             self.start(coordinator);
         }
         // After a timeout, the caller gets the previous survey, which records its age.
         let _ = coordinator.env.timeout(wait, done).await;
-        self.now().last.clone()
+        self.lock_state().last.clone()
     }
 
     /// Starts a survey in a separate task, so that it outlives its caller.
     fn start(self: &Arc<Self>, coordinator: &Arc<Coordinator>) {
-        let (surveys, surveyor) = (self.clone(), coordinator.clone());
+        let (surveys, task_coordinator) = (self.clone(), coordinator.clone());
         let task = async move {
-            let clock = &surveyor.env.clock;
+            let clock = &task_coordinator.env.clock;
             let (started, started_ms) = (clock.monotonic(), clock.wall_us() / 1000);
-            let redundancy = survey_redundancy(&surveyor).await;
+            let redundancy = survey_redundancy(&task_coordinator).await;
             let survey = Survey {
                 started,
                 started_ms,
                 redundancy,
             };
-            *surveys.now() = SurveyState {
+            *surveys.lock_state() = SurveyState {
                 last: Some(Arc::new(survey)),
                 is_running: false,
             };
@@ -96,7 +100,7 @@ impl Surveys {
         coordinator.env.spawner.spawn("survey", Box::pin(task));
     }
 
-    fn now(&self) -> MutexGuard<'_, SurveyState> {
-        self.now.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_state(&self) -> MutexGuard<'_, SurveyState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,6 @@
 //! The state of the migration to the newest layout. All commands use this one definition of completion.
+//!
+//! A *share* in the released field names is one replica of a row or block partition.
 
 use std::collections::BTreeSet;
 
@@ -150,44 +152,44 @@ pub(crate) struct Progress {
 }
 
 /// The sync progress of one node in a layout.
-pub(crate) fn progress_of(known: &LayoutSnapshot, layout: &Layout, node: NodeId) -> Progress {
-    let held = layout.partitions().filter(|partition| layout.holds(node, *partition));
-    held.fold(Progress::default(), |sum, partition| Progress {
-        synced: sum.synced + usize::from(known.synced(partition, node) >= layout.version),
+pub(crate) fn progress_of(snapshot: &LayoutSnapshot, layout: &Layout, node: NodeId) -> Progress {
+    let assigned = layout.partitions().filter(|partition| layout.holds(node, *partition));
+    assigned.fold(Progress::default(), |sum, partition| Progress {
+        synced: sum.synced + usize::from(snapshot.synced(partition, node) >= layout.version),
         shares: sum.shares + 1,
     })
 }
 
 /// The versions of the layouts that are still active for some partition.
-pub(crate) fn active(known: &LayoutSnapshot, newest: &Layout) -> BTreeSet<u64> {
-    let needed = |partition| {
-        let view = known.peer.knowledge.view(partition);
+pub(crate) fn active_versions(snapshot: &LayoutSnapshot, newest: &Layout) -> BTreeSet<u64> {
+    let versions_of = |partition| {
+        let view = snapshot.peer.knowledge.view(partition);
         view.lo.0..=view.hi.0
     };
-    newest.partitions().flat_map(needed).collect()
+    newest.partitions().flat_map(versions_of).collect()
 }
 
 /// The state of the migration to the newest layout.
-pub(crate) fn transition(context: &AdminContext, known: &LayoutSnapshot) -> Transition {
+pub(crate) fn transition(context: &AdminContext, snapshot: &LayoutSnapshot) -> Transition {
     let transition = |newest| {
-        let state = LayoutState::of(active(known, newest).len());
-        Transition::of(state, &roles(context, known, newest))
+        let state = LayoutState::of(active_versions(snapshot, newest).len());
+        Transition::of(state, &roles(context, snapshot, newest))
     };
-    known.peer.knowledge.newest().map(transition).unwrap_or_default()
+    snapshot.peer.knowledge.newest().map(transition).unwrap_or_default()
 }
 
-pub(crate) fn roles(context: &AdminContext, known: &LayoutSnapshot, newest: &Layout) -> Vec<RoleReport> {
+pub(crate) fn roles(context: &AdminContext, snapshot: &LayoutSnapshot, newest: &Layout) -> Vec<RoleReport> {
     let role = |member: &Member| {
-        let held = newest
+        let assigned = newest
             .row_partitions()
             .filter(|partition| newest.holds(member.id, *partition));
-        let progress = progress_of(known, newest, member.id);
+        let progress = progress_of(snapshot, newest, member.id);
         RoleReport {
             id: NodeName::of(member).to_string(),
             zone: member.zone.clone(),
             role: Role::of(member.role),
             tags: member.tags.clone(),
-            partitions: held.count(),
+            partitions: assigned.count(),
             shares_synced: progress.synced,
             shares: progress.shares,
             is_connected: context.is_connected(PeerId(member.key)),
@@ -217,14 +219,20 @@ mod tests {
 
     #[test]
     fn transition_is_done_when_every_node_is_synced() {
-        let of = |state, roles: &[RoleReport]| Transition::of(state, roles);
+        let transition = |state, roles: &[RoleReport]| Transition::of(state, roles);
         let synced = [role("a", 4, true), role("b", 4, false)];
-        assert_eq!(of(LayoutState::Settled, &synced), Transition::Done);
-        assert_eq!(of(LayoutState::Moving, &synced), Transition::Moving);
-        let away = [role("a", 4, true), role("b", 3, false)];
+        assert_eq!(transition(LayoutState::Settled, &synced), Transition::Done);
+        assert_eq!(transition(LayoutState::Moving, &synced), Transition::Moving);
+        let one_offline = [role("a", 4, true), role("b", 3, false)];
         let nodes = vec!["b".to_owned()];
-        assert_eq!(of(LayoutState::Settled, &away), Transition::Waiting { nodes });
+        assert_eq!(
+            transition(LayoutState::Settled, &one_offline),
+            Transition::Waiting { nodes }
+        );
         let copying = [role("a", 2, true), role("b", 3, false)];
-        assert_eq!(of(LayoutState::Settled, &copying), Transition::Copying { shares: 2 });
+        assert_eq!(
+            transition(LayoutState::Settled, &copying),
+            Transition::Copying { shares: 2 }
+        );
     }
 }

@@ -19,12 +19,12 @@ pub struct UploadsStatus {
 
 /// The result of the store's last scan, or `None` before the first one.
 pub(crate) fn status(store: &ClusterStore, now_ms: u64) -> Option<UploadsStatus> {
-    let seen = store.unfinished_uploads()?;
-    let since = |ms: u64| now_ms.saturating_sub(ms) / 1000;
+    let scan = store.unfinished_uploads()?;
+    let seconds_since = |ms: u64| now_ms.saturating_sub(ms) / 1000;
     Some(UploadsStatus {
-        unfinished: seen.count,
-        bytes: seen.bytes,
-        oldest_seconds: seen.oldest_ms.map(since),
-        seen_seconds_ago: since(seen.seen_ms),
+        unfinished: scan.count,
+        bytes: scan.bytes,
+        oldest_seconds: scan.oldest_ms.map(seconds_since),
+        seen_seconds_ago: seconds_since(scan.seen_ms),
     })
 }

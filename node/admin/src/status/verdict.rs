@@ -3,6 +3,9 @@
 //! `trellis status`, the console and the metrics all show this one assessment. It is a pure function of [`Status`]. Every
 //! entry of `Status::warnings` and every reason for which a replica is incomplete becomes a problem, so that nothing which
 //! the status reports as wrong can appear under the verdict "healthy".
+//!
+//! In the status, each entry of `copies.lacks` is the data that one node is missing for one reason, `odd` is a setting
+//! in which this node differs from the others, and `storage.taking` is the set of writes that it accepts.
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::{DiskReport, DiskState, Reason};
@@ -128,11 +131,13 @@ impl Assessment {
     pub fn of(status: &Status) -> Self {
         let warning = |text: &String| Problem::new(ProblemKind::Warning, Some(&status.id), text.clone());
         let mut problems: Vec<Problem> = not_serving(status).into_iter().collect();
-        problems.extend(status.nodes.iter().filter_map(|node| of_node(status, node)));
-        problems.extend(of_disks(status));
-        let lacks = status.copies.lacks.iter();
-        let lacks: Vec<Problem> = lacks.filter_map(|lack| of_lack(status, lack, &problems)).collect();
-        problems.extend(lacks);
+        problems.extend(status.nodes.iter().filter_map(|node| node_problem(status, node)));
+        problems.extend(disk_problems(status));
+        let missing = status.copies.lacks.iter();
+        let replication_problems: Vec<Problem> = missing
+            .filter_map(|missing_data| replication_problem(status, missing_data, &problems))
+            .collect();
+        problems.extend(replication_problems);
         problems.extend(status.warnings.iter().map(warning));
         problems.sort_by_key(|problem| problem.kind);
         let state = match problems.first().map(|problem| problem.kind) {
@@ -160,7 +165,7 @@ impl Problem {
     }
 }
 
-fn short(id: &str) -> &str {
+fn short_id(id: &str) -> &str {
     id.get(..ID_DIGITS).unwrap_or(id)
 }
 
@@ -170,41 +175,47 @@ fn label(status: &Status, id: &str) -> String {
 
 pub(super) fn node_label(nodes: &[NodeStatus], id: &str) -> String {
     match nodes.iter().find(|node| node.id == id && !node.name.is_empty()) {
-        Some(node) => format!("node {} ({})", node.name, short(id)),
-        None => format!("node {}", short(id)),
+        Some(node) => format!("node {} ({})", node.name, short_id(id)),
+        None => format!("node {}", short_id(id)),
     }
 }
 
 fn not_serving(status: &Status) -> Option<Problem> {
     if status.health.state == HealthState::Unwell {
         let problem = Problem::new(ProblemKind::NotServing, None, status.health.reason.clone());
-        let action = status.odd.as_ref().map(|odd| odd.advice.clone());
+        let action = status.odd.as_ref().map(|mismatch| mismatch.advice.clone());
         return Some(Problem { action, ..problem });
     }
     // A node with a stalled disk stays connected, but cannot acknowledge a write.
     let replicas = usize::from(status.layout.replication_factor);
     let has_no_quorum = |partition: &PartitionCopies| {
-        let with = |reason| partition.replicas.iter().filter(|of| of.reason == Some(reason)).count();
-        let stalled = with(Reason::DiskStalled);
-        stalled > 0 && replicas.saturating_sub(stalled + with(Reason::Away)) <= replicas / 2
+        let count_with = |reason| {
+            partition
+                .replicas
+                .iter()
+                .filter(|replica| replica.reason == Some(reason))
+                .count()
+        };
+        let stalled = count_with(Reason::DiskStalled);
+        stalled > 0 && replicas.saturating_sub(stalled + count_with(Reason::Away)) <= replicas / 2
     };
     let blocked = status.copies.count_partitions(has_no_quorum);
     (blocked > 0).then(|| {
-        let all = status.layout.partitions;
-        let summary = format!("{blocked} of {all} partitions cannot accept writes because of stalled disks");
+        let total = status.layout.partitions;
+        let summary = format!("{blocked} of {total} partitions cannot accept writes because of stalled disks");
         Problem::new(ProblemKind::NotServing, None, summary)
     })
 }
 
-fn of_node(status: &Status, node: &NodeStatus) -> Option<Problem> {
-    let is_up = matches!(node.state, LinkState::ThisNode | LinkState::Connected);
+fn node_problem(status: &Status, node: &NodeStatus) -> Option<Problem> {
+    let is_connected = matches!(node.state, LinkState::ThisNode | LinkState::Connected);
     let (label, id) = (label(status, &node.id), Some(node.id.as_str()));
-    match (node.role, is_up) {
+    match (node.role, is_connected) {
         (NodeRole::Storage | NodeRole::Gateway, false) => {
             let problem = Problem::new(ProblemKind::NodeUnreachable, id, format!("{label} is unreachable"));
             Some(
                 problem.with_action(match node.differs {
-                    Some(shared) => format!("its {} differs from this node's; correct that", shared.name()),
+                    Some(setting) => format!("its {} differs from this node's; correct that", setting.name()),
                     None if status.health.state == HealthState::Unwell => {
                         "start the node or check its network; if too many nodes have failed permanently, see \
                      `trellis layout force --help`"
@@ -223,37 +234,45 @@ fn of_node(status: &Status, node: &NodeStatus) -> Option<Problem> {
     }
 }
 
-fn of_disks(status: &Status) -> Vec<Problem> {
+fn disk_problems(status: &Status) -> Vec<Problem> {
     let reported = status.disks.iter().flat_map(|node| {
         let disks = node.disks.iter();
-        disks.map(|DiskReport { folder, state, why, .. }| (&node.id, folder, *state, why.as_ref()))
+        disks.map(
+            |DiskReport {
+                 folder: directory,
+                 state,
+                 why: reason,
+                 ..
+             }| (&node.id, directory, *state, reason.as_ref()),
+        )
     });
     // A node outside the layout is not in `disks`, and neither is a node of an older version.
-    let data = match status.storage.taking {
+    let data_state = match status.storage.taking {
         WriteAdmission::Everything => DiskState::InUse,
         WriteAdmission::Upkeep => DiskState::NearlyFull,
         WriteAdmission::Nothing => DiskState::Full,
     };
-    let blocks = status.storage.block_folders.iter().map(|folder| {
-        let (state, why) = match &folder.how {
+    let blocks = status.storage.block_folders.iter().map(|directory| {
+        let (state, reason) = match &directory.how {
             FolderState::InUse => (DiskState::InUse, None),
-            FolderState::ReadOnly(why) => (DiskState::ReadOnly, Some(why)),
-            FolderState::Away(why) => (DiskState::Away, Some(why)),
-            FolderState::Emptied(why) => (DiskState::Resting, Some(why)),
+            FolderState::ReadOnly(reason) => (DiskState::ReadOnly, Some(reason)),
+            FolderState::Away(reason) => (DiskState::Away, Some(reason)),
+            FolderState::Emptied(reason) => (DiskState::Resting, Some(reason)),
         };
-        (&status.id, &folder.path, state, why)
+        (&status.id, &directory.path, state, reason)
     });
-    let own = [(&status.id, &status.data_folder, data, None)]
+    let local = [(&status.id, &status.data_folder, data_state, None)]
         .into_iter()
         .chain(blocks);
     let (mut listed, mut problems) = (Vec::new(), Vec::new());
-    for (id, folder, state, why) in reported.chain(own) {
-        let Some((kind, what, action)) = disk_problem(state).filter(|_| !listed.contains(&(id, folder))) else {
+    for (id, directory, state, reason) in reported.chain(local) {
+        let Some((kind, description, action)) = disk_problem(state).filter(|_| !listed.contains(&(id, directory)))
+        else {
             continue;
         };
-        listed.push((id, folder));
-        let why = why.map_or_else(String::new, |why| format!(": {why}"));
-        let summary = format!("disk {folder} of {} {what}{why}", label(status, id));
+        listed.push((id, directory));
+        let reason = reason.map_or_else(String::new, |reason| format!(": {reason}"));
+        let summary = format!("disk {directory} of {} {description}{reason}", label(status, id));
         problems.push(Problem::new(kind, Some(id), summary).with_action(action));
     }
     problems
@@ -285,28 +304,36 @@ fn disk_problem(state: DiskState) -> Option<(ProblemKind, &'static str, &'static
     })
 }
 
-/// The problem of incomplete replicas, unless one of the `known` problems already explains them.
-fn of_lack(status: &Status, lack: &NodeMissingData, known: &[Problem]) -> Option<Problem> {
-    let has = |id: &String, kind| {
-        let mut of_kind = known.iter().filter(|problem| problem.kind == kind);
+/// The problem of incomplete replicas, unless one of `earlier_problems` already explains them.
+fn replication_problem(
+    status: &Status,
+    missing_data: &NodeMissingData,
+    earlier_problems: &[Problem],
+) -> Option<Problem> {
+    let has_problem = |id: &String, kind| {
+        let mut of_kind = earlier_problems.iter().filter(|problem| problem.kind == kind);
         of_kind.any(|problem| problem.node.as_ref() == Some(id))
     };
-    let reason = lack.exactly();
-    let is_explained = (reason == Reason::Away && has(&lack.id, ProblemKind::NodeUnreachable))
-        || (reason == Reason::DiskStalled && has(&lack.id, ProblemKind::DiskStalled))
-        || (reason.is_only_unseen() && lack.cannot_reach.iter().all(|id| has(id, ProblemKind::NodeUnreachable)));
+    let reason = missing_data.exact_reason();
+    let is_explained = (reason == Reason::Away && has_problem(&missing_data.id, ProblemKind::NodeUnreachable))
+        || (reason == Reason::DiskStalled && has_problem(&missing_data.id, ProblemKind::DiskStalled))
+        || (reason.is_only_unverified()
+            && missing_data
+                .cannot_reach
+                .iter()
+                .all(|id| has_problem(id, ProblemKind::NodeUnreachable)));
     if is_explained {
         return None;
     }
-    let (label, id) = (label(status, &lack.id), Some(lack.id.as_str()));
+    let (label, id) = (label(status, &missing_data.id), Some(missing_data.id.as_str()));
     if reason == Reason::Lost {
         let summary = format!("{label} references blocks of which no replica remains");
         let problem = Problem::new(ProblemKind::DataLost, id, summary);
         return Some(problem.with_action("run `trellis repair lost` to list the affected objects"));
     }
-    let (partitions, all) = (status.copies.partitions_of(lack), status.layout.partitions);
+    let (partitions, total) = (status.copies.partitions_of(missing_data), status.layout.partitions);
     let cause = reason.description();
-    let summary = format!("{label} is not in sync for {partitions} of {all} partitions: {cause}");
+    let summary = format!("{label} is not in sync for {partitions} of {total} partitions: {cause}");
     Some(Problem::new(ProblemKind::UnderReplicated, id, summary))
 }
 

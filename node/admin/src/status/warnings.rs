@@ -16,22 +16,22 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Whether the host had the data directory mounted at the same path as the node, when the node started.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Mounted(bool);
+pub(super) struct HostMount(bool);
 
-impl Mounted {
-    pub(super) fn detect(data: &Path) -> Self {
-        Mounted(matches_host_mount(data) == Some(true))
+impl HostMount {
+    pub(super) fn detect(data_dir: &Path) -> Self {
+        HostMount(matches_host_mount(data_dir) == Some(true))
     }
 
     /// The warning, if the host has since unmounted or replaced the disk.
-    pub(super) fn warning(self, data: &Path) -> Option<String> {
-        let is_detached = self.0 && matches_host_mount(data) == Some(false);
+    pub(super) fn warning(self, data_dir: &Path) -> Option<String> {
+        let is_detached = self.0 && matches_host_mount(data_dir) == Some(false);
         is_detached.then(|| {
             format!(
                 "the disk of {} was unmounted or replaced on the host, but this service still writes to it through \
                  its own mount. Stop the node before you remove the disk, and list the disk's mount point, not a \
                  directory on it, in the service's `ReadWritePaths=`",
-                data.display()
+                data_dir.display()
             )
         })
     }
@@ -41,11 +41,11 @@ impl Mounted {
 pub async fn log_warnings(context: AdminContext) {
     let mut logged = Vec::new();
     loop {
-        let now = context.warnings().await;
-        let new_warnings = now.iter().filter(|warning| !logged.contains(*warning));
+        let current = context.warnings().await;
+        let new_warnings = current.iter().filter(|warning| !logged.contains(*warning));
         new_warnings.for_each(|warning| tracing::warn!("{warning}"));
-        logged = now;
-        context.pause(CHECK_INTERVAL).await;
+        logged = current;
+        context.sleep(CHECK_INTERVAL).await;
     }
 }
 
@@ -102,19 +102,19 @@ pub(super) fn rejected_node(older: &OlderNode) -> Option<String> {
 
 /// The warning about another process that uses this node's identity.
 pub(super) fn duplicate_node_warning(other: &Contact, own: &Contact) -> String {
-    let at = |contact: &Contact, not: &Contact| {
+    let location = |contact: &Contact, except: &Contact| {
         let mut addresses = contact
             .addresses
             .iter()
-            .filter(|address| !not.addresses.contains(address));
-        let at = addresses.next().map(|address| format!(" at {address}"));
-        format!("{}{}", contact.host, at.unwrap_or_default())
+            .filter(|address| !except.addresses.contains(address));
+        let location = addresses.next().map(|address| format!(" at {address}"));
+        format!("{}{}", contact.host, location.unwrap_or_default())
     };
     format!(
         "duplicate node: another process runs with a copy of this data directory, on {}; this one is on {}. The \
          other nodes alternate between the two. Stop the wrong one, and never start it on that directory again",
-        at(other, own),
-        at(own, other)
+        location(other, own),
+        location(own, other)
     )
 }
 

@@ -7,19 +7,19 @@ use super::context::AdminContext;
 use super::{LinkState, NodeWork};
 
 /// The long-running work that the nodes of the layout reported.
-pub(super) fn of_all(redundancy: &Redundancy, name: impl Fn(NodeId) -> String) -> Vec<NodeWork> {
-    let of_node = |(node, report): (&NodeId, &ConditionReply)| {
+pub(super) fn node_work(redundancy: &Redundancy, name: impl Fn(NodeId) -> String) -> Vec<NodeWork> {
+    let work_of_node = |(node, report): (&NodeId, &ConditionReply)| {
         let work = report.condition()?.work.clone();
         (!work.is_empty()).then(|| NodeWork { id: name(*node), work })
     };
-    redundancy.conditions.iter().filter_map(of_node).collect()
+    redundancy.conditions.iter().filter_map(work_of_node).collect()
 }
 
 /// All workers of a node.
 pub(crate) fn workers(context: &AdminContext) -> Vec<WorkerReport> {
     let coordinator = context.coordinator();
     let mut workers = cluster::worker_reports(coordinator);
-    workers.push(membership(context));
+    workers.push(membership_report(context));
     workers.sort_by_key(|report| report.worker);
     workers
 }
@@ -38,19 +38,19 @@ pub(crate) fn cluster_workers(context: &AdminContext) -> Vec<WorkerReport> {
 
 /// Reports membership as a worker that is always running. Its steps are the other nodes, and the connected ones count
 /// as done.
-fn membership(context: &AdminContext) -> WorkerReport {
+fn membership_report(context: &AdminContext) -> WorkerReport {
     let nodes = context.nodes();
-    let others = nodes.iter().filter(|node| node.state != LinkState::ThisNode);
-    let connected = others.clone().filter(|node| node.state == LinkState::Connected);
-    let problem = others.clone().find_map(|node| node.problem.clone());
+    let peers = nodes.iter().filter(|node| node.state != LinkState::ThisNode);
+    let connected = peers.clone().filter(|node| node.state == LinkState::Connected);
+    let problem = peers.clone().find_map(|node| node.problem.clone());
     WorkerReport {
         state: WorkerState::Working,
-        steps: others.count() as u64,
+        steps: peers.count() as u64,
         steps_done: connected.count() as u64,
         seconds: context.uptime().as_secs(),
         // The problem is ongoing, so it gets the current time.
-        last_error: problem.map(|what| WorkerError {
-            what,
+        last_error: problem.map(|problem| WorkerError {
+            what: problem,
             at_ms: context.now_ms(),
         }),
         ..WorkerReport::idle(Worker::Membership)

@@ -3,6 +3,10 @@
 //! A corrupt inline body is copied from any replica that holds the same value. Otherwise the row is settled above this
 //! replica's ceiling: the other replicas determine the value, and this one accepts it like any write. Rows that cannot
 //! be repaired stay listed, and are reported until they are overwritten or deleted.
+//!
+//! To *settle* a row is to have a quorum accept its newest value again under a new ballot. A replica's *ceiling* is a
+//! durable upper bound on the ballots that it has promised or accepted in a partition. A *place* is a partition with
+//! its replicas in the active layouts. A partition's *epoch* is the layout in which this node last became its replica.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -46,11 +50,11 @@ pub(super) async fn run(coordinator: &Coordinator) {
 #[boxed]
 pub(super) async fn repair_all(coordinator: &Coordinator) -> u64 {
     let (mut unrepaired, mut partitions, mut after) = (CorruptRows::default(), BTreeSet::new(), None);
-    let partition = |stored: &Bytes| {
-        let is_of_items = stored.first().is_some_and(|table| ITEM_TABLES.contains(table));
+    let partition_of_key = |physical_key: &Bytes| {
+        let is_item_row = physical_key.first().is_some_and(|table| ITEM_TABLES.contains(table));
         Some(
-            epoch_of(stored)
-                .filter(|_| is_of_items || register_of(stored).is_some())?
+            epoch_of(physical_key)
+                .filter(|_| is_item_row || register_of(physical_key).is_some())?
                 .partition,
         )
     };
@@ -68,7 +72,7 @@ pub(super) async fn repair_all(coordinator: &Coordinator) -> u64 {
             .replica
             .repairs()
             .corrupt
-            .extend(keys.iter().filter_map(partition));
+            .extend(keys.iter().filter_map(partition_of_key));
         let mut audited = BTreeSet::new();
         for key in &keys {
             items::repair_row(coordinator, key, &mut audited).await;
@@ -76,10 +80,10 @@ pub(super) async fn repair_all(coordinator: &Coordinator) -> u64 {
                 remaining.push(key);
             }
         }
-        partitions.extend(remaining.iter().copied().filter_map(partition));
+        partitions.extend(remaining.iter().copied().filter_map(partition_of_key));
         unrepaired.count += remaining.len() as u64;
         for key in remaining.into_iter().take(NAMED_MAX - unrepaired.first.len()) {
-            unrepaired.first.push(name(coordinator, key).await);
+            unrepaired.first.push(describe_row(coordinator, key).await);
         }
         if keys.len() < PAGE_KEYS {
             let count = unrepaired.count;
@@ -92,17 +96,17 @@ pub(super) async fn repair_all(coordinator: &Coordinator) -> u64 {
 }
 
 /// Returns the state of the row after the attempt.
-async fn repair(coordinator: &Coordinator, stored: &[u8]) -> Result<Corrupt, CellsError> {
+async fn repair(coordinator: &Coordinator, physical_key: &[u8]) -> Result<Corrupt, CellsError> {
     let replica = &coordinator.replica;
-    let found = replica.row_repair().examine(stored)?;
-    let (epoch, key, above) = match &found {
-        Corrupt::Resolved => return Ok(found),
+    let corruption = replica.row_repair().examine(physical_key)?;
+    let (epoch, key, above) = match &corruption {
+        Corrupt::Resolved => return Ok(corruption),
         Corrupt::Other => {
-            let Some((partition, block, version)) = referenced_by(stored) else {
-                return Ok(found);
+            let Some((partition, block, version)) = referenced_by(physical_key) else {
+                return Ok(corruption);
             };
             references::restore(coordinator, partition, block, version).await?;
-            return replica.row_repair().examine(stored);
+            return replica.row_repair().examine(physical_key);
         }
         // Settling could spread the altered body.
         Corrupt::Altered(epoch, key) => {
@@ -110,18 +114,18 @@ async fn repair(coordinator: &Coordinator, stored: &[u8]) -> Result<Corrupt, Cel
                 let place = coordinator.place_of(epoch.partition, Spread::Majorities);
                 restore_body(coordinator, &place, *epoch, key).await?;
             }
-            return replica.row_repair().examine(stored);
+            return replica.row_repair().examine(physical_key);
         }
-        Corrupt::Body(epoch, key, held) => (*epoch, key, held.ballot),
-        // The substitute promises the next microsecond.
+        Corrupt::Body(epoch, key, accepted) => (*epoch, key, accepted.ballot),
+        // The cell that stands in for a corrupt row promises the microsecond after the ceiling.
         Corrupt::Head(epoch, key, ceiling) => (*epoch, key, Stamp::new(ceiling.time.saturating_add(1), 0)),
     };
     if let Some(shard) = derived_rows::shard_of(key) {
         derived_rows::restore(coordinator, epoch, key, shard).await?;
-        return replica.row_repair().examine(stored);
+        return replica.row_repair().examine(physical_key);
     }
     let place = coordinator.place_of(epoch.partition, Spread::Majorities);
-    let is_restored = matches!(found, Corrupt::Body(..))
+    let is_restored = matches!(corruption, Corrupt::Body(..))
         && (replica.row_repair().restore_body_locally(epoch, key)?
             || restore_body(coordinator, &place, epoch, key).await?);
     if replica.is_sole_replica(epoch.partition) {
@@ -131,11 +135,11 @@ async fn repair(coordinator: &Coordinator, stored: &[u8]) -> Result<Corrupt, Cel
         let (place, key) = coordinator.place_stored(epoch.partition, key, Spread::Majorities);
         coordinator.settle(place, &key, above, Contention::Expected).await;
     }
-    let after = replica.row_repair().examine(stored)?;
-    if matches!(after, Corrupt::Resolved) {
-        tracing::info!(key = %stored.escape_ascii(), "a corrupt row was repaired");
+    let state_after = replica.row_repair().examine(physical_key)?;
+    if matches!(state_after, Corrupt::Resolved) {
+        tracing::info!(key = %physical_key.escape_ascii(), "a corrupt row was repaired");
     }
-    Ok(after)
+    Ok(state_after)
 }
 
 /// Requests the row from one replica after the other, until one supplies its body.
@@ -160,18 +164,21 @@ async fn restore_body(
     Ok(false)
 }
 
-async fn name(coordinator: &Coordinator, stored: &[u8]) -> String {
+/// Describes a corrupt row for operators, with the name of its bucket if that can be read.
+async fn describe_row(coordinator: &Coordinator, physical_key: &[u8]) -> String {
     let mut bucket_name = None;
-    let of_register =
-        register_of(stored).and_then(|(epoch, key)| bucket_of(&coordinator.logical_key(epoch.partition, key)));
-    if let Some(bucket) = of_register.or_else(|| item_of(stored).map(bucket_in)) {
-        let found = coordinator
+    let register_bucket =
+        register_of(physical_key).and_then(|(epoch, key)| bucket_of(&coordinator.logical_key(epoch.partition, key)));
+    if let Some(bucket) = register_bucket.or_else(|| item_of(physical_key).map(bucket_in)) {
+        let bucket_row = coordinator
             .read_row(&Target::of(Address::bucket(bucket)), Fetch::Head)
             .await;
-        bucket_name = found.ok().and_then(|found| Some(found.live()?.bucket()?.name.clone()));
+        bucket_name = bucket_row
+            .ok()
+            .and_then(|bucket_row| Some(bucket_row.live()?.bucket()?.name.clone()));
     }
-    match item_of(stored) {
+    match item_of(physical_key) {
         Some(item) => describe_item(item, bucket_name.as_deref()),
-        None => describe(register_of(stored).map(|(_, key)| key), bucket_name.as_deref()),
+        None => describe(register_of(physical_key).map(|(_, key)| key), bucket_name.as_deref()),
     }
 }

@@ -2,6 +2,10 @@
 //!
 //! Their ballots are those of the bucket's state, so they cannot be settled. Another replica's copy can be older than
 //! the lost one, but the bucket's row, read after the corruption was found, cannot.
+//!
+//! A *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has versioning. A
+//! *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`). A
+//! *place* is a partition with its replicas in the active layouts.
 
 use std::time::Duration;
 
@@ -42,11 +46,11 @@ pub(super) async fn restore<'a>(
     let Some(bucket) = bucket_of_shard(coordinator, shard).await else {
         return Ok(());
     };
-    let from_bucket = match row.starts_with(b"f") {
+    let derived_row = match row.starts_with(b"f") {
         true => (bucket.content.live().and_then(shard_map_in)).map(|map| row_of(&map.fence(shard))),
         false => gate_of(&bucket, *row != Address::gate(shard, 0).key),
     };
-    let Some(mut newest) = from_bucket else { return Ok(()) };
+    let Some(mut newest) = derived_row else { return Ok(()) };
     let place = coordinator.place_of(epoch.partition, Spread::Majorities);
     let timeout = Duration::from_millis(coordinator.limits.patience_ms);
     for node in place.sets.members() {
@@ -89,14 +93,14 @@ async fn find_bucket(coordinator: &Coordinator, shard: ShardId) -> Option<Bucket
 }
 
 /// The gate that reflects this state of a bucket. Versioning does not affect the gates of K2V items.
-fn gate_of(bucket: &Accepted<Row>, is_of_items: bool) -> Option<Accepted<Row>> {
+fn gate_of(bucket: &Accepted<Row>, is_item_gate: bool) -> Option<Accepted<Row>> {
     let row = bucket.content.live()?;
-    let open = match versioning_in(row)? {
-        Versioning::Enabled if !is_of_items => Gate::Enabled,
-        Versioning::Suspended if !is_of_items => Gate::Suspended,
+    let open_gate = match versioning_in(row)? {
+        Versioning::Enabled if !is_item_gate => Gate::Enabled,
+        Versioning::Suspended if !is_item_gate => Gate::Suspended,
         Versioning::Unversioned | Versioning::Enabled | Versioning::Suspended => Gate::Open,
     };
-    let gate = derived::gate::<NodeRules>(&row.bucket()?.state, open);
+    let gate = derived::gate::<NodeRules>(&row.bucket()?.state, open_gate);
     Some(Accepted {
         ballot: bucket.ballot,
         op: GATE_OP,

@@ -1,7 +1,9 @@
-//! The routine comparison of all partitions of rows with one request per peer.
+//! The routine comparison of all row partitions, with one request per peer.
 //!
-//! It compares [fingerprints](crate::replica::changes) by the same rule as roots, so its result counts like that of a full
-//! comparison, also for local reads. Partitions in which any replica differs are left to a full comparison.
+//! It compares [fingerprints](crate::replica::changes) by the same rule as the roots of digest trees, so its result
+//! counts like that of a full comparison, also for local reads. Partitions in which any replica differs are left to a
+//! full comparison. A *view* is the range of layout versions that are active for a partition, and a *place* is a
+//! partition with its replicas under one view.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,7 +35,7 @@ struct Candidate<'a> {
 }
 
 /// The fingerprints of one node, by partition.
-type Reported = BTreeMap<Partition, Option<Digest>>;
+type FingerprintsByPartition = BTreeMap<Partition, Option<Digest>>;
 
 impl Repairer {
     /// Compares the fingerprints of this node's partitions of rows. Returns those that need a full comparison.
@@ -54,28 +56,29 @@ impl Repairer {
             return remaining;
         };
         let partitions: Vec<Partition> = candidates.iter().map(|candidate| candidate.place.partition).collect();
-        let own = replica.fingerprints(view, newest, &partitions).await;
-        let own: Reported = partitions.into_iter().zip(own).collect();
-        let mut shared: BTreeMap<NodeId, Vec<&Place>> = BTreeMap::new();
+        let own_fingerprints = replica.fingerprints(view, newest, &partitions).await;
+        let own_fingerprints: FingerprintsByPartition = partitions.into_iter().zip(own_fingerprints).collect();
+        let mut places_by_node: BTreeMap<NodeId, Vec<&Place>> = BTreeMap::new();
         for candidate in &candidates {
             for node in candidate.place.sets.members() {
-                shared.entry(node).or_default().push(&candidate.place);
+                places_by_node.entry(node).or_default().push(&candidate.place);
             }
         }
-        shared.remove(&coordinator.me());
+        places_by_node.remove(&coordinator.me());
         let mut queries = Vec::new();
-        for (node, places) in &shared {
-            queries.push(self.fingerprints_of(*node, places, &own));
+        for (node, places) in &places_by_node {
+            queries.push(self.fingerprints_of(*node, places, &own_fingerprints));
         }
-        let mut reports: BTreeMap<NodeId, Reported> = join_all(queries).await.into_iter().flatten().collect();
-        reports.insert(coordinator.me(), own);
+        let mut reports: BTreeMap<NodeId, FingerprintsByPartition> =
+            join_all(queries).await.into_iter().flatten().collect();
+        reports.insert(coordinator.me(), own_fingerprints);
         let difference = Difference {
             doubtful: LeafSet::default(),
             has_same_root: true,
             scope: DigestScope::ALL_ROWS,
         };
         for Candidate { guard, place, started } in candidates {
-            if self.is_alike(&place, &reports) && !guard.has_urgent_request() {
+            if self.replicas_agree(&place, &reports) && !guard.has_urgent_request() {
                 self.renew_ledger(&place, started, &difference).await;
                 self.repairs().copies.in_sync().insert(place.partition, check);
                 remaining.retain(|partition| *partition != place.partition);
@@ -97,9 +100,17 @@ impl Repairer {
     }
 
     /// Queries a peer for its fingerprints of these places, which have the same view.
-    async fn fingerprints_of(&self, node: NodeId, places: &[&Place], own: &Reported) -> Option<(NodeId, Reported)> {
+    async fn fingerprints_of(
+        &self,
+        node: NodeId,
+        places: &[&Place],
+        own_fingerprints: &FingerprintsByPartition,
+    ) -> Option<(NodeId, FingerprintsByPartition)> {
         let partitions: Vec<Partition> = places.iter().map(|place| place.partition).collect();
-        let expected: Fingerprints = partitions.iter().map(|partition| *own.get(partition)?).collect();
+        let expected: Fingerprints = partitions
+            .iter()
+            .map(|partition| *own_fingerprints.get(partition)?)
+            .collect();
         let request = ChangesRequest::Fingerprints {
             view: places.first()?.view,
             newest: places.first()?.newest,
@@ -115,7 +126,7 @@ impl Repairer {
 
     /// Whether a quorum has this node's fingerprint, and no replica has reported another one. K2V items are imported
     /// even from a minority.
-    fn is_alike(&self, place: &Place, reports: &BTreeMap<NodeId, Reported>) -> bool {
+    fn replicas_agree(&self, place: &Place, reports: &BTreeMap<NodeId, FingerprintsByPartition>) -> bool {
         let reported = |node| Some((node, *reports.get(&node)?.get(&place.partition)?));
         let reported = place.sets.members().into_iter().filter_map(reported);
         let roots: Option<BTreeMap<NodeId, Digest>> = reported.map(|(node, root)| Some((node, root?))).collect();

@@ -1,4 +1,7 @@
-//! The scrub of K2V items, and the repair of their corrupt rows.
+//! The scrub of K2V items (`docs/design/k2v.md`), and the repair of their corrupt rows.
+//!
+//! An *audit* reads all items of a partition, and checks them against the counts and digests that are stored for them.
+//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use std::collections::BTreeSet;
 
@@ -18,18 +21,18 @@ use crate::replica::items::tables::{ITEM_TABLES, split_value_key};
 /// Audits all items of a partition and repairs them if possible. Returns whether any item was corrupt.
 #[boxed]
 pub(super) async fn audit(coordinator: &Coordinator, partition: Partition) -> Result<bool, ReplicaError> {
-    let (mut found_damage, mut is_first) = (false, true);
+    let (mut has_corruption, mut is_first) = (false, true);
     loop {
-        let audited = coordinator
+        let step = coordinator
             .replica
             .items()
             .audit_items(context(coordinator, partition), is_first)?;
-        found_damage |= audited.found_damage || !audited.incomplete.is_empty();
-        for key in &audited.incomplete {
+        has_corruption |= step.found_damage || !step.incomplete.is_empty();
+        for key in &step.incomplete {
             restore_values(coordinator, partition, key).await?;
         }
-        if audited.is_finished {
-            return Ok(found_damage);
+        if step.is_finished {
+            return Ok(has_corruption);
         }
         is_first = false;
         coordinator.replica.sleep(BETWEEN_STEPS).await;
@@ -38,17 +41,22 @@ pub(super) async fn audit(coordinator: &Coordinator, partition: Partition) -> Re
 
 /// Repairs a row that the store lists as corrupt, if it belongs to an item table. `audited` has the partitions that
 /// were audited since the row was listed.
-pub(super) async fn repair_row(coordinator: &Coordinator, stored: &[u8], audited: &mut BTreeSet<Partition>) {
+pub(super) async fn repair_row(coordinator: &Coordinator, physical_key: &[u8], audited: &mut BTreeSet<Partition>) {
     let replica = &coordinator.replica;
-    let table = stored.first().copied().filter(|table| ITEM_TABLES.contains(table));
-    let epoch = epoch_of(stored).filter(|epoch| replica.epoch(epoch.partition) == Some(*epoch));
+    let table = physical_key
+        .first()
+        .copied()
+        .filter(|table| ITEM_TABLES.contains(table));
+    let epoch = epoch_of(physical_key).filter(|epoch| replica.epoch(epoch.partition) == Some(*epoch));
     let (Some(table), Some(epoch)) = (table, epoch) else {
         return;
     };
     let partition = epoch.partition;
-    let repaired = match (table, split_value_key(stored)) {
+    let repaired = match (table, split_value_key(physical_key)) {
         (ITEM_VALUES, Some((key, _))) => restore_values(coordinator, partition, &key.to_vec()).await,
-        (ITEM_VECTORS, _) => replica.items().restore_vector(context(coordinator, partition), stored),
+        (ITEM_VECTORS, _) => replica
+            .items()
+            .restore_vector(context(coordinator, partition), physical_key),
         _ if audited.insert(partition) => audit(coordinator, partition).await.map(drop),
         _ => Ok(()),
     };

@@ -7,6 +7,10 @@
 //! settled, never merged.
 //!
 //! The results are reported as a [`ReplicaReport`](crate::ReplicaReport).
+//!
+//! A *leaf* is one hash range of a partition's digest tree (`docs/design/anti-entropy.md`). The *ledger* is a replica's
+//! record of the rows that it may serve without a quorum (`docs/design/local-reads.md`). A *place* is a partition with
+//! its replicas in the active layouts.
 
 mod corrupt_rows;
 mod derived_rows;
@@ -35,7 +39,7 @@ use crate::health::misses::report_missed_writes;
 use crate::health::missing_blocks::leaves_without_data;
 use crate::inventory::copies::SyncCheck;
 use crate::inventory::due::Priority;
-use crate::inventory::evidence::{RepairState, assigned_partitions};
+use crate::inventory::repair_state::{RepairState, assigned_partitions};
 use crate::inventory::workers::Worker;
 use crate::peers::trust::as_us;
 use crate::replica::rows::local::StartedComparison;
@@ -43,7 +47,7 @@ use crate::transition::migration::{Interrupted, Migrator};
 
 /// The delay before a partition is checked again if it was not found to be in sync.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Partitions of rows are compared this many times per repair interval, because that needs no disk reads.
+/// Row partitions are compared this many times per repair interval, because that needs no disk reads.
 const ROW_ROUNDS_PER_INTERVAL: u32 = 10;
 /// The minimum delay between two rounds.
 const ROUND_DELAY: Duration = Duration::from_secs(1);
@@ -72,7 +76,7 @@ impl Repairer {
     /// Creates the repairer of the coordinator's node. It shares the bandwidth limit of `migrator`.
     pub fn new(coordinator: Arc<Coordinator>, migrator: &Migrator) -> Self {
         Repairer {
-            migrator: migrator.of(Worker::Comparison, coordinator.replica.repairs().repaired.clone()),
+            migrator: migrator.for_worker(Worker::Comparison, coordinator.replica.repairs().repaired.clone()),
             coordinator,
         }
     }
@@ -114,14 +118,14 @@ impl Repairer {
         }
     }
 
-    fn all(&self) -> Vec<Partition> {
+    fn owned_partitions(&self) -> Vec<Partition> {
         assigned_partitions(&self.coordinator.layouts().now())
     }
 
     /// Checks every partition that is due, and schedules a retry for those that are not in sync.
     async fn check_due(&self) {
-        let (repairs, assigned) = (self.repairs(), self.all());
-        let before = repairs.repaired.now();
+        let (repairs, assigned) = (self.repairs(), self.owned_partitions());
+        let repaired_before = repairs.repaired.total();
         repairs.retain(&assigned);
         let (workers, env) = (&repairs.workers, &self.coordinator.env);
         if repairs.due.is_empty() {
@@ -137,18 +141,18 @@ impl Repairer {
             retries
         };
         let (retries, ()) = join(checks, self.check_rows_until(&finished, &is_finished)).await;
-        let repaired = repairs.repaired.now();
-        if repaired != before {
+        let repaired = repairs.repaired.total();
+        if repaired != repaired_before {
             tracing::info!(?repaired, "anti-entropy repair restored missing data");
         }
         match retries.len() {
             0 => workers.end(env, Worker::Comparison),
             count => {
-                let why = format!(
+                let reason = format!(
                     "{count} partitions will be checked again: too few replicas respond, a layout change is in \
                          progress, or the replicas still differ"
                 );
-                workers.pause(env, Worker::Comparison, why);
+                workers.pause(env, Worker::Comparison, reason);
                 self.retry_later(retries);
             }
         }
@@ -164,10 +168,11 @@ impl Repairer {
             .await
             .is_err()
         {
-            let rows = self.coordinator.replica.partitions_of_rows();
+            let row_partitions = self.coordinator.replica.partitions_of_rows();
             // Rows can become due faster than they are checked, and no blocks are checked before the next round.
-            let is_wanted = |partition| !is_finished.load(Ordering::Relaxed) && rows.binary_search(&partition).is_ok();
-            let retries = self.check_until_none_due(&is_wanted).await;
+            let is_eligible =
+                |partition| !is_finished.load(Ordering::Relaxed) && row_partitions.binary_search(&partition).is_ok();
+            let retries = self.check_until_none_due(&is_eligible).await;
             if !retries.is_empty() {
                 self.retry_later(retries);
             }
@@ -175,27 +180,30 @@ impl Repairer {
     }
 
     /// Checks the partitions that match the predicate until none is due. Returns those that need a retry.
-    async fn check_until_none_due(&self, is_wanted: &(dyn Fn(Partition) -> bool + Sync)) -> Vec<(Partition, Priority)> {
+    async fn check_until_none_due(
+        &self,
+        is_eligible: &(dyn Fn(Partition) -> bool + Sync),
+    ) -> Vec<(Partition, Priority)> {
         let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
         let mut retries = Vec::new();
-        while let Some(guard) = self.repairs().due.take_among(is_wanted) {
+        while let Some(guard) = self.repairs().due.take_among(is_eligible) {
             let partition = guard.partition;
-            let mut started_check = SyncCheck {
+            let mut sync_check = SyncCheck {
                 until_us: env.clock.wall_us(),
                 at: env.clock.monotonic(),
                 layout: self.coordinator.layouts().now().newest(),
             };
             workers.enter(env, Worker::Comparison, partition);
-            workers.expect(Worker::Comparison, self.repairs().due.len());
-            let checked = self.check(partition, started_check.at).await;
+            workers.set_remaining_steps(Worker::Comparison, self.repairs().due.len());
+            let result = self.check(partition, sync_check.at).await;
             workers.leave(Worker::Comparison, partition);
             workers.step(Worker::Comparison);
-            match checked {
+            match result {
                 // Data was found to be missing during the check, so another check is already scheduled.
                 Some(CheckResult::InSync { .. }) if guard.has_urgent_request() => {}
                 Some(CheckResult::InSync { age }) => {
-                    started_check.until_us = started_check.until_us.saturating_sub(as_us(age));
-                    self.repairs().copies.in_sync().insert(partition, started_check);
+                    sync_check.until_us = sync_check.until_us.saturating_sub(as_us(age));
+                    self.repairs().copies.in_sync().insert(partition, sync_check);
                 }
                 Some(CheckResult::Unverified) => {
                     self.repairs().copies.in_sync().remove(&partition);
@@ -224,11 +232,11 @@ impl Repairer {
     }
 
     /// Records the blocks that no node has, as opposed to those that have only not been copied yet.
-    fn record_lost(&self, partition: Partition, repaired: &Result<(), Interrupted>) {
+    fn record_lost(&self, partition: Partition, repair_result: &Result<(), Interrupted>) {
         let mut lost = self.repairs().copies.lost();
-        match repaired {
-            Err(Interrupted::BlockMissing { lost: found, .. }) if found.blocks() > 0 => {
-                lost.insert(partition, found.clone());
+        match repair_result {
+            Err(Interrupted::BlockMissing { lost: lost_blocks, .. }) if lost_blocks.blocks() > 0 => {
+                lost.insert(partition, lost_blocks.clone());
             }
             Ok(()) | Err(_) => _ = lost.remove(&partition),
         }
@@ -237,7 +245,7 @@ impl Repairer {
     /// Compares a partition and its K2V items, and repairs them. Returns `None` if too few replicas respond.
     async fn check(&self, partition: Partition, now: Duration) -> Option<CheckResult> {
         let (mut check, mut is_disk_full) = self.check_leaves(partition, now).await?;
-        if !self.coordinator.replica.is_of_blocks(partition)
+        if !self.coordinator.replica.is_block_partition(partition)
             && let Err(interrupted) = self.migrator.repair_items(partition).await
         {
             let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
@@ -260,12 +268,12 @@ impl Repairer {
         }
         let started = self.coordinator.replica.rows().start_comparison(partition);
         let difference = compare(&self.coordinator, &place).await?;
-        let mut doubtful = difference.doubtful;
+        let mut differing_leaves = difference.doubtful;
         // Read before the repair, which can be slow: a disk scan during the repair is not part of this comparison.
         let age = self.repairs().disk_scans.age(partition, now);
         // With a single replica, missing block data causes no difference between digests.
-        doubtful.extend(self.repairs().copies.missing_leaves(partition).iter());
-        if doubtful.is_empty() {
+        differing_leaves.extend(self.repairs().copies.missing_leaves(partition).iter());
+        if differing_leaves.is_empty() {
             self.repairs().copies.lost().remove(&partition);
             self.renew_ledger(&place, started, &difference).await;
             return Some((CheckResult::InSync { age }, false));
@@ -273,15 +281,15 @@ impl Repairer {
         self.repairs().copies.in_sync().remove(&partition);
         tracing::debug!(
             ?partition,
-            leaves = doubtful.count(),
+            leaves = differing_leaves.count(),
             "replicas differ; data may be missing on this node"
         );
-        let repaired = self.migrator.repair(partition, doubtful).await;
-        self.record_lost(partition, &repaired);
-        let is_disk_full = repaired.as_ref().is_err_and(Interrupted::is_full);
-        match repaired {
+        let repair_result = self.migrator.repair(partition, differing_leaves).await;
+        self.record_lost(partition, &repair_result);
+        let is_disk_full = repair_result.as_ref().is_err_and(Interrupted::is_full);
+        match repair_result {
             Ok(()) => {
-                self.record_repaired(partition, &doubtful).await;
+                self.record_repaired(partition, &differing_leaves).await;
                 self.renew_ledger(&place, started, &difference).await;
                 Some((CheckResult::InSync { age }, false))
             }
@@ -301,20 +309,20 @@ impl Repairer {
         let Some(started) = started.filter(|_| Ledger::is_renewed_by::<NodeRules>(difference.scope)) else {
             return;
         };
-        let newest = match difference.has_same_root {
+        let fences = match difference.has_same_root {
             true => Some(Fences::new()),
             false => newest_fences(&self.coordinator, place).await,
         };
-        if let Some(newest) = newest {
+        if let Some(fences) = fences {
             let replica = &self.coordinator.replica;
-            replica.rows().finish_comparison(&started, difference.doubtful, &newest);
+            replica.rows().finish_comparison(&started, difference.doubtful, &fences);
         }
     }
 
     /// Updates the leaves with missing block data after a repair, so that the next loss in them is detected.
     async fn record_repaired(&self, partition: Partition, leaves: &LeafSet) {
         let replica = &self.coordinator.replica;
-        if !replica.is_of_blocks(partition) {
+        if !replica.is_block_partition(partition) {
             return;
         }
         // If the references cannot be read, the next comparison updates the leaves.

@@ -1,4 +1,8 @@
-//! Restores corrupt block references. Only the key is left, which names the block and the version, but not their owner.
+//! Restores corrupt block references.
+//!
+//! A *reference* is the record, stored with a block, that an object version uses the block. Of a corrupt one, only the
+//! key is left. It names the block and the version, but not the row of that version. A *place* is a partition with its
+//! replicas in the active layouts.
 
 use std::time::Duration;
 
@@ -30,7 +34,7 @@ pub(super) async fn restore(
         coordinator.replica.block_store(),
     );
     let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
-    let before = VersionId(u128::from_be_bytes(version.0).saturating_sub(1).to_be_bytes());
+    let previous_version = VersionId(u128::from_be_bytes(version.0).saturating_sub(1).to_be_bytes());
     let mut replied = vec![coordinator.me()];
     for node in coordinator.nearest_first(place.sets.members()) {
         if node == coordinator.me() {
@@ -38,15 +42,15 @@ pub(super) async fn restore(
         }
         let pull = Call::PullReferences {
             extent: Extent::Everything,
-            after: Some((block, before)),
+            after: Some((block, previous_version)),
             limit: 1,
         };
         let pulled = coordinator.call_member(&place, node, Lane::Bulk, pull);
         let pulled = coordinator.calls.transfer(node, Lane::Bulk, timeout, pulled);
-        let Some((CallReply::References { found, .. }, _)) = pulled.await else {
+        let Some((CallReply::References { found: references, .. }, _)) = pulled.await else {
             continue;
         };
-        match found.first().map(|pulled| &pulled.reference) {
+        match references.first().map(|pulled| &pulled.reference) {
             Some(copy) if (copy.block, copy.version) == (block, version) => {
                 return block_store.restore_reference(partition, copy).await;
             }

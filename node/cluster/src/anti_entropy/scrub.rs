@@ -8,6 +8,8 @@
 //!
 //! The block store quarantines a corrupt block. It then counts as missing, and anti-entropy repair copies it again. A
 //! block that is not on its assigned disk, because that disk was full, unavailable or added later, is moved there.
+//!
+//! A *place* is a partition with its replicas in the active layouts.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,7 +28,7 @@ use crate::common::keyspace::CellsError;
 use crate::common::running_total::ScanProgress;
 use crate::coordinator::Coordinator;
 use crate::health::missing_blocks::detect_lost_blocks;
-use crate::inventory::evidence::RepairState;
+use crate::inventory::repair_state::RepairState;
 use crate::inventory::workers::Worker;
 use crate::replica::digest::BETWEEN_STEPS;
 
@@ -35,7 +37,7 @@ const ROWS_INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The delay before a retry if the blocks could not be listed.
 const RETRY_DELAY: Duration = Duration::from_secs(3600);
 /// The number of block hashes that are listed in one page.
-const STEP_BLOCKS: usize = 256;
+const PAGE_BLOCKS: usize = 256;
 
 /// The speed of a scrub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +72,7 @@ impl Scrubber {
     async fn scrub_rows(&self) {
         let delay = Duration::from_secs(self.coordinator.limits.scrub_pause_s).min(ROWS_INTERVAL_MAX);
         loop {
-            self.read_rows().await;
+            self.verify_rows().await;
             self.coordinator.env.clock.sleep(delay).await;
         }
     }
@@ -79,7 +81,7 @@ impl Scrubber {
     /// full speed, and includes the rows.
     async fn scrub_blocks(&self) {
         let delay = Duration::from_secs(self.coordinator.limits.scrub_pause_s);
-        let mut due_in = self.due_in(delay);
+        let mut due_in = self.first_pass_delay(delay);
         loop {
             let requested = self.repairs().scrub.notified();
             let mut speed = match self.coordinator.env.timeout(due_in, requested).await {
@@ -90,8 +92,8 @@ impl Scrubber {
                 let requested = self.repairs().scrub.notified();
                 tokio::select! {
                     biased;
-                    passed = self.pass(speed) => {
-                        due_in = passed.map_or(delay.min(RETRY_DELAY), |()| delay);
+                    result = self.run_pass(speed) => {
+                        due_in = result.map_or(delay.min(RETRY_DELAY), |()| delay);
                         break;
                     }
                     () = requested => speed = Speed::Full,
@@ -101,33 +103,33 @@ impl Scrubber {
     }
 
     /// The delay until the first pass after a start. It is zero if a pass was interrupted or none has finished yet.
-    fn due_in(&self, delay: Duration) -> Duration {
+    fn first_pass_delay(&self, delay: Duration) -> Duration {
         let log = ScrubLog::load(&self.coordinator.replica);
         let read_since_us = log.all_read_since_us.unwrap_or(0);
         self.repairs().scrubbed_us.store(read_since_us, Ordering::Relaxed);
         match (log.pass, log.last_ended_us) {
             (None, Some(ended_us)) => {
-                let ago_us = self.coordinator.env.clock.wall_us().saturating_sub(ended_us);
-                delay.saturating_sub(Duration::from_micros(ago_us))
+                let elapsed_us = self.coordinator.env.clock.wall_us().saturating_sub(ended_us);
+                delay.saturating_sub(Duration::from_micros(elapsed_us))
             }
             (Some(_), _) | (None, None) => Duration::ZERO,
         }
     }
 
     /// Reads all readable rows, and checks them against the digests of the rows that were written.
-    async fn read_rows(&self) {
+    async fn verify_rows(&self) {
         let replica = &self.coordinator.replica;
         for partition in replica.partitions() {
-            if !replica.is_of_blocks(partition) {
+            if !replica.is_block_partition(partition) {
                 match items::audit(&self.coordinator, partition).await {
                     Ok(false) => {}
-                    Ok(true) => self.rows_differ(partition),
+                    Ok(true) => self.report_row_mismatch(partition),
                     Err(error) => tracing::warn!(?partition, %error, "the scrub skips the K2V items of this partition"),
                 }
             }
-            match self.read_rows_of(partition).await {
+            match self.verify_partition_rows(partition).await {
                 Ok(ScanProgress::More | ScanProgress::Finished) => {}
-                Ok(ScanProgress::Mismatch) => self.rows_differ(partition),
+                Ok(ScanProgress::Mismatch) => self.report_row_mismatch(partition),
                 Err(error) => {
                     tracing::error!(?partition, %error, "cannot read rows; the scrub skips this partition");
                     let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
@@ -136,7 +138,7 @@ impl Scrubber {
                         // The other partitions are in the same failed store.
                         CellsError::Rows(_) if !error.is_corrupt() => return,
                         CellsError::Rows(_) | CellsError::Damaged(_) | CellsError::NoBody => {
-                            replica.digests().distrust(partition)
+                            replica.digests().discard_totals(partition)
                         }
                     }
                 }
@@ -144,23 +146,23 @@ impl Scrubber {
         }
     }
 
-    async fn read_rows_of(&self, partition: Partition) -> Result<ScanProgress, CellsError> {
+    async fn verify_partition_rows(&self, partition: Partition) -> Result<ScanProgress, CellsError> {
         let replica = &self.coordinator.replica;
         loop {
             match replica.digests().advance_scan(partition)? {
                 ScanProgress::More => replica.sleep(BETWEEN_STEPS).await,
-                read @ (ScanProgress::Finished | ScanProgress::Mismatch) => return Ok(read),
+                progress @ (ScanProgress::Finished | ScanProgress::Mismatch) => return Ok(progress),
             }
         }
     }
 
-    fn rows_differ(&self, partition: Partition) {
+    fn report_row_mismatch(&self, partition: Partition) {
         tracing::error!(
             ?partition,
             "rows on disk differ from what was written; missing rows will be copied from other nodes. Check the \
              system log for disk and memory errors, and replace the node if this happens again"
         );
-        let message = match self.coordinator.replica.is_of_blocks(partition) {
+        let message = match self.coordinator.replica.is_block_partition(partition) {
             true => "block references",
             false => "rows",
         };
@@ -170,21 +172,26 @@ impl Scrubber {
         self.repairs().report_loss(&[partition]);
     }
 
+    /// Runs or resumes one pass over the commit log and all blocks.
     #[boxed]
-    async fn pass(&self, speed: Speed) -> Result<(), BlocksError> {
+    async fn run_pass(&self, speed: Speed) -> Result<(), BlocksError> {
         let replica = &self.coordinator.replica;
         let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
-        let held = self.repairs().copies.all_held();
-        workers.begin(env, Worker::Scrub, held.values().map(|held| held.amount.blocks).sum());
+        let counts = self.repairs().copies.all_sizes();
+        workers.begin(
+            env,
+            Worker::Scrub,
+            counts.values().map(|count| count.amount.blocks).sum(),
+        );
         let is_log_verified = self.verify_log(speed).await;
         if speed == Speed::Full {
-            self.read_rows().await;
+            self.verify_rows().await;
         }
         let mut log = ScrubLog::load(replica);
         let mut progress = log.pass.filter(|_| speed == Speed::Throttled).unwrap_or(PassProgress {
             began_us: env.clock.wall_us(),
             after: None,
-            unread: 0,
+            read_failures: 0,
         });
         if let Err(error) = self.resume_pass(&mut progress, &mut log, speed).await {
             tracing::warn!(%error, "cannot list blocks; the scrub will resume later");
@@ -193,8 +200,8 @@ impl Scrubber {
             return Err(error);
         }
         self.find_missing_blocks().await;
-        progress.unread += u64::from(!is_log_verified);
-        if progress.unread == 0 {
+        progress.read_failures += u64::from(!is_log_verified);
+        if progress.read_failures == 0 {
             log.all_read_since_us = Some(progress.began_us);
             self.repairs().scrubbed_us.store(progress.began_us, Ordering::Relaxed);
         }
@@ -202,7 +209,7 @@ impl Scrubber {
         log.last_ended_us = Some(env.clock.wall_us());
         log.store(replica);
         workers.end(env, Worker::Scrub);
-        tracing::info!(unread = progress.unread, "scrub finished");
+        tracing::info!(unread = progress.read_failures, "scrub finished");
         Ok(())
     }
 
@@ -238,20 +245,23 @@ impl Scrubber {
         let block_store = self.coordinator.replica.block_store().clone();
         let mut list_error = None;
         loop {
-            let BlockNames { found: names, unread } = block_store.names(progress.after, STEP_BLOCKS).await?;
+            let BlockNames {
+                found: names,
+                unread: page_error,
+            } = block_store.names(progress.after, PAGE_BLOCKS).await?;
             // Counted immediately, so that the failure is persisted with the progress.
-            progress.unread += u64::from(unread.is_some() && list_error.is_none());
-            list_error = list_error.or(unread);
+            progress.read_failures += u64::from(page_error.is_some() && list_error.is_none());
+            list_error = list_error.or(page_error);
             for name in &names {
-                let read = self.read(&block_store, *name).await;
-                progress.unread += u64::from(read.is_none());
-                let bytes = read.unwrap_or(0);
-                workers.did(Worker::Scrub, Amount::block(bytes as u64));
+                let read_bytes = self.verify_block(&block_store, *name).await;
+                progress.read_failures += u64::from(read_bytes.is_none());
+                let bytes = read_bytes.unwrap_or(0);
+                workers.record_processed(Worker::Scrub, Amount::block(bytes as u64));
                 workers.step(Worker::Scrub);
                 self.throttle(speed, bytes).await;
             }
             match names.last() {
-                Some(last) if names.len() == STEP_BLOCKS => progress.after = Some(*last),
+                Some(last) if names.len() == PAGE_BLOCKS => progress.after = Some(*last),
                 Some(_) | None => break,
             }
             log.pass = Some(*progress);
@@ -286,12 +296,18 @@ impl Scrubber {
 
     /// Verifies one block, and schedules its repair if it is corrupt. Returns the bytes read, or `None` on a read
     /// error.
-    async fn read(&self, block_store: &BlockStore, name: BlockName) -> Option<usize> {
+    async fn verify_block(&self, block_store: &BlockStore, name: BlockName) -> Option<usize> {
         let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
-        let read = match block_store.fetch(name).await {
+        let read_bytes = match block_store.fetch(name).await {
             Ok(data) => Some(data.map_or(0, |data| data.len())),
-            Err(BlocksError::Damaged { kept, .. }) => {
-                tracing::error!(%name, kept = %kept.display(), "corrupt block will be copied from another replica");
+            Err(BlocksError::Damaged {
+                kept: quarantine_path, ..
+            }) => {
+                tracing::error!(
+                    %name,
+                    kept = %quarantine_path.display(),
+                    "corrupt block will be copied from another replica"
+                );
                 self.repairs().damaged.fetch_add(1, Ordering::Relaxed);
                 let message = format!("block {name} is corrupt; it will be copied from another replica");
                 workers.failed(env, Worker::Scrub, &message);
@@ -314,15 +330,16 @@ impl Scrubber {
             tracing::warn!(%name, %error, "cannot move a block to its assigned disk");
             workers.failed(env, Worker::Scrub, &error);
         }
-        read
+        read_bytes
     }
 
+    /// Sleeps for the time that reading `bytes` may take at this speed.
     async fn throttle(&self, speed: Speed, bytes: usize) {
-        let per_s = self.coordinator.limits.scrub_bytes_per_s.max(1);
-        let share = Duration::from_micros(1_000_000_u64.saturating_mul(bytes as u64) / per_s);
+        let bytes_per_s = self.coordinator.limits.scrub_bytes_per_s.max(1);
+        let full_delay = Duration::from_micros(1_000_000_u64.saturating_mul(bytes as u64) / bytes_per_s);
         let delay = match speed {
             Speed::Full => return,
-            Speed::Throttled => share / self.coordinator.throttle.speedup(),
+            Speed::Throttled => full_delay / self.coordinator.throttle.speedup(),
         };
         self.coordinator.env.clock.sleep(delay).await;
     }

@@ -23,11 +23,12 @@ pub struct ScrubLog {
 /// The progress of a pass, which visits all blocks in the order of their hashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PassProgress {
+    /// When the pass started.
     pub(super) began_us: u64,
     /// The last block that was read.
     pub after: Option<BlockName>,
     /// The number of read failures.
-    pub(super) unread: u64,
+    pub(super) read_failures: u64,
 }
 
 impl ScrubLog {
@@ -40,7 +41,7 @@ impl ScrubLog {
         read().ok().flatten().unwrap_or_default()
     }
 
-    /// Stores the progress without a sync. After a crash, some blocks may therefore be read twice.
+    /// Stores the progress without waiting for the disk. After a crash, some blocks may therefore be read twice.
     pub(super) fn store(&self, replica: &Replica) {
         let batch = vec![(Bytes::from_static(SCRUB), Change::Put(encode(self)))];
         if let Err(error) = replica.cells().rows.apply_within(batch, SpaceClass::Upkeep) {

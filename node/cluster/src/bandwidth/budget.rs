@@ -13,8 +13,8 @@ pub enum TransferSize {
     Large,
 }
 
-/// The reserved bytes that the limit has not covered yet. They are kept as bytes, not as times, so that a new limit also
-/// applies to existing reservations.
+/// The reserved bytes that the limit has not covered yet. They are kept as bytes, not as times, so that a new limit
+/// also applies to existing reservations.
 #[derive(Debug, Default)]
 pub struct Budget {
     all_bytes: u64,
@@ -25,24 +25,28 @@ pub struct Budget {
 impl Budget {
     /// Reserves `bytes` at the monotonic time `now`. Returns the number of bytes that the transfer must wait for.
     pub fn reserve(&mut self, bytes: u64, size: TransferSize, bytes_per_s: u64, now: Duration) -> u64 {
-        let covered = now
+        let covered_bytes = now
             .saturating_sub(self.updated)
             .as_micros()
             .saturating_mul(bytes_per_s.into())
             / 1_000_000;
-        let covered = u64::try_from(covered).unwrap_or(u64::MAX);
-        let (all, small) = (
-            self.all_bytes.saturating_sub(covered),
-            self.small_bytes.saturating_sub(covered),
+        let covered_bytes = u64::try_from(covered_bytes).unwrap_or(u64::MAX);
+        let (all_backlog, small_backlog) = (
+            self.all_bytes.saturating_sub(covered_bytes),
+            self.small_bytes.saturating_sub(covered_bytes),
         );
-        (self.all_bytes, self.small_bytes, self.updated) = (all.saturating_add(bytes), small, now);
+        (self.all_bytes, self.small_bytes, self.updated) = (all_backlog.saturating_add(bytes), small_backlog, now);
         match size {
-            TransferSize::Large => all,
+            TransferSize::Large => all_backlog,
             TransferSize::Small => {
                 // While blocks are waiting, small transfers get half of the limit.
-                let cost = if all > small { bytes.saturating_mul(2) } else { bytes };
-                self.small_bytes = small.saturating_add(cost);
-                small
+                let cost = if all_backlog > small_backlog {
+                    bytes.saturating_mul(2)
+                } else {
+                    bytes
+                };
+                self.small_bytes = small_backlog.saturating_add(cost);
+                small_backlog
             }
         }
     }

@@ -1,5 +1,5 @@
-//! This node's copy of the cluster's bandwidth limits. It is refreshed only while it is used, so that an idle node sends
-//! nothing for it.
+//! This node's copy of the cluster's bandwidth limits. It is refreshed only while it is used, so that an idle node
+//! sends nothing for it.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,9 +11,9 @@ use super::limit::BandwidthLimits;
 use super::locked;
 use crate::changes::Signal;
 
-/// An older copy is refreshed in the background when it is used.
+/// A copy that is older than this is refreshed in the background when it is used.
 const REFRESH_AGE: Duration = Duration::from_secs(2);
-/// The user of an older copy waits for the refresh.
+/// If the copy is older than this, its user waits for the refresh.
 const WAIT_AGE: Duration = Duration::from_secs(10);
 
 /// The cached limits.
@@ -30,22 +30,22 @@ struct State {
     /// The monotonic time of the last refresh, successful or not.
     refreshed_at: Option<Duration>,
     /// Whether a worker refreshes the cache.
-    is_served: bool,
+    has_refresher: bool,
 }
 
 impl LimitsCache {
     /// The limits. If the copy is old, waits at most `timeout` for a new one.
     pub async fn get(&self, env: &Env, timeout: Duration) -> Arc<BandwidthLimits> {
         let mut refreshed = self.refreshed.subscribe();
-        let (refreshed_at, is_served) = {
+        let (refreshed_at, has_refresher) = {
             let state = locked(&self.state);
-            (state.refreshed_at, state.is_served)
+            (state.refreshed_at, state.has_refresher)
         };
         let age = refreshed_at.map_or(Duration::MAX, |at| env.clock.monotonic().saturating_sub(at));
         if age >= REFRESH_AGE {
             self.demand.notify_waiters();
         }
-        if age >= WAIT_AGE && is_served {
+        if age >= WAIT_AGE && has_refresher {
             // After a timeout, the old copy applies.
             let _ = env.timeout(timeout, refreshed.changed()).await;
         }
@@ -75,7 +75,7 @@ impl LimitsCache {
         *locked(&self.state) = State {
             limits: Arc::new(initial),
             refreshed_at: None,
-            is_served: true,
+            has_refresher: true,
         };
         loop {
             demand.await;

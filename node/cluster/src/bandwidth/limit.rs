@@ -12,7 +12,7 @@ pub const RATES: RangeInclusive<u64> = 10_000..=1 << 40;
 /// The maximum number of periods in a schedule.
 const PERIODS_MAX: usize = 24;
 const DAY_MINUTES: i64 = 24 * 60;
-/// No time zone is further from UTC.
+/// The largest offset of any time zone from UTC.
 const OFFSET_MAX_MINUTES: i64 = 14 * 60;
 
 /// The limits on the background traffic that each zone sends to other zones.

@@ -1,9 +1,9 @@
 //! Limits on background traffic between zones, and the throughput of links.
 //!
-//! The scarce resource is the sender's uplink, which several nodes may fetch from at once. Before a background transfer,
-//! the receiver therefore reserves its size in the sender's [`Budget`], and waits until the earlier reservations are
-//! covered (`coordinator::background`). No request is open during that wait, so no timeout can expire, and client
-//! requests never pass through it.
+//! The scarce resource is the sender's uplink, which several nodes may fetch from at once. Before a background
+//! transfer, the receiver therefore reserves its size in the sender's [`Budget`], and waits until the earlier
+//! reservations are covered (`coordinator::background`). No request is open during that wait, so no timeout can expire,
+//! and client requests never pass through it.
 
 pub mod budget;
 mod cache;

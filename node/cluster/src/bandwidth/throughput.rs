@@ -32,9 +32,9 @@ pub struct Samples(VecDeque<(Duration, BTreeMap<NodeId, Traffic>)>);
 
 impl Samples {
     /// Adds a sample, and discards those that have left the window.
-    pub fn record(&mut self, now: Duration, traffic: BTreeMap<NodeId, Traffic>) {
-        self.0.retain(|(at, _)| now.saturating_sub(*at) <= WINDOW);
-        self.0.push_back((now, traffic));
+    pub fn record(&mut self, sampled_at: Duration, traffic: BTreeMap<NodeId, Traffic>) {
+        self.0.retain(|(at, _)| sampled_at.saturating_sub(*at) <= WINDOW);
+        self.0.push_back((sampled_at, traffic));
     }
 
     /// The throughput of each link, as of the last sample.
@@ -43,18 +43,18 @@ impl Samples {
             return Vec::new();
         };
         let span_ms = u64::try_from(to.saturating_sub(*from).as_millis()).unwrap_or(u64::MAX);
-        let rate = |now: u64, before: u64| now.saturating_sub(before).saturating_mul(1000).checked_div(span_ms);
-        let of_peer = |(node, now): (&NodeId, &Traffic)| {
+        let rate = |current: u64, before: u64| current.saturating_sub(before).saturating_mul(1000).checked_div(span_ms);
+        let peer_throughput = |(node, current): (&NodeId, &Traffic)| {
             let before = first.get(node).copied().unwrap_or_default();
             let throughput = Throughput {
-                sent_bytes_per_s: rate(now.sent.total_bytes, before.sent.total_bytes).unwrap_or(0),
-                received_bytes_per_s: rate(now.received.total_bytes, before.received.total_bytes).unwrap_or(0),
-                sent_bytes: now.sent.total_bytes,
-                received_bytes: now.received.total_bytes,
-                send_capacity_bytes_per_s: now.sent.bytes_per_second,
+                sent_bytes_per_s: rate(current.sent.total_bytes, before.sent.total_bytes).unwrap_or(0),
+                received_bytes_per_s: rate(current.received.total_bytes, before.received.total_bytes).unwrap_or(0),
+                sent_bytes: current.sent.total_bytes,
+                received_bytes: current.received.total_bytes,
+                send_capacity_bytes_per_s: current.sent.bytes_per_second,
             };
             (*node, throughput)
         };
-        last.iter().map(of_peer).collect()
+        last.iter().map(peer_throughput).collect()
     }
 }

@@ -1,4 +1,5 @@
-//! The block store of one node: all changes to block references and block data go through [`BlockStore`].
+//! The block store of one node: all changes to block data, and to the *references* that record which object versions
+//! use a block, go through [`BlockStore`].
 //!
 //! Each operation holds the block's lock from start to finish, even if the caller is cancelled. A reference is
 //! therefore never added between the check for references and the deletion. [`trellis_spec::block`] defines the rules.
@@ -14,8 +15,8 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::oneshot;
 use trellis_env::Env;
 use trellis_spec::block::{
-    Data, Dead, DropOutcome, ReferenceState, StoreEvent, StorePayload, StoreReply, StoreStep, drop_reference, dropped,
-    removable,
+    Data, Dead, DropOutcome, ReferenceState, StoreEvent, StorePayload, StoreReply, StoreStep, drop_if_dead,
+    drop_reference, removable,
 };
 use trellis_spec::digest::leaves::Extent;
 use trellis_spec::layout::Partition;
@@ -54,7 +55,7 @@ pub struct BlockStore {
 /// The number of block sizes in one disk lookup. Client reads can be queued behind one such lookup.
 const LOOKUP_BLOCKS: usize = 32;
 
-fn copy(size: &Result<Option<u64>, BlocksError>) -> LocalCopy {
+fn local_copy(size: &Result<Option<u64>, BlocksError>) -> LocalCopy {
     match size {
         Ok(Some(bytes)) => LocalCopy::Here(*bytes),
         Ok(None) => LocalCopy::Absent,
@@ -103,7 +104,7 @@ impl BlockStore {
     }
 
     /// Stores a reference, and the block's data if it is supplied.
-    pub async fn keep(
+    pub async fn store(
         &self,
         partition: Partition,
         reference: BlockReference,
@@ -111,11 +112,11 @@ impl BlockStore {
     ) -> Result<CallReply, BlockStoreError> {
         let (inner, env) = (self.inner.clone(), self.env.clone());
         self.run_to_completion("keep a block", async move {
-            let kept = inner.keep(partition, &reference, block).await;
-            if let Ok(reply) = &kept {
+            let result = inner.lock_and_store(partition, &reference, block).await;
+            if let Ok(reply) = &result {
                 inner.space.record(reply, env.clock.monotonic());
             }
-            kept
+            result
         })
         .await
     }
@@ -129,25 +130,25 @@ impl BlockStore {
         limit: usize,
         extent: &Extent,
     ) -> Result<(Vec<LocalReference>, Option<(BlockName, VersionId)>), BlockStoreError> {
-        let (mut references, next, written_at) = self.inner.references.after(partition, after, limit)?;
+        let (mut references, next, written_at) = self.inner.references.page_after(partition, after, limit)?;
         references.retain(|reference| extent.has(&reference.block.0));
-        let found = self.inner.with_data(references).await;
+        let local_references = self.inner.with_data(references).await;
         self.inner.durable(written_at).await?;
-        Ok((found, next))
+        Ok((local_references, next))
     }
 
-    /// The suspect blocks that match `among`, are referenced in this partition, and are not on disk.
+    /// The suspect blocks that match `filter`, are referenced in this partition, and are not on disk.
     pub async fn missing(
         &self,
         partition: Partition,
-        among: impl Fn(&BlockName) -> bool,
+        filter: impl Fn(&BlockName) -> bool,
     ) -> Result<Vec<BlockName>, BlockStoreError> {
-        let names = self.inner.suspects.among(among);
+        let names = self.inner.suspects.among(filter);
         let mut missing = Vec::new();
         for chunk in names.chunks(LOOKUP_BLOCKS) {
             for (name, copy) in self.inner.look_up(chunk.to_vec()).await {
                 let is_missing = !matches!(copy, LocalCopy::Here(_));
-                if is_missing && self.inner.references.held(partition, name)?.value == ReferenceState::Referenced {
+                if is_missing && self.inner.references.state_of(partition, name)?.value == ReferenceState::Referenced {
                     missing.push(name);
                 }
             }
@@ -172,7 +173,7 @@ impl BlockStore {
         }
         let inner = self.inner.clone();
         self.run_to_completion("rebalance a block", async move {
-            let _lock = inner.locks.take(&name.0).await;
+            let _lock = inner.locks.lock(&name.0).await;
             Ok(inner.blocks.rebalance(name).await?)
         })
         .await
@@ -208,7 +209,7 @@ impl BlockStore {
 
     /// Whether any reference of the partition is stored.
     pub fn has_any(&self, partition: Partition) -> Result<bool, CellsError> {
-        let (references, _, _) = self.inner.references.after(partition, None, 1)?;
+        let (references, _, _) = self.inner.references.page_after(partition, None, 1)?;
         Ok(!references.is_empty())
     }
 
@@ -221,12 +222,12 @@ impl BlockStore {
     ) -> Result<(), BlockStoreError> {
         const STEP_REFERENCES: usize = 256;
         loop {
-            let (references, _, _) = self.inner.references.after(partition, None, STEP_REFERENCES)?;
+            let (references, _, _) = self.inner.references.page_after(partition, None, STEP_REFERENCES)?;
             if references.is_empty() {
                 return Ok(());
             }
             let (inner, now_us, may_leave) = (self.inner.clone(), self.env.clock.wall_us(), may_leave.clone());
-            let left = self.run_to_completion("leave a partition", async move {
+            let has_left = self.run_to_completion("leave a partition", async move {
                 for reference in &references {
                     if !inner.leave(partition, reference, now_us, &may_leave).await? {
                         return Ok(false);
@@ -234,7 +235,7 @@ impl BlockStore {
                 }
                 Ok(true)
             });
-            if !left.await? {
+            if !has_left.await? {
                 return Ok(());
             }
         }
@@ -245,12 +246,12 @@ impl BlockStore {
         &self,
         partition: Partition,
         reference: BlockReference,
-        dead: Dead,
+        proof: Dead,
         since_us: u64,
     ) -> Result<DropOutcome, BlockStoreError> {
         let inner = self.inner.clone();
         self.run_to_completion("drop a reference", async move {
-            inner.drop_reference(partition, &reference, &dead, since_us).await
+            inner.drop_reference(partition, &reference, &proof, since_us).await
         })
         .await
     }
@@ -275,47 +276,47 @@ impl BlockStore {
         name: &'static str,
         work: impl Future<Output = Result<T, BlockStoreError>> + Send + 'static,
     ) -> Result<T, BlockStoreError> {
-        let (done, reply) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let task = async move {
             let result = work.await;
             // The caller may have stopped waiting.
-            let _ = done.send(result);
+            let _ = sender.send(result);
         };
         self.env.spawner.spawn(name, Box::pin(task));
-        reply.await.map_err(|_| BlockStoreError::Stopping)?
+        receiver.await.map_err(|_| BlockStoreError::Stopping)?
     }
 }
 
 impl Inner {
-    async fn keep(
+    async fn lock_and_store(
         &self,
         partition: Partition,
         reference: &BlockReference,
         block: Option<Block>,
     ) -> Result<CallReply, BlockStoreError> {
-        let _lock = self.locks.take(&reference.block.0).await;
+        let _lock = self.locks.lock(&reference.block.0).await;
         self.suspects.storing(reference.block);
-        let kept = self.store(partition, reference, block).await;
-        match &kept {
+        let result = self.store(partition, reference, block).await;
+        match &result {
             Ok(CallReply::Stored) => self.suspects.remove(reference.block),
             Ok(_) | Err(_) => self.suspects.not_stored(reference.block),
         }
-        kept
+        result
     }
 
-    /// The caller must hold the block's lock.
+    /// Stores a reference and its data. The caller must hold the block's lock.
     async fn store(
         &self,
         partition: Partition,
         reference: &BlockReference,
         block: Option<Block>,
     ) -> Result<CallReply, BlockStoreError> {
-        let brought = block.as_ref().map_or(StorePayload::Nothing, |_| StorePayload::Data);
+        let payload = block.as_ref().map_or(StorePayload::Nothing, |_| StorePayload::Data);
         let mut block = block;
         let recorder = self.recorder.get().map(Arc::as_ref);
-        let mut storing = traced::storing(recorder, partition, reference, brought);
+        let mut storing = traced::storing(recorder, partition, reference, payload);
         let mut step = storing.step();
-        let kept = loop {
+        let result = loop {
             let event = match step {
                 StoreStep::Refer => {
                     self.rows.ready().await.map_err(CellsError::from)?;
@@ -333,12 +334,12 @@ impl Inner {
                     StoreEvent::Done(step)
                 }
                 StoreStep::Look => StoreEvent::Looked(self.verify(reference.block).await),
-                StoreStep::Answer(kept) => break kept,
+                StoreStep::Answer(result) => break result,
             };
             step = storing.on(event);
         };
-        storing.on(StoreEvent::Answered(kept));
-        Ok(match kept {
+        storing.on(StoreEvent::Answered(result));
+        Ok(match result {
             StoreReply::Both => CallReply::Stored,
             StoreReply::NeedData => CallReply::NeedData,
             StoreReply::Neither => CallReply::Failed,
@@ -347,25 +348,25 @@ impl Inner {
 
     /// Pairs references with the local state of their data.
     async fn with_data(&self, references: Vec<BlockReference>) -> Vec<LocalReference> {
-        let mut found = Vec::with_capacity(references.len());
+        let mut local_references = Vec::with_capacity(references.len());
         for chunk in references.chunks(LOOKUP_BLOCKS) {
             let names = chunk.iter().map(|reference| reference.block).collect();
             let copies = self.look_up(names).await;
-            found.extend(chunk.iter().map(|reference| LocalReference {
+            local_references.extend(chunk.iter().map(|reference| LocalReference {
                 copy: copies.get(&reference.block).copied().unwrap_or(LocalCopy::Unknown),
                 reference: reference.clone(),
             }));
         }
-        found
+        local_references
     }
 
     /// Looks up the sizes of these blocks on disk.
     async fn look_up(&self, names: Vec<BlockName>) -> BTreeMap<BlockName, LocalCopy> {
         let sizes = self.blocks.sizes(names.clone()).await;
-        let looked_up: BTreeMap<BlockName, LocalCopy> = names.into_iter().zip(sizes.iter().map(copy)).collect();
-        let here = looked_up.iter().filter(|(_, copy)| matches!(copy, LocalCopy::Here(_)));
-        here.for_each(|(name, _)| self.suspects.found(*name));
-        looked_up
+        let copies: BTreeMap<BlockName, LocalCopy> = names.into_iter().zip(sizes.iter().map(local_copy)).collect();
+        let present = copies.iter().filter(|(_, copy)| matches!(copy, LocalCopy::Here(_)));
+        present.for_each(|(name, _)| self.suspects.found(*name));
+        copies
     }
 
     /// Reads and verifies the data instead of only checking that it exists, because a row may refer only to verified
@@ -385,20 +386,20 @@ impl Inner {
         &self,
         partition: Partition,
         reference: &BlockReference,
-        dead: &Dead,
+        proof: &Dead,
         now_us: u64,
     ) -> Result<DropOutcome, BlockStoreError> {
         self.rows.ready().await.map_err(CellsError::from)?;
-        let _lock = self.locks.take(&reference.block.0).await;
-        let others = self.references.has_others(partition, reference)?;
-        let dropped = dropped(reference, dead, others, now_us);
+        let _lock = self.locks.lock(&reference.block.0).await;
+        let has_others = self.references.has_others(partition, reference)?;
+        let dropped = drop_if_dead(reference, proof, has_others, now_us);
         self.remove(partition, reference, dropped)?;
         self.record(&reference.block, || {
             Record::Released(ReleaseStep {
                 partition,
                 reference: reference.clone(),
-                why: Release::Dead(dead.subject().clone()),
-                others,
+                why: Release::Dead(proof.subject().clone()),
+                others: has_others,
                 now_us,
                 dropped,
             })
@@ -407,8 +408,8 @@ impl Inner {
     }
 
     /// Applies the decision about a reference.
-    fn remove(&self, partition: Partition, reference: &BlockReference, dropped: DropOutcome) -> Result<(), CellsError> {
-        let mark = match dropped {
+    fn remove(&self, partition: Partition, reference: &BlockReference, outcome: DropOutcome) -> Result<(), CellsError> {
+        let mark = match outcome {
             DropOutcome::Gone => None,
             DropOutcome::Replaced(mark) => {
                 self.suspects.remove(reference.block);
@@ -422,13 +423,13 @@ impl Inner {
 
     /// Records a step if the block is traced. The caller must hold the block's lock.
     fn record(&self, block: &BlockName, record: impl FnOnce() -> Record) {
-        if let Some(recorder) = self.recorder.get().filter(|recorder| recorder.wants(&block.0)) {
+        if let Some(recorder) = self.recorder.get().filter(|recorder| recorder.is_traced(&block.0)) {
             recorder.record(&record());
         }
     }
 
-    /// Evaluates `may_leave` under the lock that also guards new references, so a reference that arrives under a newer
-    /// layout is added afterwards.
+    /// Drops a reference of a partition that this node has left. `may_leave` is evaluated under the lock that also
+    /// guards new references, so a reference that arrives under a newer layout is added afterwards.
     async fn leave(
         &self,
         partition: Partition,
@@ -437,28 +438,28 @@ impl Inner {
         may_leave: &(impl Fn() -> bool + Sync),
     ) -> Result<bool, BlockStoreError> {
         self.rows.ready().await.map_err(CellsError::from)?;
-        let _lock = self.locks.take(&reference.block.0).await;
+        let _lock = self.locks.lock(&reference.block.0).await;
         if !may_leave() {
             return Ok(false);
         }
-        let others = self.references.has_others(partition, reference)?;
-        let dropped = drop_reference(others, now_us);
-        self.remove(partition, reference, dropped)?;
+        let has_others = self.references.has_others(partition, reference)?;
+        let outcome = drop_reference(has_others, now_us);
+        self.remove(partition, reference, outcome)?;
         self.record(&reference.block, || {
             Record::Released(ReleaseStep {
                 partition,
                 reference: reference.clone(),
                 why: Release::Left,
-                others,
+                others: has_others,
                 now_us,
-                dropped,
+                dropped: outcome,
             })
         });
         Ok(true)
     }
 
-    /// The removal of the last reference must be durable before the data is deleted. Otherwise a crash could restore a
-    /// reference that has no data.
+    /// Deletes a block's data if the rules allow it. The removal of the last reference must be durable first, because a
+    /// crash could otherwise restore a reference that has no data.
     async fn delete(
         &self,
         partition: Partition,
@@ -466,23 +467,23 @@ impl Inner {
         now_us: u64,
         grace_us: u64,
     ) -> Result<DeleteOutcome, BlockStoreError> {
-        let _lock = self.locks.take(&block.0).await;
-        let held = self.references.held(partition, block)?;
-        let may_go = removable(held.value, now_us, grace_us);
+        let _lock = self.locks.lock(&block.0).await;
+        let state = self.references.state_of(partition, block)?;
+        let is_removable = removable(state.value, now_us, grace_us);
         self.record(&block, || {
             Record::Deleted(DeleteStep {
                 partition,
                 block,
-                held: held.value,
+                held: state.value,
                 now_us,
                 grace_us,
-                may_go,
+                may_go: is_removable,
             })
         });
-        if !may_go {
+        if !is_removable {
             return Ok(DeleteOutcome::Kept);
         }
-        self.durable(held.written_at).await?;
+        self.durable(state.written_at).await?;
         match self.blocks.remove(block).await {
             // An unavailable disk may also hold the data, and a read-only one keeps it, so the mark stays.
             Err(BlocksError::Away { .. } | BlocksError::Closed(_)) => return Ok(DeleteOutcome::Kept),

@@ -79,9 +79,9 @@ pub struct ScanTotals {
 
 impl ScanTotals {
     /// Estimates the current number of blocks and bytes from the current number of references.
-    pub fn now(&self, references: u64) -> (u64, u64) {
-        let part = |of: u64| u128::from(of) * u128::from(references) / u128::from(self.references.max(1));
-        let [blocks, bytes] = [self.blocks, self.bytes].map(|of| u64::try_from(part(of)).unwrap_or(u64::MAX));
+    pub fn scaled_to(&self, references: u64) -> (u64, u64) {
+        let scale = |total: u64| u128::from(total) * u128::from(references) / u128::from(self.references.max(1));
+        let [blocks, bytes] = [self.blocks, self.bytes].map(|total| u64::try_from(scale(total)).unwrap_or(u64::MAX));
         (blocks, bytes)
     }
 }
@@ -108,7 +108,7 @@ enum ScanState {
     Done {
         /// The result is valid until this monotonic time.
         valid_until: Duration,
-        found: ScanTotals,
+        totals: ScanTotals,
     },
 }
 
@@ -138,7 +138,7 @@ impl DiskScans {
         let mut table = self.table();
         match table.last.get(&partition).copied() {
             Some(ScanState::InProgress(_)) => return ScanDecision::Busy,
-            Some(ScanState::Done { valid_until, found }) if now < valid_until => return ScanDecision::Cached(found),
+            Some(ScanState::Done { valid_until, totals }) if now < valid_until => return ScanDecision::Cached(totals),
             Some(ScanState::Done { .. }) | None => {}
         }
         table.started_count += 1;
@@ -173,16 +173,16 @@ impl DiskScans {
 
 impl ScanGuard<'_> {
     /// Finishes the scan. Any missing blocks must already be recorded as suspect.
-    pub fn done(self, now: Duration, found: ScanTotals) {
-        let took = now.saturating_sub(self.started);
-        let done = ScanState::Done {
-            valid_until: now.saturating_add(took.saturating_mul(VALIDITY_FACTOR)),
-            found,
+    pub fn done(self, now: Duration, totals: ScanTotals) {
+        let elapsed = now.saturating_sub(self.started);
+        let state = ScanState::Done {
+            valid_until: now.saturating_add(elapsed.saturating_mul(VALIDITY_FACTOR)),
+            totals,
         };
         let mut table = self.scans.table();
         // The scan may have been invalidated in the meantime.
         if table.last.get(&self.partition) == Some(&ScanState::InProgress(self.number)) {
-            table.last.insert(self.partition, done);
+            table.last.insert(self.partition, state);
             table.completed.insert(self.partition, self.started);
         }
     }

@@ -26,7 +26,7 @@ const NAME_BYTES: usize = 32;
 
 /// The number of references that are read in one step of building a tree. It bounds the wait of a request that adds
 /// one.
-const READ_REFERENCES: usize = 100;
+const STEP_REFERENCES: usize = 100;
 
 /// The key at which a scan continues.
 pub(crate) type Bookmark = Bytes;
@@ -95,8 +95,8 @@ impl References {
         let mut trees = self.trees.lock(partition);
         let is_new = !self.exists(&key)?;
         let position = self.rows.apply(batch)?;
-        if let Some(kept) = trees.get_mut(&partition).filter(|_| is_new) {
-            kept.change(&key[PREFIX_BYTES..], position, |referred| referred.add(reference));
+        if let Some(running_total) = trees.get_mut(&partition).filter(|_| is_new) {
+            running_total.change(&key[PREFIX_BYTES..], position, |totals| totals.add(reference));
         }
         Ok(position)
     }
@@ -122,28 +122,28 @@ impl References {
 
     /// Whether the block has any other reference.
     pub(crate) fn has_others(&self, partition: Partition, reference: &BlockReference) -> Result<bool, CellsError> {
-        let own = reference_key(partition, reference);
-        let found = self.references_to(partition, reference.block, 2)?.value;
-        Ok(found.iter().any(|(key, _)| *key != own))
+        let own_key = reference_key(partition, reference);
+        let rows = self.references_to(partition, reference.block, 2)?.value;
+        Ok(rows.iter().any(|(key, _)| *key != own_key))
     }
 
     /// Returns at most `limit` references of a partition that follow `after`, the position at which to continue, and
     /// the log position that must be durable before they are reported.
     #[expect(clippy::type_complexity, reason = "three results of one scan")]
-    pub fn after(
+    pub fn page_after(
         &self,
         partition: Partition,
         after: Option<(BlockName, VersionId)>,
         limit: usize,
     ) -> Result<(Vec<BlockReference>, Option<(BlockName, VersionId)>, Position), CellsError> {
         let from = after.map_or_else(Vec::new, key_after);
-        let found = self.from(partition, &from, limit)?;
-        let next = last_of(&found.value, limit);
-        Ok((found.value, next, found.written_at))
+        let page = self.read_from(partition, &from, limit)?;
+        let next = next_position(&page.value, limit);
+        Ok((page.value, next, page.written_at))
     }
 
     /// At most `limit` references of a partition, starting at the key `from`.
-    fn from(
+    fn read_from(
         &self,
         partition: Partition,
         from: &[u8],
@@ -153,9 +153,9 @@ impl References {
         let start = physical(BLOCK_REFERENCES, epoch, from);
         let end = end_of(&physical(BLOCK_REFERENCES, epoch, &[]));
         let rows = self.rows.scan(&start, &end, limit)?;
-        let found: Result<Vec<BlockReference>, _> = rows.value.iter().map(|(_, row)| decode(row)).collect();
+        let references: Result<Vec<BlockReference>, _> = rows.value.iter().map(|(_, row)| decode(row)).collect();
         Ok(Versioned {
-            value: found?,
+            value: references?,
             written_at: rows.written_at,
         })
     }
@@ -164,35 +164,35 @@ impl References {
     /// `None` until the references have been read.
     pub fn sum(&self, partition: Partition) -> Option<Versioned<ReferenceTotals>> {
         let trees = self.trees.lock(partition);
-        let kept = trees.get(&partition)?.total()?;
+        let running_total = trees.get(&partition)?.total()?;
         Some(Versioned {
-            value: kept.value.clone(),
-            written_at: kept.written_at,
+            value: running_total.value.clone(),
+            written_at: running_total.written_at,
         })
     }
 
     /// Reads the next page of a partition's references, to build its tree or to verify it.
-    pub fn read_on(&self, partition: Partition) -> Result<ScanProgress, CellsError> {
+    pub fn advance_scan(&self, partition: Partition) -> Result<ScanProgress, CellsError> {
         let next = self
             .trees
             .lock(partition)
             .get(&partition)
-            .map(|kept| kept.next().to_vec());
+            .map(|running_total| running_total.next().to_vec());
         // Loads the page into the cache first, so that no task waits for the disk while it waits for the lock.
-        self.from(partition, &next.unwrap_or_default(), READ_REFERENCES)?;
+        self.read_from(partition, &next.unwrap_or_default(), STEP_REFERENCES)?;
         let mut trees = self.trees.lock(partition);
-        let kept = trees.entry(partition).or_default();
-        let found = self.from(partition, kept.next(), READ_REFERENCES)?;
-        let read = Versioned {
-            value: last_of(&found.value, READ_REFERENCES).map(key_after),
-            written_at: found.written_at,
+        let running_total = trees.entry(partition).or_default();
+        let page = self.read_from(partition, running_total.next(), STEP_REFERENCES)?;
+        let step = Versioned {
+            value: next_position(&page.value, STEP_REFERENCES).map(key_after),
+            written_at: page.written_at,
         };
-        let add_all = |referred: &mut ReferenceTotals| found.value.iter().for_each(|reference| referred.add(reference));
-        Ok(kept.add_step(read, ReferenceTotals::default, add_all, ReferenceTotals::eq))
+        let add_all = |totals: &mut ReferenceTotals| page.value.iter().for_each(|reference| totals.add(reference));
+        Ok(running_total.add_step(step, ReferenceTotals::default, add_all, ReferenceTotals::eq))
     }
 
     /// Discards the cached totals of a partition, because some of its references cannot be read.
-    pub(crate) fn distrust(&self, partition: Partition) {
+    pub(crate) fn discard_totals(&self, partition: Partition) {
         self.trees.lock(partition).remove(&partition);
     }
 
@@ -207,16 +207,16 @@ impl References {
         let mut batch: Batch = vec![(key.clone(), Change::Remove)];
         batch.extend(mark.map(|mark| (mark_key(partition, reference.block), Change::Put(encode(&mark)))));
         let mut trees = self.trees.lock(partition);
-        let was_here = self.rows.get(&key)?.value.is_some();
+        let existed = self.rows.get(&key)?.value.is_some();
         let position = self.rows.apply_within(batch, SpaceClass::Upkeep)?;
-        if let Some(kept) = trees.get_mut(&partition).filter(|_| was_here) {
-            kept.change(&key[PREFIX_BYTES..], position, |referred| referred.remove(reference));
+        if let Some(running_total) = trees.get_mut(&partition).filter(|_| existed) {
+            running_total.change(&key[PREFIX_BYTES..], position, |totals| totals.remove(reference));
         }
         Ok(position)
     }
 
     /// Whether the block is referenced, marked for deletion, or neither.
-    pub fn held(&self, partition: Partition, block: BlockName) -> Result<Versioned<ReferenceState>, CellsError> {
+    pub fn state_of(&self, partition: Partition, block: BlockName) -> Result<Versioned<ReferenceState>, CellsError> {
         let references = self.references_to(partition, block, 1)?;
         let mark = self.rows.get(&mark_key(partition, block))?;
         let value = match (references.value.is_empty(), mark.value) {
@@ -261,19 +261,19 @@ impl References {
         })
     }
 
-    /// Skips rows that cannot be decoded.
+    /// Reads a page of a table, and converts its rows with `parse`. Rows that cannot be decoded are skipped.
     fn page<T>(
         &self,
         table: u8,
         from: Option<Bookmark>,
         limit: usize,
-        read: impl Fn(&[u8], &[u8]) -> Option<T>,
+        parse: impl Fn(&[u8], &[u8]) -> Option<T>,
     ) -> Result<ScanPage<T>, CellsError> {
         let start = from.unwrap_or_else(|| Bytes::copy_from_slice(&[table]));
         let end = [table + 1];
         let mut rows = self.rows.scan(&start, &end, limit.saturating_add(1))?.value;
         let next = (rows.len() > limit).then(|| rows.pop()).flatten().map(|(key, _)| key);
-        let found = rows.iter().filter_map(|(key, value)| read(key, value)).collect();
+        let found = rows.iter().filter_map(|(key, value)| parse(key, value)).collect();
         Ok(ScanPage { found, next })
     }
 
@@ -290,8 +290,8 @@ impl References {
 }
 
 /// The position of the last reference if the page is full, so that more may follow.
-fn last_of(found: &[BlockReference], limit: usize) -> Option<(BlockName, VersionId)> {
-    let last = found.last().filter(|_| found.len() == limit);
+fn next_position(references: &[BlockReference], limit: usize) -> Option<(BlockName, VersionId)> {
+    let last = references.last().filter(|_| references.len() == limit);
     last.map(|last| (last.block, last.version))
 }
 
@@ -308,11 +308,13 @@ pub fn reference_key(partition: Partition, reference: &BlockReference) -> Bytes 
 }
 
 /// The inverse of [`reference_key`]; `None` for the keys of other tables.
-pub(crate) fn referenced_by(stored: &[u8]) -> Option<(Partition, BlockName, VersionId)> {
-    let rest = stored.get(PREFIX_BYTES..).filter(|_| stored[0] == BLOCK_REFERENCES)?;
+pub(crate) fn referenced_by(physical_key: &[u8]) -> Option<(Partition, BlockName, VersionId)> {
+    let rest = physical_key
+        .get(PREFIX_BYTES..)
+        .filter(|_| physical_key[0] == BLOCK_REFERENCES)?;
     let (block, version) = rest.split_first_chunk::<NAME_BYTES>()?;
     Some((
-        partition_of(stored)?,
+        partition_of(physical_key)?,
         BlockName(*block),
         VersionId(version.try_into().ok()?),
     ))

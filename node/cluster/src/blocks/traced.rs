@@ -16,14 +16,14 @@ pub(crate) fn storing<'a>(
     recorder: Option<&'a Recorder>,
     partition: Partition,
     reference: &BlockReference,
-    brought: StorePayload,
+    payload: StorePayload,
 ) -> RecordedStoring<'a> {
     let recorder = recorder_for(recorder, &reference.block.0);
-    Recorded::new(Storing::new(brought), recorder, |_| StoreRun {
+    Recorded::new(Storing::new(payload), recorder, |_| StoreRun {
         partition,
         block: reference.block,
         version: reference.version,
-        brought,
+        brought: payload,
         events: Vec::new(),
     })
 }

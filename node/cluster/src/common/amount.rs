@@ -37,8 +37,8 @@ pub struct Count {
 
 impl Amount {
     /// The amount of one row.
-    pub fn row(key: &[u8], held: &Accepted<Row>) -> Self {
-        let inline_bytes = held.content.live().map_or(0, Row::inline_bytes);
+    pub fn row(key: &[u8], accepted: &Accepted<Row>) -> Self {
+        let inline_bytes = accepted.content.live().map_or(0, Row::inline_bytes);
         Amount {
             rows: 1,
             blocks: 0,
@@ -57,35 +57,35 @@ impl Amount {
 
     /// The saturating sum of each field.
     pub fn plus(self, other: Self) -> Self {
-        self.by(other, u64::saturating_add)
+        self.combine(other, u64::saturating_add)
     }
 
     /// The saturating difference of each field.
-    pub fn beyond(self, other: Self) -> Self {
-        self.by(other, u64::saturating_sub)
+    pub fn saturating_sub(self, other: Self) -> Self {
+        self.combine(other, u64::saturating_sub)
     }
 
     /// The maximum of each field.
     pub fn max(self, other: Self) -> Self {
-        self.by(other, u64::max)
+        self.combine(other, u64::max)
     }
 
     /// Whether all fields are zero.
-    pub fn is_nothing(self) -> bool {
+    pub fn is_zero(self) -> bool {
         self == Amount::default()
     }
 
-    fn by(self, other: Self, of: impl Fn(u64, u64) -> u64) -> Self {
+    fn combine(self, other: Self, operation: impl Fn(u64, u64) -> u64) -> Self {
         Amount {
-            rows: of(self.rows, other.rows),
-            blocks: of(self.blocks, other.blocks),
-            bytes: of(self.bytes, other.bytes),
+            rows: operation(self.rows, other.rows),
+            blocks: operation(self.blocks, other.blocks),
+            bytes: operation(self.bytes, other.bytes),
         }
     }
 }
 
 impl std::iter::Sum for Amount {
-    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
-        all.fold(Amount::default(), Amount::plus)
+    fn sum<I: Iterator<Item = Self>>(amounts: I) -> Self {
+        amounts.fold(Amount::default(), Amount::plus)
     }
 }

@@ -60,6 +60,7 @@ pub fn placement_of(key: &[u8]) -> Placement {
     Placement::of_items(bucket_in(key), &split(key).0)
 }
 
+/// Splits an item's key into its partition key and the encoded sort key that follows it.
 fn split(key: &[u8]) -> (RowKey, &[u8]) {
     key.get(BUCKET_BYTES..)
         .and_then(split_terminated_key)
@@ -67,7 +68,7 @@ fn split(key: &[u8]) -> (RowKey, &[u8]) {
 }
 
 /// The smallest key above all keys with this prefix.
-fn after(prefix: &[u8]) -> RowKey {
+fn prefix_end(prefix: &[u8]) -> RowKey {
     // A name is UTF-8, and so never starts with 0xff.
     successor(prefix).unwrap_or_else(|| [prefix, &[0xff]].concat())
 }
@@ -94,9 +95,9 @@ impl ItemRange {
         let (start, end) = (range.start.as_ref().map(key), range.end.as_ref().map(key));
         let (low, high) = match range.reverse {
             false => (start, end),
-            true => (end.as_deref().map(after), start.as_deref().map(after)),
+            true => (end.as_deref().map(prefix_end), start.as_deref().map(prefix_end)),
         };
-        let to = high.into_iter().fold(after(&prefix), Ord::min);
+        let to = high.into_iter().fold(prefix_end(&prefix), Ord::min);
         let from = low.into_iter().fold(prefix, Ord::max);
         ItemRange {
             to: to.max(from.clone()),
@@ -123,7 +124,7 @@ impl ItemRange {
     pub fn advance_to(&mut self, key: RowKey) {
         match self.reverse {
             false => self.from = key,
-            true => self.to = after(&key),
+            true => self.to = prefix_end(&key),
         }
     }
 }

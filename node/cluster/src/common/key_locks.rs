@@ -24,7 +24,7 @@ impl KeyLocks {
     }
 
     /// Locks a key until the guard is dropped.
-    pub async fn take(&self, key: &[u8]) -> MutexGuard<'_, ()> {
+    pub async fn lock(&self, key: &[u8]) -> MutexGuard<'_, ()> {
         let mut hasher = DefaultHasher::new();
         key.hash(&mut hasher);
         let stripes = self.stripes.len() as u64;

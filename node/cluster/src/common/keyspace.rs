@@ -1,4 +1,7 @@
 //! Physical keys of rows and block references in the row store: the table, the partition epoch, then the logical key.
+//!
+//! The *logical key* is the key that requests use. A partition's *epoch* is the layout in which this node last became
+//! its replica.
 
 use bytes::Bytes;
 use trellis_spec::layout::{Admitted, LayoutVersion, Partition};
@@ -24,7 +27,7 @@ impl CellsError {
         matches!(self, CellsError::Rows(RowsError::Full { .. }))
     }
 
-    /// Whether the row exists and its head or inline body is lost.
+    /// Whether the row exists, but its metadata or its inline body is lost.
     pub fn is_corrupt(&self) -> bool {
         matches!(
             self,
@@ -68,6 +71,7 @@ impl PartitionEpoch {
 /// The length of the table and epoch that precede the logical key.
 pub const PREFIX_BYTES: usize = 11;
 
+/// Builds the physical key of a logical key in a table.
 pub fn physical(table: u8, epoch: PartitionEpoch, key: &[u8]) -> Bytes {
     let mut physical = Vec::with_capacity(PREFIX_BYTES + key.len());
     physical.push(table);

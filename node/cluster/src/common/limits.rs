@@ -190,33 +190,33 @@ pub struct LimitError {
 impl Limits {
     /// Rejects limits with which a node could not work.
     pub fn check(&self) -> Result<(), LimitError> {
-        let within = |name, value, least, most| match value {
-            value if (least..=most).contains(&value) => Ok(()),
+        let check_range = |name, value, min, max| match value {
+            value if (min..=max).contains(&value) => Ok(()),
             value => Err(LimitError {
                 name,
                 value,
-                least,
-                most,
+                least: min,
+                most: max,
             }),
         };
-        within("inline_max_bytes", self.inline_max_bytes, 0, 512 << 10)?;
-        within("block_bytes", self.block_bytes, 64 << 10, BLOCK_MAX_BYTES)?;
-        within("upload_window_blocks", self.upload_window_blocks, 1, 1024)?;
-        within("download_window_blocks", self.download_window_blocks, 1, 1024)?;
-        within(
+        check_range("inline_max_bytes", self.inline_max_bytes, 0, 512 << 10)?;
+        check_range("block_bytes", self.block_bytes, 64 << 10, BLOCK_MAX_BYTES)?;
+        check_range("upload_window_blocks", self.upload_window_blocks, 1, 1024)?;
+        check_range("download_window_blocks", self.download_window_blocks, 1, 1024)?;
+        check_range(
             "blocks_in_flight_bytes",
             self.blocks_in_flight_bytes,
             self.block_bytes,
             usize::MAX,
         )?;
-        within(
+        check_range(
             "tombstone_age_s",
             self.tombstone_age(),
             self.tombstone_age_min(),
             TOMBSTONE_AGE_MAX_S,
         )?;
-        within("scan_max_rows", self.scan_max_rows, 1, 100_000)?;
-        within("scan_max_bytes", self.scan_max_bytes, 1, 768 << 10)
+        check_range("scan_max_rows", self.scan_max_rows, 1, 100_000)?;
+        check_range("scan_max_bytes", self.scan_max_bytes, 1, 768 << 10)
     }
 }
 

@@ -9,5 +9,5 @@ pub(crate) type Recorded<'a, M, R> = trace::Recorded<'a, M, R, Recorder>;
 
 /// The recorder, if there is one and its sample includes this row or block.
 pub(crate) fn recorder_for<'a>(recorder: Option<&'a Recorder>, key: &[u8]) -> Option<&'a Recorder> {
-    recorder.filter(|recorder| recorder.wants(key))
+    recorder.filter(|recorder| recorder.is_traced(key))
 }

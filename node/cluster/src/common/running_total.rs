@@ -55,11 +55,11 @@ impl<T> Default for RunningTotal<T> {
 
 impl<T> RunningTotal<T> {
     /// Applies the change of an entry to every total that includes its key.
-    pub(crate) fn change(&mut self, key: &[u8], at: Position, change: impl Fn(&mut T)) {
+    pub(crate) fn change(&mut self, key: &[u8], position: Position, change: impl Fn(&mut T)) {
         let scan = self.scan.as_mut().filter(|scan| key < &scan.next[..]);
         let totals = self.total.iter_mut().chain(scan.map(|scan| &mut scan.total));
         totals.for_each(change);
-        self.written_at = self.written_at.max(at);
+        self.written_at = self.written_at.max(position);
     }
 
     /// The key at which the scan continues.
@@ -67,23 +67,26 @@ impl<T> RunningTotal<T> {
         self.scan.as_ref().map_or(&[], |scan| &scan.next)
     }
 
-    /// Records one step of the scan. `read` holds the next key, or `None` after the last entry. `empty` creates an
+    /// Records one step of the scan. `next_key` holds the next key, or `None` after the last entry. `empty` creates an
     /// empty total, `add` adds the step's entries to it, and `is_equal` compares two totals.
     pub(crate) fn add_step(
         &mut self,
-        read: Versioned<Option<Vec<u8>>>,
+        next_key: Versioned<Option<Vec<u8>>>,
         empty: impl FnOnce() -> T,
         add: impl FnOnce(&mut T),
         is_equal: impl FnOnce(&T, &T) -> bool,
     ) -> ScanProgress {
         let mut total = self.scan.take().map_or_else(empty, |scan| scan.total);
         add(&mut total);
-        self.written_at = self.written_at.max(read.written_at);
-        if let Some(next) = read.value {
+        self.written_at = self.written_at.max(next_key.written_at);
+        if let Some(next) = next_key.value {
             self.scan = Some(PartialScan { next, total });
             return ScanProgress::More;
         }
-        let is_same = self.total.as_ref().is_none_or(|state| is_equal(state, &total));
+        let is_same = self
+            .total
+            .as_ref()
+            .is_none_or(|running_total| is_equal(running_total, &total));
         self.total = Some(total);
         if is_same {
             ScanProgress::Finished
@@ -133,7 +136,7 @@ impl<T: Default> PartitionLocks<T> {
     }
 
     pub(crate) fn lock(&self, partition: Partition) -> RwLockWriteGuard<'_, T> {
-        let lock = self.of(partition);
+        let lock = self.lock_for(partition);
         lock.write().unwrap_or_else(|poisoned| {
             // Batches are atomic, so a panic leaves the store consistent, but the totals may be missing its change.
             lock.clear_poison();
@@ -144,12 +147,12 @@ impl<T: Default> PartitionLocks<T> {
     }
 
     /// Locks a partition for reading, which excludes writers but not other readers.
-    pub(crate) fn share(&self, partition: Partition) -> SharedGuard<'_, T> {
-        let guard = self.of(partition).read().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn lock_shared(&self, partition: Partition) -> SharedGuard<'_, T> {
+        let guard = self.lock_for(partition).read().unwrap_or_else(PoisonError::into_inner);
         SharedGuard { guard }
     }
 
-    fn of(&self, partition: Partition) -> &RwLock<T> {
+    fn lock_for(&self, partition: Partition) -> &RwLock<T> {
         &self.0[usize::from(partition.0) % self.0.len()]
     }
 }

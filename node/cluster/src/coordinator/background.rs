@@ -1,6 +1,6 @@
 //! Applies the [bandwidth limits](crate::bandwidth) to the data that syncs, repairs and shard moves transfer.
 //!
-//! No timeout may run around the methods that wait for a limit.
+//! Callers must not put a timeout around the methods that wait for a limit, because the wait can be arbitrarily long.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,9 +37,10 @@ pub(super) struct Accounts(Mutex<BTreeMap<NodeId, Arc<Account>>>);
 struct Account {
     /// The limit in the sender's configuration, and the monotonic time until which it is cached.
     configured: tokio::sync::Mutex<(Option<u64>, Duration)>,
-    /// Held by the one transfer of each size that has a reservation, so that the receivers of a sender take turns.
-    small_turn: tokio::sync::Mutex<()>,
-    large_turn: tokio::sync::Mutex<()>,
+    /// Each lock is held by the one transfer of its size that has a reservation, so that the receivers of a sender
+    /// alternate.
+    small_lock: tokio::sync::Mutex<()>,
+    large_lock: tokio::sync::Mutex<()>,
     /// The bytes that were reserved and not used.
     credit_bytes: AtomicU64,
     /// Replaces the sender's budget if it runs an earlier release, or does not reply.
@@ -65,13 +66,13 @@ pub enum NodeLimit {
 
 impl NodeLimit {
     /// The limit of a node at this time since the Unix epoch.
-    pub fn of(known: &LayoutSnapshot, limits: &BandwidthLimits, node: NodeId, wall_us: u64) -> Self {
-        let zone = zone_of(known, node);
+    pub fn of(snapshot: &LayoutSnapshot, limits: &BandwidthLimits, node: NodeId, wall_us: u64) -> Self {
+        let zone = zone_of(snapshot, node);
         let Some(limit) = limits.of_zone(zone) else {
             return NodeLimit::Configured;
         };
         NodeLimit::Share(limit.at(wall_us).map(|bytes_per_s| {
-            let members = active_layouts(known).flat_map(|layout| &layout.members);
+            let members = active_layouts(snapshot).flat_map(|layout| &layout.members);
             let senders = members.filter(|member| member.role.stores() && Some(member.zone.as_str()) == zone);
             let senders: BTreeSet<NodeId> = senders.map(|member| member.id).collect();
             (bytes_per_s / senders.len().max(1) as u64).max(1)
@@ -88,8 +89,8 @@ impl NodeLimit {
 }
 
 /// The zone of a node in the newest layout that includes it.
-fn zone_of(known: &LayoutSnapshot, node: NodeId) -> Option<&str> {
-    let member = known
+fn zone_of(snapshot: &LayoutSnapshot, node: NodeId) -> Option<&str> {
+    let member = snapshot
         .peer
         .knowledge
         .newest_first()
@@ -121,8 +122,8 @@ impl Coordinator {
                 unlimited.push(*node);
             }
         }
-        let pending = |node: &NodeId| Arc::strong_count(&self.account(*node));
-        match sources.into_iter().min_by_key(pending) {
+        let pending_count = |node: &NodeId| Arc::strong_count(&self.account(*node));
+        match sources.into_iter().min_by_key(pending_count) {
             Some(node) if unlimited.is_empty() => {
                 self.reserve(node, bytes, size).await;
                 Admission::Reserved(node)
@@ -156,10 +157,10 @@ impl Coordinator {
     /// The limit of a sender in bytes per second, if it has one now.
     #[boxed]
     async fn rate_of(&self, sender: NodeId) -> Option<u64> {
-        let own = self.replica.bandwidth.configured();
+        let own_limit = self.replica.bandwidth.configured();
         match self.background_limit(sender, TIMEOUT).await {
             NodeLimit::Share(share) => return share,
-            NodeLimit::Configured if sender == self.me() => return own,
+            NodeLimit::Configured if sender == self.me() => return own_limit,
             NodeLimit::Configured => {}
         }
         let account = self.account(sender);
@@ -167,9 +168,9 @@ impl Coordinator {
         if self.env.clock.monotonic() >= cached.1 {
             let request = BandwidthRequest::Configured;
             let reply: Option<Option<u64>> = self.calls.query(sender, BANDWIDTH_MESSAGE, &request, TIMEOUT).await;
-            // An earlier release has no such key, so this node's applies to it.
+            // An earlier release has no such configuration key, so this node's limit applies to it.
             *cached = (
-                reply.unwrap_or(cached.0.or(own)),
+                reply.unwrap_or(cached.0.or(own_limit)),
                 self.env.clock.monotonic() + CONFIGURED_TTL,
             );
         }
@@ -180,13 +181,13 @@ impl Coordinator {
         locked(&self.accounts.0).entry(sender).or_default().clone()
     }
 
-    /// Reserves `bytes` at a sender, and waits for the turn of the reservation.
+    /// Reserves `bytes` at a sender, and waits until the limit has covered all earlier reservations.
     #[boxed]
     async fn reserve(&self, sender: NodeId, bytes: u64, size: TransferSize) {
         let (account, layout) = (self.account(sender), self.layouts().now().newest());
-        let _turn = match size {
-            TransferSize::Small => account.small_turn.lock().await,
-            TransferSize::Large => account.large_turn.lock().await,
+        let _guard = match size {
+            TransferSize::Small => account.small_lock.lock().await,
+            TransferSize::Large => account.large_lock.lock().await,
         };
         let credit_bytes = account.credit_bytes.swap(0, Ordering::Relaxed);
         if credit_bytes >= bytes {
@@ -224,7 +225,7 @@ impl Coordinator {
         self.rate_of(sender).await
     }
 
-    /// Returns the number of bytes that the transfer must wait for.
+    /// Adds a reservation to the sender's budget, and returns the number of bytes that the transfer must wait for.
     async fn send_reservation(&self, sender: NodeId, account: &Account, reservation: Reservation) -> u64 {
         if sender == self.me() {
             return self.replica.bandwidth.reserve(&self.env, reservation);

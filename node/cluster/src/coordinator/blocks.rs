@@ -1,4 +1,4 @@
-//! What the storing and the fetching of blocks share.
+//! The errors and the hashing that the storing and the fetching of blocks share.
 
 use bytes::Bytes;
 use trellis_storage::{Block as NamedBlock, StorageFault, Urgency};
@@ -41,7 +41,7 @@ impl From<BlockError> for BlockFailure {
 impl Coordinator {
     /// Hashes data off the network threads, so that it can be stored as a block.
     pub async fn hash_block(&self, data: Bytes, urgency: Urgency) -> Result<NamedBlock, BlockError> {
-        let named = self.replica.hash_block(data, urgency).await;
-        named.map_err(|_| BlockError::Unreached)
+        let block = self.replica.hash_block(data, urgency).await;
+        block.map_err(|_| BlockError::Unreached)
     }
 }

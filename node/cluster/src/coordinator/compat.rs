@@ -1,7 +1,7 @@
 //! Released public methods of [`Coordinator`] that are not quorum operations, or that return a [`ReleasedError`].
 //!
 //! They exist for other crates, and only forward. Production code calls the underlying functions, so that its imports
-//! show its dependencies, and so that no cause of a failure is lost. Do not add methods here.
+//! show its dependencies, and so that no cause of a failure is lost. Do not add operations here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -104,27 +104,27 @@ impl Coordinator {
         Ok(self.swap_row(target, op, swap, until_us).await?)
     }
 
-    /// Runs a compare-and-swap with the change that `decided` supplies, without taking the key's lock.
+    /// Runs a compare-and-swap with the change that `pending_swap` supplies, without taking the key's lock.
     pub async fn swap_when<E: From<ReleasedError>>(
         &self,
         target: &Target,
         op: OpId,
         until_us: u64,
-        decided: impl Future<Output = Result<Swap, E>>,
+        pending_swap: impl Future<Output = Result<Swap, E>>,
     ) -> Result<Swapped, E> {
-        let swap = std::future::ready(Ok::<_, ClusterError>(decided.await?));
+        let swap = std::future::ready(Ok::<_, ClusterError>(pending_swap.await?));
         let swapped = self.swap_row_when(target, op, until_us, swap).await;
         Ok(swapped.map_err(ReleasedError::from)?)
     }
 
     /// Reads one page of a range from a majority. Rows on which the replicas differ are repaired first.
-    pub async fn list(&self, span: &Span, counted: ReplyFilter) -> Result<Listed, ReleasedError> {
-        Ok(self.list_rows(span, counted).await?)
+    pub async fn list(&self, span: &Span, filter: ReplyFilter) -> Result<Listed, ReleasedError> {
+        Ok(self.list_rows(span, filter).await?)
     }
 
     /// Reads one page of a range without repairing it.
-    pub async fn list_as_it_is(&self, span: &Span, counted: ReplyFilter) -> Result<Listed, ReleasedError> {
-        Ok(self.list_unrepaired(span, counted).await?)
+    pub async fn list_without_repair(&self, span: &Span, filter: ReplyFilter) -> Result<Listed, ReleasedError> {
+        Ok(self.list_unrepaired(span, filter).await?)
     }
 
     /// Returns one report per background worker.
@@ -138,17 +138,17 @@ impl Coordinator {
     }
 
     /// Marks this node's block partitions as unverified and schedules their comparison.
-    pub fn doubt_blocks(&self) {
+    pub fn recheck_blocks(&self) {
         comparison::recheck_blocks(&self.replica);
     }
 
     /// The nodes that did not reply to the latest request.
-    pub fn away(&self) -> BTreeMap<NodeId, Absence> {
+    pub fn absent_nodes(&self) -> BTreeMap<NodeId, Absence> {
         absence::absent_nodes(self)
     }
 
     /// The nodes that have been unreachable for `limits.absent_after_s`.
-    pub fn long_away(&self) -> BTreeSet<NodeId> {
+    pub fn long_absent_nodes(&self) -> BTreeSet<NodeId> {
         absence::long_absent_nodes(self)
     }
 
@@ -173,12 +173,12 @@ impl Coordinator {
     }
 
     /// The members that cannot read rows of this format or do not respond.
-    pub fn who_cannot_read(&self, format: u32) -> impl Future<Output = Vec<UnreadyNode>> {
+    pub fn nodes_unready_for_format(&self, format: u32) -> impl Future<Output = Vec<UnreadyNode>> {
         format::nodes_unready_for_format(self, format)
     }
 
     /// The members of `next` that cannot read the formats that the cluster already stores.
-    pub fn who_is_too_old_for(&self, next: &Layout) -> impl Future<Output = Vec<UnreadyNode>> {
+    pub fn nodes_too_old_for_layout(&self, next: &Layout) -> impl Future<Output = Vec<UnreadyNode>> {
         format::nodes_too_old_for_layout(self, next)
     }
 
@@ -203,13 +203,13 @@ impl Coordinator {
     }
 
     /// Reads one page of a key range from `nodes`, without a quorum. Returns `None` if none of them replies.
-    pub fn remains(
+    pub fn surviving_rows(
         &self,
         partition: Partition,
         nodes: &[NodeId],
         from: &RowKey,
         to: &RowKey,
     ) -> impl Future<Output = Option<SurvivingRows>> {
-        surviving_rows::scan_remains(self, partition, nodes, from, to)
+        surviving_rows::scan_surviving_rows(self, partition, nodes, from, to)
     }
 }

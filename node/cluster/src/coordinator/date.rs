@@ -1,4 +1,8 @@
 //! The coordinator's use of the [date](trellis_spec::date): stamps, due dates, and rows with ballots from the future.
+//!
+//! A *stamp* is a unique version number that is derived from a clock, and also serves as a Paxos ballot. A ballot is
+//! *from the future* if a clock that was far ahead issued it (`docs/design/dates.md`). A *place* is a partition with
+//! its replicas in the active layouts.
 
 use std::time::Duration;
 
@@ -23,7 +27,8 @@ const PROBE_PERIOD: Duration = Duration::from_secs(3600);
 const PAUSE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Coordinator {
-    /// The time by which an irreversible action is due. Such a decision must never use the wall clock or a stamp.
+    /// The current time, for deciding whether an irreversible action such as an expiry is due. Such a decision must
+    /// never use the wall clock or a stamp.
     pub fn due_us(&self) -> u64 {
         self.replica.dates().due_us
     }
@@ -38,7 +43,8 @@ impl Coordinator {
         self.creation_us().saturating_add(self.lead_max_us())
     }
 
-    /// Half of the skew that replicas accept, so that they still accept a stamp when this clock is ahead of theirs.
+    /// How far a stamp may be ahead of this clock. It is half of the skew that replicas accept, so that they still
+    /// accept the stamp when this clock is ahead of theirs.
     fn lead_max_us(&self) -> u64 {
         self.limits.clock_skew_max_ms.saturating_mul(1000) / 2
     }
@@ -69,7 +75,11 @@ impl Coordinator {
     /// ballot from the future, it queries the row and starts above its ballot.
     pub(super) async fn first_stamp(&self, row: &Address) -> Stamp {
         let is_strict = self.limits.unconditional_writes == WriteMode::Strict;
-        if !is_strict || !self.future_seen.was_within(PROBE_PERIOD, self.env.clock.monotonic()) {
+        if !is_strict
+            || !self
+                .last_future_ballot
+                .was_within(PROBE_PERIOD, self.env.clock.monotonic())
+        {
             return self.stamp(Stamp::ZERO);
         }
         self.stamp(match self.probe_extension_us(row).await {
@@ -93,8 +103,8 @@ impl Coordinator {
     #[boxed]
     async fn await_trust(&self) -> Trust {
         let timeout = Duration::from_millis(self.limits.request_deadline_ms);
-        match self.replica.standing().filter(|standing| !standing.is_refused()) {
-            Some(standing) => standing.clock().await_trust(timeout).await,
+        match self.replica.peer_trust().filter(|peer_trust| !peer_trust.is_refused()) {
+            Some(peer_trust) => peer_trust.clock().await_trust(timeout).await,
             None => self.replica.dates().trust,
         }
     }
@@ -106,13 +116,16 @@ impl Coordinator {
         if trust == Trust::Unknown {
             trust = self.await_trust().await;
         }
-        let why = match trust {
+        let reason = match trust {
             Trust::Confirmed | Trust::Retained => return true,
             Trust::Unknown => "too few nodes are reachable to confirm this node's clock",
             Trust::Disputed | Trust::Outvoted(_) => "this node's clock is out of sync with its peers",
             Trust::Jumped { .. } => "this node's clock has jumped; `trellis status` shows the next step",
         };
-        self.replica.repairs().workers.pause(&self.env, worker, why.to_owned());
+        self.replica
+            .repairs()
+            .workers
+            .pause(&self.env, worker, reason.to_owned());
         false
     }
 
@@ -129,7 +142,11 @@ impl Coordinator {
     /// round trip.
     pub async fn deadline_extension_us(&self, row: &Address) -> u64 {
         let local_us = deadline_extension_us::<NodeRules>(self.latest_us(), self.local_bound(row).time);
-        match local_us > 0 || self.future_seen.was_within(PROBE_PERIOD, self.env.clock.monotonic()) {
+        match local_us > 0
+            || self
+                .last_future_ballot
+                .was_within(PROBE_PERIOD, self.env.clock.monotonic())
+        {
             true => self.probe_extension_us(row).await.max(local_us),
             false => 0,
         }
@@ -142,7 +159,7 @@ impl Coordinator {
         };
         let epoch = self.replica.epoch(self.place_at(row).partition);
         let floor = epoch.and_then(|epoch| self.replica.cells().floor(epoch).ok()?.value);
-        cell.promised.max(cell.reports(floor.unwrap_or_default()))
+        cell.promised.max(cell.ballot_or_floor(floor.unwrap_or_default()))
     }
 
     /// Like [`Self::deadline_extension_us`], but always queries a quorum. A request to prepare the zero ballot changes
@@ -158,13 +175,15 @@ impl Coordinator {
                 purpose: Purpose::Settle,
             },
         };
-        let bound = |call_reply: CallReply| {
+        let bound_in = |call_reply: CallReply| {
             let CallReply::Row { reply, .. } = call_reply else {
                 return None;
             };
             self.observe(&reply);
-            let Reply::Nack { seen } = reply else { return Some(0) };
-            Some(seen.time)
+            let Reply::Nack { seen: highest_stamp } = reply else {
+                return Some(0);
+            };
+            Some(highest_stamp.time)
         };
         let is_quorum = |replies: &Replies<u64>| {
             let vote = |node| replies.get(&node).map_or(Vote::Open, |_| Vote::Yes);
@@ -172,7 +191,9 @@ impl Coordinator {
         };
         let calls = place.sets.members().into_iter().map(|node| (node, probe()));
         let timeout = Duration::from_millis(self.limits.request_deadline_ms);
-        let bounds = self.poll(&place, Lane::Control, calls, timeout, bound, is_quorum).await;
+        let bounds = self
+            .poll(&place, Lane::Control, calls, timeout, bound_in, is_quorum)
+            .await;
         deadline_extension_us::<NodeRules>(self.latest_us(), bounds.into_values().max().unwrap_or(0))
     }
 }

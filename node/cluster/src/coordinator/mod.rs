@@ -3,6 +3,10 @@
 //! An attempt is a state machine from `trellis-spec`. The coordinator broadcasts its requests and feeds it the replies
 //! until it is done. It supplies what a pure state machine cannot: deadlines, backoff, fresh stamps and the choice of
 //! the nearest replica. A quorum counts only replies that were given under one view.
+//!
+//! A *view* is the range of layout versions that are active for a partition, and a *place* is a partition with its
+//! replicas under one view. A *stamp* is a unique version number that is derived from a clock, and also serves as a
+//! Paxos ballot.
 
 pub mod background;
 pub mod blocks;
@@ -73,7 +77,7 @@ pub struct Coordinator {
     pub recovery: Arc<RecoveryState>,
     issuer: Mutex<Issuer>,
     /// When a replica last reported a ballot from the future.
-    future_seen: EventTime,
+    last_future_ballot: EventTime,
     dots: Dots,
     listeners: Listeners,
     /// Limits the rate of background work.
@@ -108,13 +112,13 @@ impl Coordinator {
             calls,
             replica,
             issuer,
-            future_seen: EventTime::default(),
+            last_future_ballot: EventTime::default(),
             throttle,
         }
     }
 
     /// Records client activity, which throttles background work.
-    pub fn note_operation(&self) {
+    pub fn record_client_operation(&self) {
         self.throttle.record_client_request();
     }
 
@@ -125,14 +129,14 @@ impl Coordinator {
     }
 
     fn deadline(&self) -> Boxed<'static, ()> {
-        let limit = Duration::from_millis(self.limits.request_deadline_ms);
-        self.env.clock.sleep(limit)
+        let timeout = Duration::from_millis(self.limits.request_deadline_ms);
+        self.env.clock.sleep(timeout)
     }
 
     /// Like [`Self::deadline`], but later while the slow links to the replicas are busy.
     fn deadline_at(&self, place: &Place) -> Boxed<'static, ()> {
-        let limit = Duration::from_millis(self.limits.request_deadline_ms);
-        self.calls.request_deadline(place, limit)
+        let timeout = Duration::from_millis(self.limits.request_deadline_ms);
+        self.calls.request_deadline(place, timeout)
     }
 
     /// The recipients of a request, nearest first, and how many of them must return the inline body for a read. One
@@ -184,13 +188,13 @@ impl Coordinator {
             return;
         };
         let env = self.env.clone();
-        let limit = Duration::from_millis(self.limits.linger_ms);
+        let timeout = Duration::from_millis(self.limits.linger_ms);
         let task = async move {
-            let listen = calls.for_each(|received| {
+            let collect_replies = calls.for_each(|received| {
                 on_reply(received);
                 std::future::ready(())
             });
-            let _ = env.timeout(limit, listen).await;
+            let _ = env.timeout(timeout, collect_replies).await;
             drop(permit);
         };
         self.env.spawner.spawn("linger", Box::pin(task));
@@ -211,23 +215,25 @@ impl Coordinator {
 
     /// Advances this node's stamps past the one in a reply.
     pub fn observe<V>(&self, reply: &Reply<V>) {
-        let seen = match reply {
-            Reply::Nack { seen } => Some(*seen),
+        let stamp = match reply {
+            Reply::Nack { seen: stamp } => Some(*stamp),
             Reply::Row {
-                accepted: Some(held), ..
+                accepted: Some(accepted),
+                ..
             }
             | Reply::Promise {
-                accepted: Some(held), ..
-            } => Some(held.ballot),
+                accepted: Some(accepted),
+                ..
+            } => Some(accepted.ballot),
             Reply::Row { accepted: None, .. } | Reply::Promise { accepted: None, .. } => None,
             Reply::Accept | Reply::Gated | Reply::TooFarAhead => None,
         };
         // A stamp from a clock that is far ahead must affect only its own row, not all writes of this node.
         let skew_us = self.limits.clock_skew_max_ms.saturating_mul(1000);
-        let Some(seen) = seen else { return };
-        match seen.time <= self.creation_us().saturating_add(skew_us) {
-            true => self.issuer().observe(seen),
-            false => self.future_seen.set(self.env.clock.monotonic()),
+        let Some(stamp) = stamp else { return };
+        match stamp.time <= self.creation_us().saturating_add(skew_us) {
+            true => self.issuer().observe(stamp),
+            false => self.last_future_ballot.set(self.env.clock.monotonic()),
         }
     }
 
@@ -252,12 +258,6 @@ impl Coordinator {
     /// Sets the known nodes, with or without a role. All of them receive layouts.
     pub fn set_known_nodes(&self, nodes: impl Iterator<Item = (NodeId, PeerId)>) {
         self.calls.set_known_nodes(nodes);
-    }
-
-    /// The released name of [`Self::set_known_nodes`].
-    #[doc(hidden)]
-    pub fn meet(&self, nodes: impl Iterator<Item = (NodeId, PeerId)>) {
-        self.set_known_nodes(nodes);
     }
 
     /// This node's knowledge of layouts.

@@ -1,5 +1,8 @@
 //! Holds back deletions and writes until this node has [reconciled](trellis_spec::recovery) the buckets after a forced
 //! layout.
+//!
+//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`). A
+//! *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
 
 use std::time::Duration;
 
@@ -24,8 +27,8 @@ impl Coordinator {
     pub async fn pause_until_reconciled(&self, worker: Worker) {
         if !self.allows_deletion() {
             let workers = &self.replica.repairs().workers;
-            let why = "buckets are being reconciled after a forced layout; `trellis status` shows the progress";
-            workers.pause(&self.env, worker, why.to_owned());
+            let reason = "buckets are being reconciled after a forced layout; `trellis status` shows the progress";
+            workers.pause(&self.env, worker, reason.to_owned());
             self.until_reconciled().await;
             workers.unpause(worker);
         }
@@ -38,8 +41,8 @@ impl Coordinator {
             return Ok(());
         }
         let deadline = Duration::from_millis(self.limits.request_deadline_ms);
-        let waited = self.env.timeout(deadline, self.until_reconciled()).await;
-        waited.map_err(|_| ClusterError::Unreached)
+        let result = self.env.timeout(deadline, self.until_reconciled()).await;
+        result.map_err(|_| ClusterError::Unreached)
     }
 
     /// Returns when a write to the bucket cannot reach a shard that has lost both its keys and its fence.
@@ -61,7 +64,7 @@ impl Coordinator {
         matches!(request, Request::Prepare { .. }) && !self.allows_settle(place.partition)
     }
 
-    /// Whether an unreconciled force may have rolled back the partition of these rows.
+    /// Whether a forced layout that is not yet reconciled may have rolled back the partition of these rows.
     pub fn is_damaged(&self, placement: &Placement) -> bool {
         self.recovery.damaged().contains(&self.partition_of(placement))
     }

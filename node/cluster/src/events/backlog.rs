@@ -14,8 +14,8 @@ use super::pending::ChangePosition;
 pub(super) struct Backlog {
     queue_max: u64,
     total: u64,
-    /// A bucket has an entry from its first event until [`finish`](Self::finish). During that time it has exactly one delivery
-    /// task, or is in `unassigned`.
+    /// A bucket has an entry from its first event until [`finish`](Self::finish). During that time it has exactly one
+    /// delivery task, or is in `unassigned`.
     buckets: BTreeMap<String, BucketBacklog>,
     unassigned: Vec<String>,
 }
@@ -23,7 +23,7 @@ pub(super) struct Backlog {
 /// The queued events of one bucket.
 #[derive(Default)]
 pub(super) struct BucketBacklog {
-    /// By row key, which sorts in the order of delivery.
+    /// The events by row key, which sorts in the order of delivery.
     pub(super) events: BTreeMap<Bytes, Entry>,
     pub(super) failure: Option<Failure>,
     /// Ends the backoff of the delivery task.
@@ -55,8 +55,8 @@ impl Backlog {
 
     /// Whether another event of this bucket may be queued.
     ///
-    /// A bucket may hold as many events as there are free places in a queue of twice `queue_max`. So a single bucket can hold
-    /// `queue_max` events, and a bucket that is stuck always leaves places for the others.
+    /// A bucket may hold as many events as there are free slots in a queue of twice `queue_max`. So a single bucket can
+    /// hold `queue_max` events, and a bucket that is stuck always leaves slots for the others.
     pub(super) fn has_capacity(&self, bucket: &str) -> bool {
         let queued = self.buckets.get(bucket).map_or(0, |bucket| bucket.events.len() as u64);
         queued < self.queue_max.saturating_mul(2).saturating_sub(self.total)
@@ -70,7 +70,7 @@ impl Backlog {
         self.total += u64::from(backlog.events.insert(key, entry).is_none());
     }
 
-    /// Returns `None` if the event has already been delivered or dropped.
+    /// Removes an event. Returns `None` if it has already been delivered or dropped.
     pub(super) fn remove(&mut self, bucket: &str, key: &Bytes) -> Option<Entry> {
         let entry = self.buckets.get_mut(bucket)?.events.remove(key)?;
         self.total -= 1;

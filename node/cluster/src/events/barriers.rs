@@ -14,10 +14,11 @@ use trellis_env::seeded::NodeRules;
 use trellis_spec::events::{DeliveryBarrier, OrderReply};
 use trellis_spec::quorum::NodeId;
 
-use super::pending::{EventQuery, made};
+use super::pending::{EventQuery, commit_stamp};
 use super::queue::{Queue, Queued, number_of};
 
-/// A node that has not replied for this long no longer blocks delivery, and is queried only at the following interval.
+/// A node that has not replied for this long no longer blocks delivery, and is queried only every
+/// [`SILENT_QUERY_INTERVAL_MS`].
 const SILENT_MAX_MS: u64 = 10_000;
 const SILENT_QUERY_INTERVAL_MS: u64 = 5_000;
 
@@ -41,8 +42,8 @@ pub enum QueryOutcome {
     NoReply,
 }
 
-/// The nodes of the cluster, and which of them are not responding. Shared by all buckets, so that each does not have to wait
-/// for the same timeout.
+/// The nodes of the cluster, and which of them are not responding. Shared by all buckets, so that each does not have to
+/// wait for the same timeout.
 pub(super) struct Peers {
     nodes: Arc<dyn Nodes>,
     silent: Mutex<BTreeMap<NodeId, Silence>>,
@@ -71,13 +72,13 @@ impl<'a> Barriers<'a> {
     /// The events of the batch that may be delivered now. Those of one key must be sent in the returned order.
     pub(super) async fn ready_events(&mut self, queue: &Queue, webhook: &str, batch: Vec<Queued>) -> Vec<Queued> {
         self.query(queue, webhook, &batch).await;
-        let mut later = BTreeSet::new();
+        let mut blocked_keys = BTreeSet::new();
         let is_clear = |queued: &Queued| {
-            let object = &queued.waiting.event.key;
+            let object = &queued.stored.event.key;
             let is_clear =
-                !later.contains(object) && self.barriers.get(&queued.key).is_none_or(DeliveryBarrier::is_clear);
+                !blocked_keys.contains(object) && self.barriers.get(&queued.key).is_none_or(DeliveryBarrier::is_clear);
             if !is_clear {
-                later.insert(object.clone());
+                blocked_keys.insert(object.clone());
             }
             is_clear
         };
@@ -86,18 +87,19 @@ impl<'a> Barriers<'a> {
 
     async fn query(&mut self, queue: &Queue, webhook: &str, batch: &[Queued]) {
         let peers = self.peers;
-        let (me, all) = (peers.nodes.me(), peers.nodes.all());
-        let mut known = std::mem::take(&mut self.barriers);
+        let (me, all_nodes) = (peers.nodes.me(), peers.nodes.all());
+        let mut previous_barriers = std::mem::take(&mut self.barriers);
         let mut by_node: BTreeMap<NodeId, (Vec<Bytes>, Vec<EventQuery>)> = BTreeMap::new();
-        for Queued { key, waiting, .. } in batch {
-            let event = &waiting.event;
-            let barrier = known.remove(key);
-            let barrier =
-                barrier.unwrap_or_else(|| DeliveryBarrier::new::<NodeRules>(made(event), me, all.iter().copied()));
-            for (node, question) in barrier.queries() {
+        for Queued { key, stored, .. } in batch {
+            let event = &stored.event;
+            let barrier = previous_barriers.remove(key);
+            let barrier = barrier.unwrap_or_else(|| {
+                DeliveryBarrier::new::<NodeRules>(commit_stamp(event), me, all_nodes.iter().copied())
+            });
+            for (node, order_query) in barrier.queries() {
                 let (keys, queries) = by_node.entry(node).or_default();
                 keys.push(key.clone());
-                queries.push(EventQuery::of(webhook, event, question));
+                queries.push(EventQuery::of(webhook, event, order_query));
             }
             self.barriers.insert(key.clone(), barrier);
         }
@@ -143,13 +145,13 @@ impl Peers {
     }
 
     /// Converts the outcome of a query into replies. Returns none while delivery must keep waiting for the node.
-    fn interpret(&self, node: NodeId, outcome: QueryOutcome, queries: usize, now_ms: u64) -> Vec<OrderReply> {
+    fn interpret(&self, node: NodeId, outcome: QueryOutcome, query_count: usize, now_ms: u64) -> Vec<OrderReply> {
         match outcome {
-            QueryOutcome::Replies(replies) if replies.len() == queries => {
+            QueryOutcome::Replies(replies) if replies.len() == query_count => {
                 self.silent().remove(&node);
                 replies
             }
-            QueryOutcome::Unsupported => vec![OrderReply::Clear; queries],
+            QueryOutcome::Unsupported => vec![OrderReply::Clear; query_count],
             QueryOutcome::Replies(_) | QueryOutcome::NoReply => {
                 let mut silent = self.silent();
                 let silence = silent.entry(node).or_insert(Silence {
@@ -158,7 +160,7 @@ impl Peers {
                 });
                 silence.queried_ms = now_ms;
                 match silence.is_long(now_ms) {
-                    true => vec![OrderReply::Clear; queries],
+                    true => vec![OrderReply::Clear; query_count],
                     false => Vec::new(),
                 }
             }

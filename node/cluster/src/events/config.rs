@@ -69,9 +69,9 @@ impl WebhookConfig {
     }
 
     /// Resolves relative paths against the directory of the configuration file.
-    pub fn resolve_paths(&mut self, folder: &Path) {
+    pub fn resolve_paths(&mut self, directory: &Path) {
         for file in [&mut self.authorization_file, &mut self.ca_file].into_iter().flatten() {
-            *file = folder.join(&*file);
+            *file = directory.join(&*file);
         }
     }
 
@@ -82,19 +82,21 @@ impl WebhookConfig {
             return Err("the name must consist of 1 to 64 letters, digits, hyphens, underscores and dots".to_owned());
         }
         let invalid = |rule: &str| format!("invalid URL {:?}: {rule}", redacted(&self.url));
-        let encoding = "check the host and port, and percent-encode special characters in the user name and password";
-        let url: Uri = self.url.parse().map_err(|_| invalid(encoding))?;
-        let is_known = matches!(url.scheme_str(), Some("http" | "https"));
+        let encoding_hint =
+            "check the host and port, and percent-encode special characters in the user name and password";
+        let url: Uri = self.url.parse().map_err(|_| invalid(encoding_hint))?;
+        let is_http = matches!(url.scheme_str(), Some("http" | "https"));
         let Some(authority) = url
             .authority()
-            .filter(|authority| is_known && !authority.host().is_empty())
+            .filter(|authority| is_http && !authority.host().is_empty())
         else {
             return Err(invalid("it must start with http:// or https:// and a host"));
         };
         let (credentials, address) = split_credentials(authority.as_str());
-        // A `/`, `?` or `#` in a password ends the authority early, and the start of the password then looks like a port.
+        // A `/`, `?` or `#` in a password ends the authority early, and the start of the password then looks like a
+        // port.
         if address.trim_end_matches(':') != authority.host() && authority.port().is_none() {
-            return Err(invalid(encoding));
+            return Err(invalid(encoding_hint));
         }
         if credentials.is_some() && self.authorization_file.is_some() {
             return Err("the URL contains credentials and authorization_file is set; remove one of them".to_owned());
@@ -104,20 +106,20 @@ impl WebhookConfig {
 
     /// Validates the configuration and loads the credentials.
     pub fn open(&self) -> Result<Webhook, BadWebhook> {
-        let bad = |problem: String| BadWebhook {
+        let error_for = |problem: String| BadWebhook {
             name: self.name.clone(),
             problem,
         };
-        let url = self.check().map_err(bad)?;
+        let url = self.check().map_err(error_for)?;
         let authorization = match &self.authorization_file {
             None => basic_authorization(&url),
             Some(file) => {
-                let text = secret_file::read_text(file).map_err(|error| bad(error.to_string()))?;
-                let text = text.ok_or_else(|| bad(format!("{} does not exist", file.display())))?;
+                let text = secret_file::read_text(file).map_err(|error| error_for(error.to_string()))?;
+                let text = text.ok_or_else(|| error_for(format!("{} does not exist", file.display())))?;
                 let value = header(text.trim());
                 if HeaderValue::from_str(&value).is_err() {
                     let rule = "must contain a single line without control characters";
-                    return Err(bad(format!("{} {rule}", file.display())));
+                    return Err(error_for(format!("{} {rule}", file.display())));
                 }
                 Some(value)
             }

@@ -39,12 +39,12 @@ impl Connection {
     /// Posts a message. Returns the reason if the webhook did not accept it.
     pub(super) async fn post(&mut self, message: Bytes) -> Result<(), String> {
         let (env, was_open) = (self.env.clone(), self.client.is_some());
-        let posted = match env.timeout(TIMEOUT, self.send(message.clone())).await {
+        let result = match env.timeout(TIMEOUT, self.send(message.clone())).await {
             // The server may have closed the idle connection just as it was reused.
             Ok(Err(_)) if was_open => env.timeout(TIMEOUT, self.send(message)).await,
-            posted => posted,
+            result => result,
         };
-        match posted {
+        match result {
             Ok(Ok(status)) if status.is_success() => Ok(()),
             Ok(Ok(status)) => Err(format!("the webhook returned {status}")),
             Ok(Err(error)) => Err(error.to_string()),

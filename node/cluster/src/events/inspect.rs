@@ -2,11 +2,10 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use trellis_storage::RowsError;
 
 use super::backlog::{Backlog, Entry};
 use super::queue::{BATCH_EVENTS, Outbox, Queue, number_of};
-
-use trellis_storage::RowsError;
 
 /// The queue of one webhook on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,15 +125,16 @@ impl Queue {
         let batch = self.batch(self.find(webhook)?, bucket)?;
         let events = batch.into_iter().map(|queued| QueuedEvent {
             id: event_id(&queued.key, &queued.entry),
-            event: format!("s3:{}", queued.waiting.event.happened.name()),
-            key: queued.waiting.event.key,
-            time_ms: queued.waiting.event.time_ms,
-            sequencer: queued.waiting.event.sequencer,
+            event: format!("s3:{}", queued.stored.event.happened.name()),
+            key: queued.stored.event.key,
+            time_ms: queued.stored.event.time_ms,
+            sequencer: queued.stored.event.sequencer,
         });
         Ok(events.collect())
     }
 
-    /// Durably removes the event with this ID, or all events of the bucket. The remaining events are retried immediately.
+    /// Durably removes the event with this ID, or all events of the bucket. The remaining events are retried
+    /// immediately.
     pub async fn drop_events(
         &self,
         webhook: &str,
@@ -206,7 +206,8 @@ fn bucket_queues(backlog: &Backlog) -> Vec<BucketQueue> {
     queues.collect()
 }
 
-/// Numbers can be reused after a restart, so the ID also contains the time of the event.
+/// The ID of an event for operators. Event numbers can be reused after a restart, so it also contains the time of the
+/// event.
 fn event_id(key: &[u8], entry: &Entry) -> String {
     format!("{:x}-{}", entry.time_ms, number_of(key))
 }

@@ -1,6 +1,6 @@
 //! Event notifications to webhooks.
 //!
-//! A change that matches a notification rule is recorded on this node before it is made ([`Queue::expect`]), and
+//! A change that matches a notification rule is recorded on this node before it is made ([`Queue::record_intent`]), and
 //! becomes an event in the queue of each webhook once it is known to have happened. If the node crashes between the two
 //! steps, the outcome is later looked up in the object's row, so every change is delivered at least once. [`Sender`]
 //! delivers the events of each bucket independently, and no write waits for it. Nodes query each other first, so that
@@ -21,7 +21,7 @@ pub use config::{BadWebhook, Webhook, WebhookConfig};
 pub use inspect::QueueError;
 pub use inspect::{BucketQueue, DroppedEvents, QueuedEvent, WebhookQueue, WebhookStatus};
 pub use pending::EventQuery;
-pub use queue::{Change, ChangeGuard, Expected, Queue};
+pub use queue::{Change, ChangeGuard, ChangeIntent, Queue};
 pub use sender::{Progress, Sender};
 
 use std::sync::Arc;

@@ -20,16 +20,16 @@ pub struct EventQuery {
     webhook: String,
     bucket: String,
     key: String,
-    question: OrderQuery,
+    order_query: OrderQuery,
 }
 
 impl EventQuery {
-    pub(super) fn of(webhook: &str, event: &Event, question: OrderQuery) -> Self {
+    pub(super) fn of(webhook: &str, event: &Event, order_query: OrderQuery) -> Self {
         EventQuery {
             webhook: webhook.to_owned(),
             bucket: event.bucket.clone(),
             key: event.key.clone(),
-            question,
+            order_query,
         }
     }
 }
@@ -38,14 +38,14 @@ impl EventQuery {
 #[derive(Clone, Copy)]
 pub(super) struct ChangePosition {
     row: RowHash,
-    made: Stamp,
+    stamp: Stamp,
 }
 
 impl ChangePosition {
     pub(super) fn of(event: &Event) -> Self {
         ChangePosition {
-            row: row(&event.bucket, &event.key),
-            made: made(event),
+            row: row_hash(&event.bucket, &event.key),
+            stamp: commit_stamp(event),
         }
     }
 }
@@ -53,60 +53,62 @@ impl ChangePosition {
 /// The changes whose outcome is unknown, and the events that are queued for webhooks.
 #[derive(Default)]
 pub(super) struct PendingIndex {
-    unsettled: BTreeSet<(RowHash, u64)>,
-    waiting: BTreeSet<(RowHash, String, Stamp, u64)>,
+    unresolved: BTreeSet<(RowHash, u64)>,
+    queued: BTreeSet<(RowHash, String, Stamp, u64)>,
 }
 
 impl PendingIndex {
     /// Adds a change that is about to be made.
-    pub(super) fn expect(&mut self, event: &Event, number: u64) {
-        self.unsettled.insert((row(&event.bucket, &event.key), number));
+    pub(super) fn add_unresolved(&mut self, event: &Event, number: u64) {
+        self.unresolved.insert((row_hash(&event.bucket, &event.key), number));
     }
 
     /// Removes a change whose outcome is now known.
-    pub(super) fn settle(&mut self, event: &Event, number: u64) {
-        self.unsettled.remove(&(row(&event.bucket, &event.key), number));
+    pub(super) fn remove_unresolved(&mut self, event: &Event, number: u64) {
+        self.unresolved.remove(&(row_hash(&event.bucket, &event.key), number));
     }
 
     /// Adds an event that is queued for a webhook.
-    pub(super) fn wait(&mut self, webhook: &str, position: ChangePosition, number: u64) {
-        self.waiting
-            .insert((position.row, webhook.to_owned(), position.made, number));
+    pub(super) fn add_queued(&mut self, webhook: &str, position: ChangePosition, number: u64) {
+        self.queued
+            .insert((position.row, webhook.to_owned(), position.stamp, number));
     }
 
     /// Removes an event that was delivered or dropped.
-    pub(super) fn remove(&mut self, webhook: &str, position: ChangePosition, number: u64) {
-        self.waiting
-            .remove(&(position.row, webhook.to_owned(), position.made, number));
+    pub(super) fn remove_queued(&mut self, webhook: &str, position: ChangePosition, number: u64) {
+        self.queued
+            .remove(&(position.row, webhook.to_owned(), position.stamp, number));
     }
 
-    /// Serves a query. `last` is the highest number assigned so far. Events with numbers in `in_batch` are ignored,
-    /// because they are in the caller's batch, which is delivered in order.
-    pub(super) fn serve_query(&self, query: &EventQuery, last: u64, in_batch: &BTreeSet<u64>) -> OrderReply {
-        let row = row(&query.bucket, &query.key);
-        let unsettled = self.unsettled.range((row, 0)..=(row, u64::MAX)).next();
-        let unsettled = unsettled.map(|(_, number)| PendingChange::Unsettled(*number));
-        let position = |made| (row, query.webhook.clone(), made, 0);
-        let mut older = self.waiting.range(position(Stamp::ZERO)..position(query.question.made));
-        let waiting = older.find(|(.., number)| !in_batch.contains(number));
-        let waiting = waiting.map(|(_, _, made, _)| PendingChange::Made(*made));
-        serve_query::<NodeRules>(query.question, last, unsettled.into_iter().chain(waiting))
+    /// Serves a query. `last_number` is the highest number assigned so far. Events with numbers in `in_batch` are
+    /// ignored, because they are in the caller's batch, which is delivered in order.
+    pub(super) fn serve_query(&self, query: &EventQuery, last_number: u64, in_batch: &BTreeSet<u64>) -> OrderReply {
+        let row = row_hash(&query.bucket, &query.key);
+        let unresolved = self.unresolved.range((row, 0)..=(row, u64::MAX)).next();
+        let unresolved = unresolved.map(|(_, number)| PendingChange::Unsettled(*number));
+        let position = |stamp| (row, query.webhook.clone(), stamp, 0);
+        let mut older = self
+            .queued
+            .range(position(Stamp::ZERO)..position(query.order_query.made));
+        let queued = older.find(|(.., number)| !in_batch.contains(number));
+        let queued = queued.map(|(_, _, stamp, _)| PendingChange::Made(*stamp));
+        serve_query::<NodeRules>(query.order_query, last_number, unresolved.into_iter().chain(queued))
     }
 }
 
-fn row(bucket: &str, key: &str) -> RowHash {
+fn row_hash(bucket: &str, key: &str) -> RowHash {
     let mut hasher = DefaultHasher::new();
     (bucket, key).hash(&mut hasher);
     hasher.finish()
 }
 
 /// Encodes the stamp of a change as an event's `sequencer`, which orders the changes of a row.
-pub(super) fn sequencer(made: Stamp) -> String {
-    format!("{:016X}{:016X}", made.time, made.by.0)
+pub(super) fn sequencer(stamp: Stamp) -> String {
+    format!("{:016X}{:016X}", stamp.time, stamp.by.0)
 }
 
 /// Decodes the stamp from an event's `sequencer`. Returns zero if it is empty or malformed.
-pub(super) fn made(event: &Event) -> Stamp {
+pub(super) fn commit_stamp(event: &Event) -> Stamp {
     let part = |from: usize| {
         let digits = event.sequencer.get(from..from + 16);
         digits.and_then(|digits| u64::from_str_radix(digits, 16).ok())

@@ -2,7 +2,7 @@
 //!
 //! | Key after the table byte | Value |
 //! |---|---|
-//! | `x`, number | A change that is about to be made ([`Expected`]). |
+//! | `x`, number | A change that is about to be made ([`ChangeIntent`]). |
 //! | `w`, webhook name, 0, stamp of the change, number | An event that is queued for that webhook. |
 //!
 //! Both values are JSON, so that later versions can add fields. Events from older versions have no stamp in their keys,
@@ -22,8 +22,7 @@ use trellis_s3api::object::version::VersionId;
 use trellis_s3api::settings::events::{Event, ObjectMetadata, Recipient};
 use trellis_spec::events::OrderReply;
 use trellis_spec::stamp::Stamp;
-use trellis_storage::Change as RowChange;
-use trellis_storage::{Batch, CORRUPT_VALUE, Position, Rows, RowsError, SpaceClass};
+use trellis_storage::{Batch, CORRUPT_VALUE, Change as RowChange, Position, Rows, RowsError, SpaceClass};
 
 use super::backlog::{Backlog, Entry, Failure};
 use super::config::Webhook;
@@ -51,7 +50,7 @@ pub struct Change {
 
 /// A change that is about to be made, and the webhooks to notify if it succeeds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Expected {
+pub struct ChangeIntent {
     pub change: Change,
     #[serde(rename = "told")]
     pub recipients: Vec<Recipient>,
@@ -72,17 +71,18 @@ pub(crate) struct StoredEvent {
 pub(super) struct Queued {
     pub(super) key: Bytes,
     pub(super) entry: Entry,
-    pub(super) waiting: StoredEvent,
+    pub(super) stored: StoredEvent,
 }
 
 /// This node's event queues, one per webhook.
 pub struct Queue {
     pub(super) env: Env,
     pub rows: Arc<dyn Rows>,
-    number: AtomicU64,
+    /// The last number that was assigned to a change or an event.
+    last_number: AtomicU64,
     outboxes: BTreeMap<String, Outbox>,
     /// The changes whose outcome was never reported, and must be looked up.
-    unsettled: Mutex<Vec<(u64, Expected)>>,
+    unresolved: Mutex<Vec<(u64, ChangeIntent)>>,
     pending: Mutex<PendingIndex>,
 }
 
@@ -98,7 +98,7 @@ pub(super) struct Outbox {
 
 /// A guard for a recorded change, through which the writer reports the outcome. If it is dropped instead, the outcome
 /// is looked up later.
-pub struct ChangeGuard(Option<(Arc<Queue>, u64, Expected)>);
+pub struct ChangeGuard(Option<(Arc<Queue>, u64, ChangeIntent)>);
 
 impl Queue {
     /// Opens the queues of these webhooks, and restores the events that were pending when the node stopped.
@@ -116,15 +116,15 @@ impl Queue {
         let queue = Queue {
             env,
             rows,
-            number: AtomicU64::new(0),
+            last_number: AtomicU64::new(0),
             outboxes: webhooks.into_iter().map(outbox).collect(),
-            unsettled: Mutex::default(),
+            unresolved: Mutex::default(),
             pending: Mutex::default(),
         };
         let (mut from, mut unconfigured, mut unreadable) = (vec![EVENTS], 0_u64, 0_u64);
         loop {
-            let found = queue.rows.scan(&from, &[EVENTS + 1], BATCH_EVENTS)?.value;
-            for (key, value) in &found {
+            let page = queue.rows.scan(&from, &[EVENTS + 1], BATCH_EVENTS)?.value;
+            for (key, value) in &page {
                 if value == CORRUPT_VALUE {
                     tracing::error!("dropped a corrupt event");
                     // If the disk is full, the next start retries the removal.
@@ -134,28 +134,28 @@ impl Queue {
                     continue;
                 }
                 let number = number_of(key);
-                queue.number.fetch_max(number, Ordering::Relaxed);
+                queue.last_number.fetch_max(number, Ordering::Relaxed);
                 match key.get(1) {
-                    Some(&WAITING) => match name_of(key).and_then(|name| queue.outboxes.get(name)) {
+                    Some(&WAITING) => match webhook_name_of(key).and_then(|name| queue.outboxes.get(name)) {
                         Some(outbox) => match serde_json::from_slice::<StoredEvent>(value) {
                             // A copy, so that the index does not keep the buffer of the scan alive.
-                            Ok(waiting) => {
-                                outbox.index(&mut queue.pending(), Bytes::copy_from_slice(key), &waiting.event)
+                            Ok(stored) => {
+                                outbox.index(&mut queue.pending(), Bytes::copy_from_slice(key), &stored.event)
                             }
                             Err(_) => unreadable += 1,
                         },
                         None => unconfigured += 1,
                     },
                     _ => {
-                        if let Ok(expected) = serde_json::from_slice::<Expected>(value) {
-                            queue.pending().expect(&expected.change.event, number);
-                            queue.unsettled().push((number, expected));
+                        if let Ok(intent) = serde_json::from_slice::<ChangeIntent>(value) {
+                            queue.pending().add_unresolved(&intent.change.event, number);
+                            queue.unresolved().push((number, intent));
                         }
                     }
                 }
             }
-            match found.last() {
-                Some((last, _)) if found.len() == BATCH_EVENTS => from = [last, &[0][..]].concat(),
+            match page.last() {
+                Some((last, _)) if page.len() == BATCH_EVENTS => from = [last, &[0][..]].concat(),
                 Some(_) | None => break,
             }
         }
@@ -180,7 +180,7 @@ impl Queue {
     }
 
     /// Durably records that a change is about to be made. Webhooks whose queue is full for the bucket are skipped.
-    pub async fn expect(
+    pub async fn record_intent(
         self: &Arc<Self>,
         change: Change,
         mut recipients: Vec<Recipient>,
@@ -190,13 +190,13 @@ impl Queue {
             return Ok(ChangeGuard(None));
         }
         let number = self.next_number();
-        self.pending().expect(&change.event, number);
-        let expected = Expected { change, recipients };
-        let row = RowChange::Put(json(&expected));
+        self.pending().add_unresolved(&change.event, number);
+        let intent = ChangeIntent { change, recipients };
+        let row = RowChange::Put(json(&intent));
         // If this future is dropped before the record is durable, the guard ensures that the outcome is still looked
         // up.
-        let guard = ChangeGuard(Some((self.clone(), number, expected)));
-        let batch = vec![(expected_key(number), row)];
+        let guard = ChangeGuard(Some((self.clone(), number, intent)));
+        let batch = vec![(intent_key(number), row)];
         let written = match self.rows.apply_within(batch, SpaceClass::Upkeep) {
             Ok(written) => self.rows.durable(written).await,
             Err(error) => Err(error),
@@ -204,7 +204,7 @@ impl Queue {
         match written {
             Ok(()) => Ok(guard),
             Err(error) => {
-                guard.not_made();
+                guard.report_aborted();
                 Err(error)
             }
         }
@@ -226,47 +226,48 @@ impl Queue {
     }
 
     /// Takes the changes whose outcome is unknown, each with its number.
-    pub fn take_unsettled(&self) -> Vec<(u64, Expected)> {
-        std::mem::take(&mut *self.unsettled())
+    pub fn take_unresolved(&self) -> Vec<(u64, ChangeIntent)> {
+        std::mem::take(&mut *self.unresolved())
     }
 
     /// Puts back a change whose outcome is still unknown.
-    pub fn leave_unsettled(&self, number: u64, expected: Expected) {
-        self.unsettled().push((number, expected));
+    pub fn leave_unresolved(&self, number: u64, intent: ChangeIntent) {
+        self.unresolved().push((number, intent));
     }
 
-    /// Records the outcome of a change, and queues its events. `made` is its stamp, or `None` if it was not made.
-    pub fn settle(&self, number: u64, expected: Expected, made: Option<Stamp>) {
-        let mut batch: Batch = vec![(expected_key(number), RowChange::Remove)];
+    /// Records the outcome of a change, and queues its events. `commit_stamp` is the stamp under which it was written,
+    /// or `None` if it was not made.
+    pub fn resolve(&self, number: u64, intent: ChangeIntent, commit_stamp: Option<Stamp>) {
+        let mut batch: Batch = vec![(intent_key(number), RowChange::Remove)];
         let mut outboxes = Vec::new();
-        if let Some(stamp) = made {
+        if let Some(stamp) = commit_stamp {
             let sequencer = sequencer(stamp);
-            for recipient in expected.recipients {
+            for recipient in intent.recipients {
                 let Some(outbox) = self.outboxes.get(&recipient.target) else {
                     continue;
                 };
                 let event = Event {
                     sequencer: sequencer.clone(),
-                    ..expected.change.event.clone()
+                    ..intent.change.event.clone()
                 };
-                let waiting = StoredEvent {
+                let stored = StoredEvent {
                     event,
                     rule: recipient.rule,
-                    metadata: expected.change.metadata.clone(),
-                    version: expected.change.version.clone(),
+                    metadata: intent.change.metadata.clone(),
+                    version: intent.change.version.clone(),
                 };
-                let key = waiting_key(&recipient.target, stamp, self.next_number());
-                batch.push((key.clone(), RowChange::Put(json(&waiting))));
-                outboxes.push((outbox, key, waiting.event));
+                let key = queued_key(&recipient.target, stamp, self.next_number());
+                batch.push((key.clone(), RowChange::Put(json(&stored))));
+                outboxes.push((outbox, key, stored.event));
             }
         }
-        // A failure closes the store, and the next start finds the change unsettled.
+        // A failure closes the store, and the next start finds the change unresolved.
         if let Err(error) = self.rows.apply_within(batch, SpaceClass::Upkeep) {
             tracing::warn!(%error, "failed to queue an event");
             return;
         }
         let mut pending = self.pending();
-        pending.settle(&expected.change.event, number);
+        pending.remove_unresolved(&intent.change.event, number);
         for (outbox, key, event) in outboxes {
             outbox.index(&mut pending, key, &event);
         }
@@ -274,10 +275,10 @@ impl Queue {
 
     /// Reports for each query whether an older change is pending here, ignoring the events with numbers in `in_batch`.
     pub(super) fn serve_queries(&self, queries: &[EventQuery], in_batch: &BTreeSet<u64>) -> Vec<OrderReply> {
-        let (last, pending) = (self.number.load(Ordering::Relaxed), self.pending());
+        let (last_number, pending) = (self.last_number.load(Ordering::Relaxed), self.pending());
         queries
             .iter()
-            .map(|query| pending.serve_query(query, last, in_batch))
+            .map(|query| pending.serve_query(query, last_number, in_batch))
             .collect()
     }
 
@@ -306,20 +307,21 @@ impl Queue {
                 }
                 row => row?.value,
             };
-            let waiting = row.and_then(|row| serde_json::from_slice(&row).ok());
-            batch.extend(waiting.map(|waiting| Queued { key, entry, waiting }));
+            let stored = row.and_then(|row| serde_json::from_slice(&row).ok());
+            batch.extend(stored.map(|stored| Queued { key, entry, stored }));
         }
         Ok(batch)
     }
 
-    /// Removes delivered or dropped events. Returns how many of them were still queued, and the log position of the removal.
+    /// Removes delivered or dropped events. Returns how many of them were still queued, and the log position of the
+    /// removal.
     pub(super) fn remove(&self, outbox: &Outbox, bucket: &str, keys: &[Bytes]) -> Result<(u64, Position), RowsError> {
         let removals = keys.iter().map(|key| (key.clone(), RowChange::Remove));
         let position = self.rows.apply_within(removals.collect(), SpaceClass::Upkeep)?;
         let (mut pending, mut backlog, mut count) = (self.pending(), outbox.backlog(), 0);
         for key in keys {
             if let Some(entry) = backlog.remove(bucket, key) {
-                pending.remove(&outbox.webhook.name, entry.position, number_of(key));
+                pending.remove_queued(&outbox.webhook.name, entry.position, number_of(key));
                 count += 1;
             }
         }
@@ -332,16 +334,16 @@ impl Queue {
     }
 
     fn next_number(&self) -> u64 {
-        self.number.fetch_add(1, Ordering::Relaxed) + 1
+        self.last_number.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// If a [`Backlog`] is locked as well, this lock is taken first.
+    /// Locks the index of pending changes. If a [`Backlog`] is locked as well, this lock must be taken first.
     fn pending(&self) -> MutexGuard<'_, PendingIndex> {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn unsettled(&self) -> MutexGuard<'_, Vec<(u64, Expected)>> {
-        self.unsettled.lock().unwrap_or_else(PoisonError::into_inner)
+    fn unresolved(&self) -> MutexGuard<'_, Vec<(u64, ChangeIntent)>> {
+        self.unresolved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -356,7 +358,7 @@ impl Outbox {
             position: ChangePosition::of(event),
             time_ms: event.time_ms,
         };
-        pending.wait(&self.webhook.name, entry.position, number_of(&key));
+        pending.add_queued(&self.webhook.name, entry.position, number_of(&key));
         self.backlog().insert(&event.bucket, key, entry);
         self.enqueued.notify_one();
     }
@@ -411,31 +413,31 @@ impl ChangeGuard {
 
     /// Sets the ID of the version that the change has created.
     pub fn for_version(mut self, version: VersionId) -> Self {
-        if let Some((_, _, expected)) = &mut self.0 {
-            expected.change.version = Some(version);
+        if let Some((_, _, intent)) = &mut self.0 {
+            intent.change.version = Some(version);
         }
         self
     }
 
     /// Reports that the change was made under this stamp, which orders it among the changes of its object.
-    pub fn made(mut self, stamp: Stamp) {
-        if let Some((queue, number, expected)) = self.0.take() {
-            queue.settle(number, expected, Some(stamp));
+    pub fn report_committed(mut self, stamp: Stamp) {
+        if let Some((queue, number, intent)) = self.0.take() {
+            queue.resolve(number, intent, Some(stamp));
         }
     }
 
     /// Reports that the change was not made, and never will be.
-    pub fn not_made(mut self) {
-        if let Some((queue, number, expected)) = self.0.take() {
-            queue.settle(number, expected, None);
+    pub fn report_aborted(mut self) {
+        if let Some((queue, number, intent)) = self.0.take() {
+            queue.resolve(number, intent, None);
         }
     }
 }
 
 impl Drop for ChangeGuard {
     fn drop(&mut self) {
-        if let Some((queue, number, expected)) = self.0.take() {
-            queue.leave_unsettled(number, expected);
+        if let Some((queue, number, intent)) = self.0.take() {
+            queue.leave_unresolved(number, intent);
         }
     }
 }
@@ -446,13 +448,13 @@ fn json(value: &impl Serialize) -> Bytes {
         .into()
 }
 
-fn expected_key(number: u64) -> Bytes {
+fn intent_key(number: u64) -> Bytes {
     [&[EVENTS, EXPECTED][..], &number.to_be_bytes()].concat().into()
 }
 
 /// The keys of one webhook sort in the order in which the changes were made.
-fn waiting_key(name: &str, made: Stamp, number: u64) -> Bytes {
-    let position = [made.time, made.by.0, number].map(u64::to_be_bytes);
+fn queued_key(name: &str, commit_stamp: Stamp, number: u64) -> Bytes {
+    let position = [commit_stamp.time, commit_stamp.by.0, number].map(u64::to_be_bytes);
     [&[EVENTS, WAITING][..], name.as_bytes(), &[0], position.as_flattened()]
         .concat()
         .into()
@@ -462,7 +464,7 @@ pub(super) fn number_of(key: &[u8]) -> u64 {
     key.last_chunk().map_or(0, |number| u64::from_be_bytes(*number))
 }
 
-fn name_of(key: &[u8]) -> Option<&str> {
+fn webhook_name_of(key: &[u8]) -> Option<&str> {
     let name = key.get(2..)?.split(|byte| *byte == 0).next()?;
     std::str::from_utf8(name).ok()
 }

@@ -1,7 +1,7 @@
 //! Delivery of queued events.
 //!
-//! Each bucket with queued events has its own task and its own backoff, so a bucket whose events a webhook rejects does not
-//! delay the others. Retries use separate connections, because a webhook can also fail by not responding.
+//! Each bucket with queued events has its own task and its own backoff, so a bucket whose events a webhook rejects does
+//! not delay the others. Retries use separate connections, because a webhook can also fail by not responding.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,7 +18,7 @@ use super::barriers::{Barriers, Nodes, Peers};
 use super::http::Connection;
 use super::queue::{Outbox, Queue, Queued};
 
-/// Concurrent requests for one bucket. The events of one key are sent sequentially.
+/// The number of concurrent requests for one bucket. The events of one key are sent sequentially, in the same lane.
 const LANES: u64 = 8;
 /// Connections to one webhook for buckets whose last attempt succeeded, and for buckets whose last attempt failed.
 const HEALTHY_CONNECTIONS: usize = 16;
@@ -124,27 +124,27 @@ impl Delivery<'_> {
     /// Delivers the events of a bucket until it has none left.
     async fn drain(&self, bucket: String) {
         let mut barriers = Barriers::new(&self.peers);
-        let (mut pool, mut backoff, mut poll) = (&self.healthy, BACKOFF_MIN, POLL_MIN);
+        let (mut pool, mut backoff, mut poll_interval) = (&self.healthy, BACKOFF_MIN, POLL_MIN);
         self.progress.started();
         while !self.outbox.backlog().finish(&bucket) {
             match self.attempt(&bucket, pool, &mut barriers).await {
                 Attempt::Delivered => {
                     self.record(&bucket, None);
-                    (pool, backoff, poll) = (&self.healthy, BACKOFF_MIN, POLL_MIN);
+                    (pool, backoff, poll_interval) = (&self.healthy, BACKOFF_MIN, POLL_MIN);
                 }
                 Attempt::Blocked => {
-                    if poll == POLL_MAX {
+                    if poll_interval == POLL_MAX {
                         let problem = "another node has older events of the same keys; check its status";
                         self.record(&bucket, Some(problem.to_owned()));
                     }
-                    self.sleep(&bucket, poll).await;
-                    poll = (poll * 2).min(POLL_MAX);
+                    self.sleep(&bucket, poll_interval).await;
+                    poll_interval = (poll_interval * 2).min(POLL_MAX);
                 }
                 Attempt::Failed(problem) => {
                     self.progress.failed(&self.outbox.webhook.name, &bucket, &problem);
                     self.record(&bucket, Some(problem));
                     self.sleep(&bucket, backoff).await;
-                    (pool, backoff, poll) = (&self.retries, (backoff * 2).min(BACKOFF_MAX), POLL_MIN);
+                    (pool, backoff, poll_interval) = (&self.retries, (backoff * 2).min(BACKOFF_MAX), POLL_MIN);
                 }
             }
         }
@@ -179,7 +179,7 @@ impl Delivery<'_> {
             if !self.outbox.contains(bucket, &queued.key) {
                 continue;
             }
-            result = pool.post(queued.waiting.message(self.region).into()).await;
+            result = pool.post(queued.stored.message(self.region).into()).await;
             if result.is_err() {
                 break;
             }
@@ -229,6 +229,6 @@ impl Pool {
 
 fn lane_of(queued: &Queued) -> u64 {
     let mut hasher = DefaultHasher::new();
-    queued.waiting.event.key.hash(&mut hasher);
+    queued.stored.event.key.hash(&mut hasher);
     hasher.finish() % LANES
 }

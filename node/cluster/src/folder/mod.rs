@@ -28,7 +28,7 @@ use trellis_storage::{DataFolder, OpenError};
 pub const IDENTITY_FILE: &str = "node.key";
 const DISK_FILE: &str = "disk-id";
 /// A marker that is created when the row store is first opened.
-const ROWS_BEGAN_FILE: &str = "rows-began";
+const ROWS_MARKER_FILE: &str = "rows-began";
 pub const LOG_FOLDER: &str = "log";
 pub(crate) const PEERS_FILE: &str = "peers";
 pub(crate) const CONTACTS_FILE: &str = "contacts.json";
@@ -168,12 +168,16 @@ impl NodeFolder {
     /// Opens the data directory of an existing node.
     pub fn open(path: &Path) -> Result<Self, FolderError> {
         read_name(path)?;
-        let folder = DataFolder::open(path)?;
+        let directory = DataFolder::open(path)?;
         let not_initialised = || FolderError::NotInitialised(path.to_owned());
-        let disk = read_disk(path)?.ok_or_else(not_initialised)?;
+        let disk = read_disk_id(path)?.ok_or_else(not_initialised)?;
         let identity = Identity::load(&path.join(IDENTITY_FILE))?.ok_or_else(not_initialised)?;
-        let opened = NodeFolder { folder, identity, disk };
-        Ok(opened)
+        let node = NodeFolder {
+            folder: directory,
+            identity,
+            disk,
+        };
+        Ok(node)
     }
 
     /// Opens a data directory, and creates a new node if the directory is empty or does not exist.
@@ -183,18 +187,22 @@ impl NodeFolder {
             Err(error) => return Err(error),
         }
         let is_new = !path.exists();
-        let folder = DataFolder::open(path)?;
+        let directory = DataFolder::open(path)?;
         if is_new {
-            let private = fs::set_permissions(path, Permissions::from_mode(FOLDER_MODE));
-            private.map_err(secret_file::failed(path))?;
+            let result = fs::set_permissions(path, Permissions::from_mode(FOLDER_MODE));
+            result.map_err(secret_file::io_error(path))?;
         }
-        let disk = match read_disk(path)? {
+        let disk = match read_disk_id(path)? {
             Some(disk) => disk,
-            None => create_disk(path, env)?,
+            None => create_disk_id(path, env)?,
         };
         let identity = Identity::load_or_create(&path.join(IDENTITY_FILE))?;
-        let opened = NodeFolder { folder, identity, disk };
-        Ok(opened)
+        let node = NodeFolder {
+            folder: directory,
+            identity,
+            disk,
+        };
+        Ok(node)
     }
 
     /// The node's ID.
@@ -206,8 +214,8 @@ impl NodeFolder {
     }
 
     /// Records that the node has a row store, so that [`check_rows`] can detect its loss.
-    pub fn rows_began(&self) -> Result<(), FolderError> {
-        let path = self.folder.path().join(ROWS_BEGAN_FILE);
+    pub fn mark_rows_created(&self) -> Result<(), FolderError> {
+        let path = self.folder.path().join(ROWS_MARKER_FILE);
         match path.exists() {
             true => Ok(()),
             false => Ok(secret_file::write_public(
@@ -262,7 +270,7 @@ impl NodeName {
 
 /// Reads the ID of the node in a data directory, even while that node is running.
 pub fn read_name(path: &Path) -> Result<NodeName, FolderError> {
-    let disk = read_disk(path)?;
+    let disk = read_disk_id(path)?;
     let identity = Identity::load(&path.join(IDENTITY_FILE))?;
     match disk.zip(identity) {
         Some((disk, identity)) => Ok(NodeName {
@@ -273,23 +281,23 @@ pub fn read_name(path: &Path) -> Result<NodeName, FolderError> {
     }
 }
 
-/// The directory of the row store in the data directory `data`.
-pub fn rows_of(data: &Path) -> PathBuf {
-    data.join(ROWS_FOLDER)
+/// The directory of the row store in the data directory `data_dir`.
+pub fn rows_of(data_dir: &Path) -> PathBuf {
+    data_dir.join(ROWS_FOLDER)
 }
 
 /// Fails if the node has lost its row store, which must not be mistaken for the empty store of a new node.
-pub fn check_rows(folder: &Path) -> Result<(), FolderError> {
-    let log = folder.join(ROWS_FOLDER).join(LOG_FOLDER);
+pub fn check_rows(directory: &Path) -> Result<(), FolderError> {
+    let log = directory.join(ROWS_FOLDER).join(LOG_FOLDER);
     let is_empty = match fs::read_dir(&log) {
         Ok(mut entries) => entries.next().is_none(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => true,
         // Opening the row store will report the error.
         Err(_) => false,
     };
-    match is_empty && folder.join(ROWS_BEGAN_FILE).exists() {
+    match is_empty && directory.join(ROWS_MARKER_FILE).exists() {
         true => Err(FolderError::RowsGone {
-            folder: folder.to_owned(),
+            folder: directory.to_owned(),
             rows: log,
         }),
         false => Ok(()),
@@ -297,56 +305,59 @@ pub fn check_rows(folder: &Path) -> Result<(), FolderError> {
 }
 
 /// Whether a node has ever opened its row store in this directory.
-pub fn has_run(folder: &Path) -> bool {
-    folder.join(ROWS_FOLDER).exists() || folder.join(ROWS_BEGAN_FILE).exists()
+pub fn has_run(directory: &Path) -> bool {
+    directory.join(ROWS_FOLDER).exists() || directory.join(ROWS_MARKER_FILE).exists()
 }
 
 /// Fails if the node in this directory has run, and so depends on an existing cluster secret.
-pub fn check_may_generate_secret(folder: &Path) -> Result<(), FolderError> {
-    match has_run(folder) {
-        true => Err(FolderError::SecretMissing(folder.to_owned())),
+pub fn check_may_generate_secret(directory: &Path) -> Result<(), FolderError> {
+    match has_run(directory) {
+        true => Err(FolderError::SecretMissing(directory.to_owned())),
         false => Ok(()),
     }
 }
 
 /// Fails if this directory, which is to hold the data directories of several nodes, is itself a data directory.
-pub fn check_no_node(folder: &Path) -> Result<(), FolderError> {
-    match folder.join(IDENTITY_FILE).exists() {
-        true => Err(FolderError::HasNode(folder.to_owned())),
+pub fn check_no_node(directory: &Path) -> Result<(), FolderError> {
+    match directory.join(IDENTITY_FILE).exists() {
+        true => Err(FolderError::HasNode(directory.to_owned())),
         false => Ok(()),
     }
 }
 
 /// The error for a directory without a complete node. Only `NotInitialised` allows a node to be created there.
 fn missing_node_error(path: &Path) -> FolderError {
-    let folder = path.to_owned();
+    let directory = path.to_owned();
     if path.join(ROWS_FOLDER).exists() {
-        return FolderError::Incomplete(folder);
+        return FolderError::Incomplete(directory);
     }
     match find_other_file(path) {
-        Ok(None) => FolderError::NotInitialised(folder),
-        Ok(Some(found)) => FolderError::Occupied { folder, found },
-        Err(error) => secret_file::failed(path)(error).into(),
+        Ok(None) => FolderError::NotInitialised(directory),
+        Ok(Some(file_name)) => FolderError::Occupied {
+            folder: directory,
+            found: file_name,
+        },
+        Err(error) => secret_file::io_error(path)(error).into(),
     }
 }
 
 /// The name of an entry that is not expected in an uninitialised data directory, if there is one.
-fn find_other_file(folder: &Path) -> io::Result<Option<String>> {
-    let entries = match fs::read_dir(folder) {
+fn find_other_file(directory: &Path) -> io::Result<Option<String>> {
+    let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         entries => entries?,
     };
     for entry in entries {
         let name = entry?.file_name();
-        if UNINITIALISED_ENTRIES.iter().all(|known| name != *known) {
+        if UNINITIALISED_ENTRIES.iter().all(|allowed| name != *allowed) {
             return Ok(Some(name.to_string_lossy().into_owned()));
         }
     }
     Ok(None)
 }
 
-fn read_disk(folder: &Path) -> Result<Option<[u8; 16]>, FolderError> {
-    let path = folder.join(DISK_FILE);
+fn read_disk_id(directory: &Path) -> Result<Option<[u8; 16]>, FolderError> {
+    let path = directory.join(DISK_FILE);
     let Some(text) = read_public(&path)? else {
         return Ok(None);
     };
@@ -354,16 +365,17 @@ fn read_disk(folder: &Path) -> Result<Option<[u8; 16]>, FolderError> {
     Ok(Some(unhex(text.trim()).ok_or_else(malformed)?))
 }
 
-fn create_disk(folder: &Path, env: &Env) -> Result<[u8; 16], FolderError> {
+fn create_disk_id(directory: &Path, env: &Env) -> Result<[u8; 16], FolderError> {
     let disk = env.random_id();
-    secret_file::write_public(&folder.join(DISK_FILE), &format!("{}\n", hex(&disk)))?;
+    secret_file::write_public(&directory.join(DISK_FILE), &format!("{}\n", hex(&disk)))?;
     Ok(disk)
 }
 
+/// Reads a file that holds no secret. Returns `None` if it does not exist.
 pub fn read_public(path: &Path) -> Result<Option<String>, SecretFileError> {
     match fs::read_to_string(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).map_err(secret_file::failed(path)),
+        result => result.map(Some).map_err(secret_file::io_error(path)),
     }
 }
 

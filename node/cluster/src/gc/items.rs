@@ -1,4 +1,5 @@
-//! Garbage collection of K2V items: old tombstones, and whatever remains in deleted buckets.
+//! Garbage collection of K2V items (`docs/design/k2v.md`): old tombstones, and the items that remain in deleted
+//! buckets.
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use trellis_env::boxed;
@@ -18,7 +19,7 @@ const CONCURRENT_PURGES: usize = 16;
 
 /// Why the collection of a partition ended early.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Stopped {
+pub(super) enum CollectError {
     #[error(transparent)]
     Replica(#[from] ReplicaError),
     #[error(transparent)]
@@ -35,13 +36,13 @@ pub(super) async fn collect(
     partition: Partition,
     before_ms: u64,
     purged: &mut u64,
-) -> Result<(), Stopped> {
+) -> Result<(), CollectError> {
     let (replica, client) = (&coordinator.replica, &ItemClient::new(coordinator));
     let mut from = Vec::new();
     loop {
-        let at = coordinator.place_of(partition, Spread::Majorities).sync_context();
-        let swept = replica.items().sweep_items(at, &from, before_ms)?;
-        for keys in swept.gated.chunk_by(|a, b| bucket_in(a) == bucket_in(b)) {
+        let context = coordinator.place_of(partition, Spread::Majorities).sync_context();
+        let page = replica.items().sweep_items(context, &from, before_ms)?;
+        for keys in page.gated.chunk_by(|a, b| bucket_in(a) == bucket_in(b)) {
             let bucket = Target::of(Address::bucket(bucket_in(&keys[0])));
             if let Some(bucket) = coordinator
                 .read_row(&bucket, Fetch::Head)
@@ -49,17 +50,18 @@ pub(super) async fn collect(
                 .live()
                 .and_then(Row::bucket)
             {
-                replica.items().discard_items(at, keys, &bucket.state)?;
+                replica.items().discard_items(context, keys, &bucket.state)?;
             }
         }
-        let purges = stream::iter(swept.deleted).map(|key| async move { client.purge(&key, before_ms).await });
+        let purges = stream::iter(page.deleted).map(|key| async move { client.purge(&key, before_ms).await });
         let outcomes: Vec<bool> = purges.buffer_unordered(CONCURRENT_PURGES).try_collect().await?;
         *purged += outcomes.iter().filter(|is_purged| **is_purged).count() as u64;
         if outcomes.contains(&false) {
-            // This replica may have missed the purge, which adds no dot to any vector.
-            replica.items().set_items_need_sync(at, true)?;
+            // This replica may have missed the purge. A purge does not change the version vectors, so anti-entropy
+            // repair would not notice that.
+            replica.items().set_items_need_sync(context, true)?;
         }
-        match swept.next {
+        match page.next {
             Some(next) => from = next,
             None => return Ok(()),
         }

@@ -1,5 +1,8 @@
 //! Finds the objects whose rows a forced layout has lost, from the references of their surviving blocks.
 //!
+//! A *forced layout* replaces lost nodes without their quorum (`docs/design/forced-layouts.md`). A *reference* is
+//! stored with a block, and names its *owner*: the row of the object or upload part that uses the block.
+//!
 //! A deleted object leaves a tombstone, so a reference to a key without any row shows a loss. An interrupted upload of
 //! a new key looks the same, and an object without surviving blocks leaves no evidence. The findings are only reported,
 //! and decide nothing.
@@ -21,9 +24,10 @@ use crate::replica::cells::summary::Span;
 
 /// The number of references or recorded keys that are read at once.
 const PAGE_ROWS: usize = 256;
-/// The blocks of an object are spread over the references, so this many of the owners that were checked are cached.
+/// The maximum number of checked owners that are cached. The references of one object are scattered over the scan, so
+/// its owner would otherwise be checked once per block.
 const CHECKED_MAX: usize = 1 << 16;
-/// The quorum reads that show a key to be missing, for the rate limit.
+/// The number of quorum reads that [`is_missing`] makes. Each check is charged this many steps of the rate limit.
 const READS_PER_KEY: u64 = 5;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
@@ -77,23 +81,24 @@ pub(super) async fn record_before_drop(
 /// Removes the records of keys that have since been written or deleted, at the rate of background work.
 #[boxed]
 pub async fn recheck_missing_keys(coordinator: &Coordinator) {
-    let (losses, mut last) = (coordinator.recovery.losses(), None);
+    let (losses, mut last_key) = (coordinator.recovery.losses(), None);
     loop {
-        let keys = losses.missing_keys(last.as_ref(), PAGE_ROWS);
+        let keys = losses.missing_keys(last_key.as_ref(), PAGE_ROWS);
         for key in &keys {
             coordinator.throttle_steps(READS_PER_KEY).await;
             if is_missing(coordinator, key).await == Ok(false) {
                 losses.remove_missing_key(key);
             }
         }
-        last = keys.into_iter().next_back();
-        if last.is_none() {
+        last_key = keys.into_iter().next_back();
+        if last_key.is_none() {
             return;
         }
     }
 }
 
-/// Uses only this node's data.
+/// Whether a forced layout may have lost the row `owner`, whose write had the deadline `until_us`. It is a cheap filter
+/// that uses only this node's data.
 fn may_be_missing(coordinator: &Coordinator, owner: &Address, until_us: u64) -> bool {
     if !coordinator.recovery.predates_force(until_us) {
         return false;
@@ -102,10 +107,11 @@ fn may_be_missing(coordinator: &Coordinator, owner: &Address, until_us: u64) -> 
         return matches!(owner.placement, Placement::Upload(_));
     };
     let local = coordinator.local_row(owner, Fetch::Head).ok().flatten();
-    let is_written_here = (local.and_then(|cell| cell.accepted)).is_some_and(|held| held.op != OpId::default());
-    !is_written_here && coordinator.recovery.losses().is_damaged(&key)
+    let is_written_here = (local.and_then(|cell| cell.accepted)).is_some_and(|accepted| accepted.op != OpId::default());
+    !is_written_here && coordinator.recovery.losses().may_have_lost(&key)
 }
 
+/// Records the object key of `owner` as missing, if quorum reads show that it has no rows.
 async fn record_if_missing(coordinator: &Coordinator, owner: &Address) -> Result<(), ClusterError> {
     let (owner, key) = match owner.versioned_key() {
         Some(key) => (owner.clone(), Some(key)),
@@ -119,10 +125,11 @@ async fn record_if_missing(coordinator: &Coordinator, owner: &Address) -> Result
         }
     };
     let losses = coordinator.recovery.losses();
-    let Some(key) = key.filter(|key| losses.is_damaged(key)) else {
+    let Some(key) = key.filter(|key| losses.may_have_lost(key)) else {
         return Ok(());
     };
-    // An error matters only if the bucket still exists.
+    // The rows of a deleted bucket may be unreadable, so an error of this read is returned only if the bucket still
+    // exists.
     let is_owner_missing = is_unwritten(coordinator, owner).await;
     if is_owner_missing == Ok(false) {
         return Ok(());
@@ -137,14 +144,14 @@ async fn record_if_missing(coordinator: &Coordinator, owner: &Address) -> Result
 /// Whether the key has no object, version or tombstone, in a bucket that clients can still use.
 #[boxed]
 pub(crate) async fn is_missing(coordinator: &Coordinator, key: &VersionedKey) -> Result<bool, ClusterError> {
-    let (name, null, current, versions) = tokio::join!(
+    let (name, is_null_unwritten, is_current_unwritten, any_versions) = tokio::join!(
         bucket_name(coordinator, key.bucket),
         is_unwritten(coordinator, key.version(Null)),
         is_unwritten(coordinator, key.row(RowId::Current)),
         has_versions(coordinator, key)
     );
     // The rows of a deleted bucket may be unreadable.
-    Ok(name?.is_some() && null? && current? && !versions?)
+    Ok(name?.is_some() && is_null_unwritten? && is_current_unwritten? && !any_versions?)
 }
 
 /// The name of a bucket; `None` if it was deleted, or if its row or its name is lost.
@@ -155,15 +162,15 @@ pub(crate) async fn bucket_name(coordinator: &Coordinator, id: BucketId) -> Resu
     let Some(bucket) = bucket.filter(|bucket| bucket.state != BucketState::Deleted) else {
         return Ok(None);
     };
-    let named = live_row(coordinator, Address::name(&bucket.name)).await?;
-    Ok(matches!(named, Some(Row::Name(name)) if name.bucket == id).then(|| bucket.name.clone()))
+    let name_row = live_row(coordinator, Address::name(&bucket.name)).await?;
+    Ok(matches!(name_row, Some(Row::Name(name)) if name.bucket == id).then(|| bucket.name.clone()))
 }
 
 /// Whether no client has written or deleted the row. Settling an absent row stores a tombstone without an operation.
 #[boxed]
 async fn is_unwritten(coordinator: &Coordinator, address: Address) -> Result<bool, ClusterError> {
     let found = coordinator.read_row(&Target::of(address), Fetch::Head).await?;
-    Ok(found.live().is_none() && found.accepted.is_none_or(|held| held.op == OpId::default()))
+    Ok(found.live().is_none() && found.accepted.is_none_or(|accepted| accepted.op == OpId::default()))
 }
 
 #[boxed]

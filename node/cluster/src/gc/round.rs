@@ -1,4 +1,5 @@
-//! What the rounds of both garbage collectors share: the check of the clock, and the report of their progress.
+//! The parts that the rounds of both garbage collectors share: the check of the clock, and the report of their
+//! progress.
 
 use std::fmt::Display;
 
@@ -35,9 +36,9 @@ impl<'a> Round<'a> {
     /// Reports what the round removed, and why work remains, if it does.
     pub(super) fn finish(self, removed: Amount, blocked_by: Option<String>) {
         let (workers, env) = (self.workers(), &self.coordinator.env);
-        workers.did(self.worker, removed);
+        workers.record_processed(self.worker, removed);
         match blocked_by {
-            Some(why) => workers.pause(env, self.worker, why),
+            Some(reason) => workers.pause(env, self.worker, reason),
             None => workers.end(env, self.worker),
         }
     }

@@ -8,6 +8,10 @@
 //! Some rows need preparation. A tombstone is first copied to any replica that is missing it, either because it missed
 //! the deletion or because it executed a purge request that others did not receive. A row that has only an old promise,
 //! or a tombstone below one, is settled, which creates a new tombstone.
+//!
+//! To *settle* a row is to have a quorum accept its newest value again under a new ballot. A *fence* is the row that
+//! records a shard's key range and the version of its shard map (`docs/design/sharding.md`). A *place* is a partition
+//! with its replicas in the active layouts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +25,7 @@ use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Cell, SettleOutcome};
 use trellis_spec::row::{PURGEABLE_TABLES, Row, RowKey, successor};
-use trellis_spec::shard::{Fence, position};
+use trellis_spec::shard::{Fence, object_key_of};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::{is_unsettled, tombstone_ballot};
 use trellis_spec::trace::PurgeDecision;
@@ -58,12 +62,13 @@ pub struct PurgeCounts {
     pub settled: u64,
 }
 
-/// Whether a partition has remaining work that cannot be done now.
+/// The result of working on a partition or on a part of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Remaining {
-    Nothing,
-    /// A replica does not respond, or the partition is in a layout transition.
-    Something,
+enum Progress {
+    Finished,
+    /// Work remains that cannot be done now, because a replica does not respond or the partition is in a layout
+    /// transition.
+    Blocked,
 }
 
 /// The rows of one page that are old enough to be purged or settled.
@@ -97,8 +102,8 @@ impl TombstoneGc {
     /// Like [`TombstoneGc::run`], and passes the result of each round to `report`.
     pub async fn run_reporting(mut self, report: impl Fn(PurgeCounts)) {
         loop {
-            let pause = self.pause();
-            self.coordinator.env.clock.sleep(pause).await;
+            let interval = self.interval();
+            self.coordinator.env.clock.sleep(interval).await;
             self.coordinator.pause_until_reconciled(Worker::TombstoneGc).await;
             let counts = self.round().await;
             report(counts);
@@ -109,7 +114,7 @@ impl TombstoneGc {
     }
 
     /// The interval between two rounds.
-    pub fn pause(&self) -> Duration {
+    pub fn interval(&self) -> Duration {
         let age = Duration::from_secs(self.coordinator.limits.tombstone_age_s);
         Duration::from_secs(age.as_secs() / ROUNDS).clamp(INTERVAL_MIN, INTERVAL_MAX)
     }
@@ -124,19 +129,19 @@ impl TombstoneGc {
         };
         let partitions = self.coordinator.replica.partitions_of_rows();
         round.begin(partitions.len() as u64);
-        let mut waiting = 0_u64;
+        let mut blocked_count = 0_u64;
         for partition in partitions.into_iter().take_while(|_| coordinator.allows_deletion()) {
             let before_ms = self.until_us(partition) / 1000;
             if let Err(error) = items::collect(&coordinator, partition, before_ms, &mut self.counts.tombstones).await {
                 tracing::debug!(?partition, %error, "cannot purge deleted K2V items; this will be retried");
             }
             match self.walk(partition).await {
-                Ok(Remaining::Nothing) => {}
-                Ok(Remaining::Something) => waiting += 1,
+                Ok(Progress::Finished) => {}
+                Ok(Progress::Blocked) => blocked_count += 1,
                 Err(error) => {
                     tracing::warn!(?partition, %error, "cannot scan a partition for old tombstones");
                     round.report_error(&error);
-                    waiting += 1;
+                    blocked_count += 1;
                 }
             }
             round.step();
@@ -145,9 +150,9 @@ impl TombstoneGc {
             rows: self.counts.tombstones,
             ..Amount::default()
         };
-        let blocked_by = (waiting > 0).then(|| {
+        let blocked_by = (blocked_count > 0).then(|| {
             format!(
-                "cannot purge tombstones in {waiting} partitions: a replica does not respond, or a layout change is \
+                "cannot purge tombstones in {blocked_count} partitions: a replica does not respond, or a layout change is \
                  in progress"
             )
         });
@@ -155,7 +160,7 @@ impl TombstoneGc {
         self.counts
     }
 
-    async fn walk(&mut self, partition: Partition) -> Result<Remaining, CellsError> {
+    async fn walk(&mut self, partition: Partition) -> Result<Progress, CellsError> {
         let place = self.coordinator.place_of(partition, Spread::Majorities);
         let members = place.sets.members();
         let absent = self
@@ -163,29 +168,24 @@ impl TombstoneGc {
             .replica
             .repairs()
             .contact
-            .away(|node| members.contains(&node));
+            .unreachable(|node| members.contains(&node));
         let is_moving = place.view.lo < place.view.hi;
         if is_moving || !absent.is_empty() {
-            return Ok(Remaining::Something);
+            return Ok(Progress::Blocked);
         }
         let Some(epoch) = self.coordinator.replica.epoch(partition) else {
-            return Ok(Remaining::Nothing);
+            return Ok(Progress::Finished);
         };
         for table in PURGEABLE_TABLES {
-            if self.walk_table(&place, epoch, table).await? == Remaining::Something {
-                return Ok(Remaining::Something);
+            if self.walk_table(&place, epoch, table).await? == Progress::Blocked {
+                return Ok(Progress::Blocked);
             }
         }
-        Ok(Remaining::Nothing)
+        Ok(Progress::Finished)
     }
 
     #[boxed]
-    async fn walk_table(
-        &mut self,
-        place: &Place,
-        epoch: PartitionEpoch,
-        table: &[u8],
-    ) -> Result<Remaining, CellsError> {
+    async fn walk_table(&mut self, place: &Place, epoch: PartitionEpoch, table: &[u8]) -> Result<Progress, CellsError> {
         let coordinator = self.coordinator.clone();
         let max_bytes = coordinator.limits.scan_max_bytes;
         let end = successor(table).expect("a table's tag is below 0xff");
@@ -195,12 +195,12 @@ impl TombstoneGc {
             let cells = coordinator.replica.cells();
             let range = cells.scan_intact(epoch, &from, &end, REQUEST_MAX_ROWS, max_bytes)?;
             let old = OldRows::of(range.cells, self.until_us(place.partition));
-            if self.purge_and_settle(place, old).await == Remaining::Something {
-                return Ok(Remaining::Something);
+            if self.purge_and_settle(place, old).await == Progress::Blocked {
+                return Ok(Progress::Blocked);
             }
             match range.bound {
                 Some(bound) => from = bound,
-                None => return Ok(Remaining::Nothing),
+                None => return Ok(Progress::Finished),
             }
         }
     }
@@ -208,29 +208,29 @@ impl TombstoneGc {
     /// The time of the newest tombstone that this node checks. The replicas use staggered ages, so that usually only
     /// one of them checks a tombstone.
     fn until_us(&self, partition: Partition) -> u64 {
-        let known = self.coordinator.layouts().now();
-        let newest = known.peer.knowledge.newest();
+        let snapshot = self.coordinator.layouts().now();
+        let newest = snapshot.peer.knowledge.newest();
         let replicas = newest.map_or_else(Vec::new, |newest| newest.replicas(partition));
-        let place = replicas.iter().position(|node| *node == known.peer.me).unwrap_or(0);
-        let rank = (place + usize::from(partition.0)) % replicas.len().max(1);
+        let index = replicas.iter().position(|node| *node == snapshot.peer.me).unwrap_or(0);
+        let rank = (index + usize::from(partition.0)) % replicas.len().max(1);
         let age_us = self.coordinator.limits.tombstone_age_us();
         let wait_us = age_us.saturating_add(age_us / STAGGER_DIVISOR * rank as u64);
         self.coordinator.due_us().saturating_sub(wait_us)
     }
 
-    async fn purge_and_settle(&mut self, place: &Place, old: OldRows) -> Remaining {
+    async fn purge_and_settle(&mut self, place: &Place, old: OldRows) -> Progress {
         let OldRows { tombstones, unsettled } = old;
         for (fence, tombstones) in self.by_fence(place.partition, tombstones) {
             let fenced = fence.map(|fence| place.clone().with_header(fence.into()));
-            if self.purge(fenced.as_ref().unwrap_or(place), tombstones).await == Remaining::Something {
-                return Remaining::Something;
+            if self.purge(fenced.as_ref().unwrap_or(place), tombstones).await == Progress::Blocked {
+                return Progress::Blocked;
             }
         }
         for (key, above) in unsettled {
             self.coordinator.throttle_steps(1).await;
             self.settle(place, &key, above).await;
         }
-        Remaining::Nothing
+        Progress::Finished
     }
 
     /// Groups tombstones by the fence that their requests must carry, and omits those of ranges that are moving or have
@@ -243,7 +243,7 @@ impl TombstoneGc {
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (key, tombstone) in tombstones {
             let fence = self.coordinator.local_fence(partition, &key);
-            let allows_purge = |fence: &Fence| fence.allows_purge::<NodeRules>(fence.version, &position(&key));
+            let allows_purge = |fence: &Fence| fence.allows_purge::<NodeRules>(fence.version, &object_key_of(&key));
             if fence.as_ref().is_none_or(allows_purge) {
                 groups.entry(fence).or_default().push((key, tombstone));
             }
@@ -252,21 +252,21 @@ impl TombstoneGc {
     }
 
     /// Queries all replicas about these tombstones, and purges those that are eligible.
-    async fn purge(&mut self, place: &Place, tombstones: Vec<(RowKey, Stamp)>) -> Remaining {
+    async fn purge(&mut self, place: &Place, tombstones: Vec<(RowKey, Stamp)>) -> Progress {
         self.coordinator.throttle_steps(1).await;
         let members = place.sets.members();
         let keys = tombstones.iter().map(|(key, _)| key.clone()).collect();
         let mut reported = BTreeMap::new();
         for (node, reply) in self.request(place, &members, &Call::Report(keys)).await {
-            if let CallReply::Reported(held) = reply
-                && held.len() == tombstones.len()
+            if let CallReply::Reported(row_reports) = reply
+                && row_reports.len() == tombstones.len()
             {
-                reported.insert(node, held);
+                reported.insert(node, row_reports);
             }
         }
         let all_replied = reported.len() == members.len();
         let decisions = tombstones.into_iter().enumerate().map(|(index, (key, tombstone))| {
-            let reports = reported.iter().map(|(node, held)| (*node, held[index]));
+            let reports = reported.iter().map(|(node, row_reports)| (*node, row_reports[index]));
             PurgeDecision::decide::<NodeRules>(&place.sets, key, tombstone, reports.collect())
         });
         let decisions: Vec<PurgeDecision> = decisions.collect();
@@ -274,56 +274,56 @@ impl TombstoneGc {
         let (purgeable, incomplete): (Vec<PurgeDecision>, Vec<PurgeDecision>) =
             decisions.into_iter().partition(|row| row.goes);
         let purgeable = purgeable.into_iter().map(|row| (row.key, row.tombstone)).collect();
-        let left = self.purge_everywhere(place, purgeable).await;
-        if !all_replied || left == Remaining::Something {
-            return Remaining::Something;
+        let progress = self.purge_everywhere(place, purgeable).await;
+        if !all_replied || progress == Progress::Blocked {
+            return Progress::Blocked;
         }
         for row in incomplete {
             self.replicate(place, &row.key).await;
         }
-        Remaining::Nothing
+        Progress::Finished
     }
 
     /// Purges tombstones that all replicas hold: first on the other replicas of the newest layout, then locally.
-    async fn purge_everywhere(&mut self, place: &Place, purgeable: Vec<(RowKey, Stamp)>) -> Remaining {
+    async fn purge_everywhere(&mut self, place: &Place, purgeable: Vec<(RowKey, Stamp)>) -> Progress {
         if purgeable.is_empty() {
-            return Remaining::Nothing;
+            return Progress::Finished;
         }
         let me = self.coordinator.me();
-        let known = self.coordinator.layouts().now();
-        let newest = known.peer.knowledge.newest();
+        let snapshot = self.coordinator.layouts().now();
+        let newest = snapshot.peer.knowledge.newest();
         let mut others = newest.map_or_else(Vec::new, |newest| newest.replicas(place.partition));
         others.retain(|node| *node != me);
         let purge_request = Call::Forget(purgeable);
         let replies = self.request(place, &others, &purge_request).await;
         let has_confirmed = |node: &NodeId| matches!(replies.get(node), Some(CallReply::Forgotten(_)));
         if !others.iter().all(has_confirmed) {
-            return Remaining::Something;
+            return Progress::Blocked;
         }
         match self.request(place, &[me], &purge_request).await.remove(&me) {
             Some(CallReply::Forgotten(count)) => {
                 self.counts.tombstones += u64::from(count);
-                Remaining::Nothing
+                Progress::Finished
             }
-            Some(_) | None => Remaining::Something,
+            Some(_) | None => Progress::Blocked,
         }
     }
 
     /// Sends a request to these nodes, and returns the replies that arrive in time.
     async fn request(&self, place: &Place, nodes: &[NodeId], call: &Call) -> Replies<CallReply> {
         let requests = nodes.iter().map(|node| (*node, call.clone()));
-        let limit = Duration::from_millis(self.coordinator.limits.request_deadline_ms);
+        let timeout = Duration::from_millis(self.coordinator.limits.request_deadline_ms);
         let coordinator = &self.coordinator;
         coordinator
-            .poll(place, Lane::Bulk, requests, limit, Some, |_| false)
+            .poll(place, Lane::Bulk, requests, timeout, Some, |_| false)
             .await
     }
 
     /// Copies a tombstone to the replicas that are missing it, unless the row has a newer value.
     async fn replicate(&mut self, place: &Place, key: &RowKey) {
         self.coordinator.throttle_steps(1).await;
-        let brought = self.coordinator.write_back_to_all(place.partition, key).await;
-        self.counts.brought += u64::from(brought.is_ok());
+        let result = self.coordinator.write_back_to_all(place.partition, key).await;
+        self.counts.brought += u64::from(result.is_ok());
     }
 
     async fn settle(&mut self, place: &Place, key: &RowKey, above: Stamp) {

@@ -37,7 +37,7 @@ enum Audience {
 pub async fn gossip_layouts(coordinator: Arc<Coordinator>) {
     let (calls, env, layouts) = (&coordinator.calls, &coordinator.env, coordinator.layouts());
     let interval = Duration::from_millis(coordinator.limits.gossip_interval_ms);
-    let (mut changes, mut pushed) = (layouts.changes(), layouts.now().newest());
+    let (mut changes, mut last_pushed) = (layouts.changes(), layouts.now().newest());
     let (mut rounds, mut peer_count, mut failed) = (Rounds::default(), 0, Vec::new());
     loop {
         changes.mark_unchanged();
@@ -46,21 +46,21 @@ pub async fn gossip_layouts(coordinator: Arc<Coordinator>) {
             rounds.changed();
         }
         let audience = match rounds.advance() {
-            Round::Active if !is_large || newest != pushed => Audience::All,
+            Round::Active if !is_large || newest != last_pushed => Audience::All,
             Round::Active | Round::Idle => Audience::Sample,
             Round::Skipped => Audience::Nobody,
         };
         failed = calls
             .exchange_with(select(&coordinator, peers, audience, &failed))
             .await;
-        let pause = match is_large {
+        let delay = match is_large {
             true => fanout::until_tick(env.clock.monotonic(), interval),
             false => interval,
         };
-        pushed = newest;
-        if env.timeout(pause, changes.changed()).await.is_ok() {
+        last_pushed = newest;
+        if env.timeout(delay, changes.changed()).await.is_ok() {
             rounds.changed();
-            let is_urgent = !is_large || layouts.now().newest() != pushed;
+            let is_urgent = !is_large || layouts.now().newest() != last_pushed;
             env.clock
                 .sleep(if is_urgent { BATCH_DELAY } else { BATCH_DELAY_LARGE })
                 .await;
@@ -68,16 +68,16 @@ pub async fn gossip_layouts(coordinator: Arc<Coordinator>) {
     }
 }
 
-/// Selects the peers for one round. In a large cluster, those that are not connected are recorded as unreachable instead,
-/// because a call would make this node dial them.
+/// Selects the peers for one round. In a large cluster, those that are not connected are recorded as unreachable
+/// instead, because a call would make this node dial them.
 fn select(coordinator: &Coordinator, peers: Vec<NodeId>, audience: Audience, failed: &[NodeId]) -> Vec<NodeId> {
-    let unreachable = coordinator.replica.repairs().contact.away(|_| true);
+    let unreachable = coordinator.replica.repairs().contact.unreachable(|_| true);
     let is_large = coordinator.calls.is_large_cluster();
     let (mut selected, mut others) = (Vec::new(), Vec::new());
     for node in peers {
         let is_connected = coordinator.round_trip_to(node).is_some();
         if is_large && !is_connected {
-            coordinator.calls.note_contact(node, false);
+            coordinator.calls.record_contact(node, false);
         } else if audience == Audience::All || !is_connected || unreachable.contains(&node) || failed.contains(&node) {
             selected.push(node);
         } else {
@@ -91,7 +91,8 @@ fn select(coordinator: &Coordinator, peers: Vec<NodeId>, audience: Audience, fai
 }
 
 impl Calls {
-    /// Members of retired layouts do not count, so that replacing nodes does not make a cluster large.
+    /// Whether the cluster is too large for rounds with all peers. Members of retired layouts do not count, so that
+    /// replacing nodes does not make a cluster large.
     pub(super) fn is_large_cluster(&self) -> bool {
         fanout::is_large(self.layouts().now().peer_count().max(self.known_nodes().len()))
     }
@@ -101,7 +102,7 @@ impl Calls {
         self.exchange_with(self.other_nodes()).await;
     }
 
-    /// Returns the nodes with which the exchange failed.
+    /// Runs one exchange with each of these nodes, and returns those with which it failed.
     async fn exchange_with(&self, nodes: Vec<NodeId>) -> Vec<NodeId> {
         let exchange = |node| async move { self.exchange(node).await.is_none().then_some(node) };
         let exchanges: FuturesUnordered<_> = nodes.into_iter().map(exchange).collect();

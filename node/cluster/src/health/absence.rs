@@ -10,9 +10,9 @@ use crate::inventory::contact::Absence;
 
 /// The nodes that did not reply to the latest request.
 pub fn absent_nodes(coordinator: &Coordinator) -> BTreeMap<NodeId, Absence> {
-    let long = Duration::from_secs(coordinator.limits.absent_after_s);
+    let long_threshold = Duration::from_secs(coordinator.limits.absent_after_s);
     let contact = &coordinator.replica.repairs().contact;
-    contact.absences(long, coordinator.env.clock.monotonic())
+    contact.absences(long_threshold, coordinator.env.clock.monotonic())
 }
 
 /// The nodes that have been unreachable for `limits.absent_after_s`, so that new layouts do not wait for them.

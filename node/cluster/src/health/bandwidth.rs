@@ -49,8 +49,8 @@ fn limits_address() -> Address {
 
 /// Reads the limits from a quorum.
 async fn read_limits(coordinator: &Coordinator) -> Option<BandwidthLimits> {
-    let found = coordinator.read_row(&Target::of(limits_address()), Fetch::Head).await;
-    parse(found.ok()?.into_live())
+    let limits_row = coordinator.read_row(&Target::of(limits_address()), Fetch::Head).await;
+    parse(limits_row.ok()?.into_live())
 }
 
 /// The limits in the row of their entry; `None` if it cannot be parsed.

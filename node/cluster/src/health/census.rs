@@ -2,6 +2,8 @@
 //!
 //! A replica knows its size as of its last digest comparison, which excludes later writes. A digest request makes it
 //! count again.
+//!
+//! A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
@@ -29,16 +31,19 @@ const CONCURRENT_COUNTS: usize = 4;
 /// Has the replicas count these partitions, and returns the latest counts of all partitions that have been counted.
 pub async fn census(coordinator: &Coordinator, mut partitions: Vec<Partition>) -> BTreeMap<Partition, Count> {
     // The oldest counts are refreshed first, because there may not be time for all.
-    let before = assess_redundancy(coordinator).await;
-    partitions.sort_by_key(|partition| largest_count(&before, *partition).map_or(0, |count| count.at_us));
+    let previous = assess_redundancy(coordinator).await;
+    partitions.sort_by_key(|partition| largest_count(&previous, *partition).map_or(0, |count| count.at_us));
     let counting = futures_util::stream::iter(partitions).map(|partition| request_count(coordinator, partition));
     let counted = counting.buffer_unordered(CONCURRENT_COUNTS).for_each(|()| ready(()));
     let _ = coordinator.env.timeout(CENSUS_TIMEOUT, counted).await;
     let report = assess_redundancy(coordinator).await;
-    let held = report.nodes.values().flat_map(|evidence| evidence.held.keys().copied());
-    let held: BTreeSet<Partition> = held.collect();
+    let counted_partitions = report
+        .nodes
+        .values()
+        .flat_map(|node_report| node_report.held.keys().copied());
+    let counted_partitions: BTreeSet<Partition> = counted_partitions.collect();
     let largest_count = |partition| Some((partition, largest_count(&report, partition)?));
-    held.into_iter().filter_map(largest_count).collect()
+    counted_partitions.into_iter().filter_map(largest_count).collect()
 }
 
 /// Requests a count from all replicas of a partition, and waits for the first reply.
@@ -59,10 +64,10 @@ fn largest_count(report: &Redundancy, partition: Partition) -> Option<Count> {
     let counts = report
         .nodes
         .values()
-        .filter_map(|evidence| evidence.held.get(&partition));
-    counts.copied().reduce(|one, other| Count {
-        amount: Amount::max(one.amount, other.amount),
-        at_us: one.at_us.max(other.at_us),
-        layout: one.layout.max(other.layout),
+        .filter_map(|node_report| node_report.held.get(&partition));
+    counts.copied().reduce(|left, right| Count {
+        amount: Amount::max(left.amount, right.amount),
+        at_us: left.at_us.max(right.at_us),
+        layout: left.layout.max(right.layout),
     })
 }

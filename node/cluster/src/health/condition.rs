@@ -1,4 +1,5 @@
-//! The messages by which nodes query each other's condition for status reports, and report missed writes.
+//! The messages by which nodes query each other's *condition*, such as the state of their disks and workers, and report
+//! missed writes.
 //!
 //! They are JSON, so that later versions can add fields, which older versions ignore. Nodes with link version 7 do not
 //! support these messages, and are not queried.
@@ -15,7 +16,7 @@ use trellis_storage::FOLDER_FORMAT;
 
 use crate::coordinator::quorum::calls::Calls;
 use crate::inventory::disks::{DiskReport, DiskState};
-use crate::inventory::evidence::assigned_partitions;
+use crate::inventory::repair_state::assigned_partitions;
 use crate::inventory::workers::WorkProgress;
 use crate::replica::Replica;
 
@@ -60,7 +61,7 @@ pub struct Condition {
 
 impl Condition {
     /// Whether any disk of the node is in this state.
-    pub fn is(&self, state: DiskState) -> bool {
+    pub fn has_disk_in_state(&self, state: DiskState) -> bool {
         self.disks.iter().any(|disk| disk.state == state)
     }
 }
@@ -127,7 +128,7 @@ impl StatusServer<'_> {
                 .repairs()
                 .copies
                 .uncompared(&assigned_partitions(&self.replica.layouts().now())),
-            without_room: self.replica.repairs().copies.without_room(),
+            without_room: self.replica.repairs().copies.without_space(),
             closed: self.replica.cells().check().err().map(|error| error.to_string()),
             disks,
             reads_format: Some(FOLDER_FORMAT),

@@ -31,11 +31,11 @@ pub struct UnreadyNode {
 
 impl fmt::Display for UnreadyNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = match self.is_older {
+        let problem = match self.is_older {
             true => "runs an older version",
             false => "does not respond",
         };
-        write!(f, "node {:.16} {what}", self.node)
+        write!(f, "node {:.16} {problem}", self.node)
     }
 }
 
@@ -58,8 +58,8 @@ impl fmt::Display for OlderNode {
 
 /// The older nodes that this node is connected to. No request is sent.
 pub fn older_nodes(coordinator: &Coordinator) -> Vec<OlderNode> {
-    let (calls, known) = (&coordinator.calls, coordinator.layouts().now());
-    let mut peers: BTreeSet<PeerId> = members(in_use(&known.peer.knowledge)).into_values().collect();
+    let (calls, snapshot) = (&coordinator.calls, coordinator.layouts().now());
+    let mut peers: BTreeSet<PeerId> = members(in_use(&snapshot.peer.knowledge)).into_values().collect();
     peers.extend(calls.known_nodes().into_iter().filter_map(|node| calls.peer_of(node)));
     let describe = |node| {
         let readable = readable_format(calls.version_of(node));
@@ -117,20 +117,20 @@ pub async fn may_store_format(coordinator: &Coordinator, format: u32) -> bool {
 pub async fn nodes_too_old_for_layout(coordinator: &Coordinator, next: &Layout) -> Vec<UnreadyNode> {
     let replies = query_members(coordinator).await;
     let formats = replies.iter().map(|(_, reply)| folder_format(reply));
-    let used = formats
+    let used_format = formats
         .chain([coordinator.calls.replica.rows_format()])
         .max()
         .unwrap_or(FIRST_FORMAT);
     let replies = query_all(coordinator, members([next].into_iter())).await;
     let older = replies
         .into_iter()
-        .filter(|(_, reply)| *reply != ConditionReply::Nothing && reads_format(reply) < used);
+        .filter(|(_, reply)| *reply != ConditionReply::Nothing && reads_format(reply) < used_format);
     older.map(|(node, _)| UnreadyNode { node, is_older: true }).collect()
 }
 
 async fn query_members(coordinator: &Coordinator) -> Vec<(PeerId, ConditionReply)> {
-    let known = coordinator.layouts().now();
-    let knowledge = &known.peer.knowledge;
+    let snapshot = coordinator.layouts().now();
+    let knowledge = &snapshot.peer.knowledge;
     let mut members = members(in_use(knowledge));
     members.retain(|node, _| !knowledge.lost().contains(node));
     query_all(coordinator, members).await

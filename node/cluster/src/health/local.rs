@@ -1,4 +1,6 @@
 //! Reads of this node's own replica, for diagnostics during an outage and at startup.
+//!
+//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use trellis_spec::layout::Partition;
 use trellis_spec::register::Fetch;
@@ -30,10 +32,11 @@ pub fn stale_system_table(replica: &Replica, prefix: &[u8]) -> Vec<(RowKey, Row)
     read().unwrap_or_default()
 }
 
-/// `None` if the node has left the partition, and so no longer receives its updates.
+/// The epoch under which this node stores a partition. `None` if the node has left the partition, and so no longer
+/// receives its updates.
 fn current_epoch(replica: &Replica, partition: Partition) -> Option<PartitionEpoch> {
-    let known = replica.layouts().now();
-    let is_replica = known.peer.knowledge.newest()?.holds(known.peer.me, partition);
+    let snapshot = replica.layouts().now();
+    let is_replica = snapshot.peer.knowledge.newest()?.holds(snapshot.peer.me, partition);
     replica.epoch(partition).filter(|_| is_replica)
 }
 

@@ -1,8 +1,9 @@
 //! Lists the objects that have a block of which no replica remains, including copies that share the block and
 //! incomplete uploads.
 //!
-//! Each node records the references whose data its last repair found on no node. A report collects these references
-//! from all nodes, and reads their owner rows.
+//! A *reference* is stored with a block, and names its *owner*: the row of the object or upload part that uses the
+//! block. Each node records the references whose data its last repair found on no node. A report collects these
+//! references from all nodes, and reads their owner rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -69,7 +70,7 @@ enum Owner {
 /// The owner rows and versions of references.
 type AffectedRows = BTreeSet<(Address, VersionId)>;
 
-/// Precedes the references.
+/// The JSON header of a page. The references follow in the body of the message.
 #[derive(Debug, Serialize, Deserialize)]
 struct PageHead {
     /// The number of references in the page.
@@ -81,9 +82,9 @@ struct PageHead {
 impl StatusServer<'_> {
     /// A page of the references to lost blocks, starting at the index `from`.
     pub(super) fn lost_page(&self, from: u64) -> Message {
-        let all = self.replica.repairs().copies.lost_references();
+        let references = self.replica.repairs().copies.lost_references();
         let (mut page, mut bytes, mut next) = (Vec::new(), 0, None);
-        for (number, reference) in (0..).zip(all).skip(usize::try_from(from).unwrap_or(usize::MAX)) {
+        for (number, reference) in (0..).zip(references).skip(usize::try_from(from).unwrap_or(usize::MAX)) {
             if bytes > PAGE_BYTES {
                 next = Some(number);
                 break;
@@ -109,7 +110,7 @@ impl Calls {
         if node != self.me && !self.supports_condition(node) {
             return Vec::new();
         }
-        let (mut all, mut from) = (Vec::new(), Some(0));
+        let (mut references, mut from) = (Vec::new(), Some(0));
         while let Some(start) = from.take() {
             let reply = match node == self.me {
                 true => Some(self.own_status().lost_page(start)),
@@ -119,30 +120,30 @@ impl Calls {
             else {
                 break;
             };
-            all.extend(read(&body));
+            references.extend(decode_references(&body));
             from = head.next.filter(|next| *next > start);
         }
-        all
+        references
     }
 }
 
-fn read(body: &Bytes) -> Vec<BlockReference> {
+fn decode_references(body: &Bytes) -> Vec<BlockReference> {
     decode(body).unwrap_or_default()
 }
 
 /// Lists the objects and uploads that need a block which repairs found on no node. Examines at most `max` of them.
 pub async fn lost_objects(coordinator: &Coordinator, max: usize) -> LostObjects {
-    let known = coordinator.layouts().now();
-    let members = known.peer.knowledge.newest().map(|newest| newest.members.clone());
-    let queried = members.into_iter().flatten().map(|member| async move {
-        let queried = coordinator
+    let snapshot = coordinator.layouts().now();
+    let members = snapshot.peer.knowledge.newest().map(|newest| newest.members.clone());
+    let queries = members.into_iter().flatten().map(|member| async move {
+        let reply = coordinator
             .env
             .timeout(QUERY_TIMEOUT, coordinator.calls.lost_at(member.id))
             .await;
-        queried.unwrap_or_default()
+        reply.unwrap_or_default()
     });
     let mut affected: BTreeMap<Owner, AffectedRows> = BTreeMap::new();
-    for reference in join_all(queried).await.into_iter().flatten() {
+    for reference in join_all(queries).await.into_iter().flatten() {
         let owner = if let Placement::Upload(upload) = reference.owner.placement {
             Owner::Upload(upload)
         } else {
@@ -162,7 +163,7 @@ pub async fn lost_objects(coordinator: &Coordinator, max: usize) -> LostObjects 
     LostObjects { objects, more }
 }
 
-/// Returns `None` if the object or upload no longer exists.
+/// Describes an affected object or upload. Returns `None` if it no longer exists.
 #[boxed]
 async fn lost_object(coordinator: &Coordinator, owner: Owner, rows: AffectedRows) -> Option<LostObject> {
     match owner {
@@ -177,14 +178,14 @@ async fn lost_object(coordinator: &Coordinator, owner: Owner, rows: AffectedRows
         }
         Owner::Upload(upload) => {
             let read = |(part, version)| -> Boxed<'_, Option<Part>> { Box::pin(read_part(coordinator, part, version)) };
-            let reading: Vec<_> = rows.into_iter().map(read).collect();
-            let reading = futures_util::stream::iter(reading).buffer_unordered(CONCURRENT_READS);
+            let reads: Vec<_> = rows.into_iter().map(read).collect();
+            let reads = futures_util::stream::iter(reads).buffer_unordered(CONCURRENT_READS);
             // A part that has been uploaded again no longer counts.
-            let parts: Vec<Part> = reading.filter_map(std::future::ready).collect().await;
-            let of = parts.first()?.upload.clone();
+            let parts: Vec<Part> = reads.filter_map(std::future::ready).collect().await;
+            let upload_row = parts.first()?.upload.clone();
             let numbers: BTreeSet<u16> = parts.iter().map(|part| part.number).collect();
-            let is_finished = is_finished(coordinator, &of).await?;
-            let (object, _) = of.uploaded_object()?;
+            let is_finished = is_finished(coordinator, &upload_row).await?;
+            let (object, _) = upload_row.uploaded_object()?;
             Some(LostObject {
                 upload_id: (!is_finished).then(|| hex(&upload.0)),
                 parts: numbers.into_iter().collect(),
@@ -281,19 +282,19 @@ async fn read_row(coordinator: &Coordinator, address: Address) -> Option<Row> {
 }
 
 impl LostObject {
-    /// A description for operators, with the key truncated to `chars` characters. Control characters are escaped.
-    pub fn words(&self, chars: usize) -> String {
-        let what = match self.upload_id {
+    /// A description for operators, with the key truncated to `max_chars` characters. Control characters are escaped.
+    pub fn describe(&self, max_chars: usize) -> String {
+        let kind = match self.upload_id {
             Some(_) => "incomplete multipart upload of object",
             None => "object",
         };
-        let key = match self.key.char_indices().nth(chars) {
+        let key = match self.key.char_indices().nth(max_chars) {
             Some((end, _)) => format!("{:?}…", &self.key[..end]),
             None => format!("{:?}", self.key),
         };
         match &self.bucket {
-            Some(bucket) => format!("{what} {key} in bucket {bucket:?}"),
-            None => format!("{what} {key} in a bucket whose name cannot be read now"),
+            Some(bucket) => format!("{kind} {key} in bucket {bucket:?}"),
+            None => format!("{kind} {key} in a bucket whose name cannot be read now"),
         }
     }
 }

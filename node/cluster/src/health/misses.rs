@@ -43,8 +43,8 @@ pub(crate) async fn report_missed_writes(coordinator: &Coordinator) {
     }
 }
 
-/// Asks another replica of each partition to notify `node`, which this node cannot reach. `until` is the logical time of
-/// the failed notification.
+/// Requests that another replica of each partition notifies `node`, which this node cannot reach. `until` is the
+/// logical time of the failed notification.
 async fn forward(coordinator: &Coordinator, node: NodeId, until: u64) {
     let (calls, misses) = (&coordinator.calls, &coordinator.replica.repairs().misses);
     let can_forward = |other: &NodeId| {

@@ -1,4 +1,6 @@
 //! The report of `trellis repair lost`: lost blocks, and the rows that forced layouts have lost or may have lost.
+//!
+//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -85,7 +87,8 @@ pub struct AffectedRange {
     pub has_surviving_replica: bool,
 }
 
-/// Precedes the keys. An earlier version replies without this field.
+/// The JSON header of a page. The keys follow in the body of the message. An earlier version replies without this
+/// header's field.
 #[derive(Debug, Serialize, Deserialize)]
 struct PageHead {
     missing_keys: usize,
@@ -105,7 +108,8 @@ impl StatusServer<'_> {
 }
 
 impl Calls {
-    /// `None` if the node does not reply, or does not support the query.
+    /// One page of the keys that a node has recorded as missing. `None` if the node does not reply, or does not support
+    /// the query.
     async fn missing_keys_at(&self, node: NodeId, after: Option<VersionedKey>) -> Option<Vec<VersionedKey>> {
         let reply = if node == self.me {
             self.own_status().missing_keys_page(after.as_ref())
@@ -120,7 +124,7 @@ impl Calls {
     }
 }
 
-/// Examines at most `max` objects with lost blocks.
+/// Builds the report. It examines at most `max` objects with lost blocks.
 #[boxed]
 pub async fn report_losses(coordinator: &Coordinator, max: usize) -> LossReport {
     let is_incomplete =
@@ -168,8 +172,8 @@ pub async fn report_losses(coordinator: &Coordinator, max: usize) -> LossReport 
 
 /// The keys that the reachable members have recorded. There are more than [`KEYS_MAX`] if any were omitted.
 async fn recorded_keys(coordinator: &Coordinator) -> BTreeSet<VersionedKey> {
-    let known = coordinator.layouts().now();
-    let members = known.peer.knowledge.newest().map(|newest| newest.members.clone());
+    let snapshot = coordinator.layouts().now();
+    let members = snapshot.peer.knowledge.newest().map(|newest| newest.members.clone());
     let queries = members.into_iter().flatten().map(|member| async move {
         let mut keys: Vec<VersionedKey> = Vec::new();
         while keys.len() <= KEYS_MAX {
@@ -184,7 +188,7 @@ async fn recorded_keys(coordinator: &Coordinator) -> BTreeSet<VersionedKey> {
     join_all(queries).await.into_iter().flatten().collect()
 }
 
-/// Omits the buckets that no longer exist. A name that cannot be read is `None`.
+/// Reads the names of these buckets, and omits those that no longer exist. A name that cannot be read is `None`.
 async fn names_of(coordinator: &Coordinator, buckets: BTreeSet<BucketId>) -> BTreeMap<BucketId, Option<String>> {
     let mut reads: Vec<Boxed<'_, _>> = Vec::new();
     for id in buckets {

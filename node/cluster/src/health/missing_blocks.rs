@@ -2,6 +2,9 @@
 //!
 //! Some are normal, because interrupted uploads leave them. A block has been lost if its reference had data when the
 //! partition was last in sync, or is new since then, and a row refers to its version.
+//!
+//! A *reference* is the record, stored with a block, that an object version uses the block. A *leaf* is one hash range
+//! of a partition's digest tree (`docs/design/anti-entropy.md`).
 
 use std::time::Duration;
 
@@ -32,12 +35,12 @@ pub(crate) async fn leaves_without_data(
 ) -> Result<LeafSet, BlockStoreError> {
     let (mut missing, mut after) = (LeafSet::default(), None);
     loop {
-        let (found, next) = replica
+        let (references, next) = replica
             .block_store()
             .local_references(partition, after, PAGE_REFERENCES, extent)
             .await?;
-        let without = found.iter().filter(|local| local.bytes().is_none());
-        missing.extend(without.map(|local| Leaf::of(&local.reference.block.0)));
+        let without_data = references.iter().filter(|local| local.bytes().is_none());
+        missing.extend(without_data.map(|local| Leaf::of(&local.reference.block.0)));
         match next {
             Some(next) => after = Some(next),
             None => return Ok(missing),
@@ -53,8 +56,13 @@ pub(crate) async fn detect_lost_blocks(coordinator: &Coordinator) -> Result<Vec<
         if !coordinator.replica.repairs().copies.is_in_sync(partition) {
             continue;
         }
-        let known = coordinator.replica.repairs().copies.missing_leaves(partition);
-        let is_new = |leaves: LeafSet| leaves.iter().filter(|leaf| !known.has(*leaf)).collect::<LeafSet>();
+        let already_missing = coordinator.replica.repairs().copies.missing_leaves(partition);
+        let is_new = |leaves: LeafSet| {
+            leaves
+                .iter()
+                .filter(|leaf| !already_missing.has(*leaf))
+                .collect::<LeafSet>()
+        };
         let mut missing = is_new(leaves_without_data(&coordinator.replica, partition, &Extent::Everything).await?);
         if !missing.is_empty() {
             // The block may be in the process of being stored, which writes the reference first.
@@ -77,12 +85,12 @@ async fn is_any_live(
 ) -> Result<bool, BlockStoreError> {
     let mut after = None;
     loop {
-        let (found, next) = coordinator
+        let (references, next) = coordinator
             .replica
             .block_store()
             .local_references(partition, after, PAGE_REFERENCES, extent)
             .await?;
-        for local in found.iter().filter(|local| local.bytes().is_none()) {
+        for local in references.iter().filter(|local| local.bytes().is_none()) {
             if is_live_reference(coordinator, &local.reference).await {
                 return Ok(true);
             }
@@ -102,7 +110,7 @@ pub(crate) async fn is_live_reference(coordinator: &Coordinator, reference: &Blo
         .await
     {
         Ok(found) => {
-            let live = found.accepted.as_ref().and_then(|held| held.content.live());
+            let live = found.accepted.as_ref().and_then(|accepted| accepted.content.live());
             live.is_some_and(|row| row.names(reference.version))
                 || (must_read_log::<NodeRules>(found.gate) && is_restored(coordinator, reference).await)
         }
@@ -134,7 +142,7 @@ async fn is_bucket_deleted(coordinator: &Coordinator, object: &Address) -> bool 
     else {
         return false;
     };
-    let row = found.accepted.as_ref().and_then(|held| held.content.live());
+    let row = found.accepted.as_ref().and_then(|accepted| accepted.content.live());
     let bucket = row.and_then(Row::bucket);
     bucket.is_none_or(|bucket| bucket.state == BucketState::Deleted)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::de::value::{Error as Unknown, StrDeserializer};
+use serde::de::value::{Error as ValueError, StrDeserializer};
 use serde::{Deserialize, Deserializer, Serialize};
 use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_spec::layout::{Layout, Partition};
@@ -10,8 +10,8 @@ use trellis_spec::quorum::NodeId;
 
 use super::condition::{Condition, ConditionReply};
 use crate::inventory::disks::{DiskContents, DiskReport, DiskState};
-use crate::inventory::evidence::ReplicaReport;
 use crate::inventory::misses::Miss;
+use crate::inventory::repair_state::ReplicaReport;
 
 /// The reason why the replicas on a node are not known to be in sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -55,7 +55,7 @@ pub enum Reason {
 
 impl Reason {
     /// The closest reason that the first release supports. That release rejects all others.
-    pub fn in_first_words(self) -> Self {
+    pub fn for_first_release(self) -> Self {
         match self {
             Reason::DiskFull
             | Reason::DiskStalled
@@ -96,12 +96,12 @@ impl Reason {
 
     /// Deserialises a reason, or `None` for an unknown one from a later version.
     pub fn if_known<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        let word = Option::<String>::deserialize(deserializer)?;
-        Ok(word.and_then(|word| Self::deserialize(StrDeserializer::<Unknown>::new(&word)).ok()))
+        let name = Option::<String>::deserialize(deserializer)?;
+        Ok(name.and_then(|name| Self::deserialize(StrDeserializer::<ValueError>::new(&name)).ok()))
     }
 
     /// Whether the replica is only unverified, and no data is known to be missing.
-    pub fn is_only_unseen(self) -> bool {
+    pub fn is_only_unverified(self) -> bool {
         match self {
             Reason::Starting | Reason::Outdated => true,
             Reason::Away
@@ -140,30 +140,30 @@ pub(super) fn unsynced_reason(
     }
     let condition = reports.conditions.get(&node).and_then(ConditionReply::condition);
     // Blocks need the data directory too, because their references are rows.
-    let is_needed = |disk: &DiskReport| disk.holds == DiskContents::Data || newest.is_of_blocks(partition);
+    let is_needed = |disk: &DiskReport| disk.holds == DiskContents::Data || newest.is_block_partition(partition);
     let mut disks = condition.into_iter().flat_map(|condition| &condition.disks);
     if disks.any(|disk| disk.state == DiskState::Stalled && is_needed(disk)) {
         return Some(Reason::DiskStalled);
     }
-    let Some(evidence) = reports.nodes.get(&node) else {
+    let Some(report) = reports.nodes.get(&node) else {
         let is_closed = condition.is_some_and(|condition| condition.closed.is_some());
         return Some(if is_closed { Reason::Failing } else { Reason::Away });
     };
     let missed = reports.missed.get(&(node, partition));
-    if evidence.is_old_copy {
+    if report.is_old_copy {
         Some(Reason::OldCopy)
-    } else if evidence.lost.contains_key(&partition) {
+    } else if report.lost.contains_key(&partition) {
         Some(Reason::Lost)
-    } else if evidence.layout != newest.version {
+    } else if report.layout != newest.version {
         Some(Reason::Behind)
-    } else if evidence.unsynced.contains(&partition) {
+    } else if report.unsynced.contains(&partition) {
         Some(Reason::Syncing)
-    } else if missed.is_some() || evidence.doubtful.contains(&partition) {
-        Some(match evidence.disk_away && newest.is_of_blocks(partition) {
+    } else if missed.is_some() || report.doubtful.contains(&partition) {
+        Some(match report.disk_away && newest.is_block_partition(partition) {
             true => Reason::DiskAway,
             false => missing_reason(missed.copied(), condition, partition),
         })
-    } else if evidence.outdated.contains(&partition) {
+    } else if report.outdated.contains(&partition) {
         Some(Reason::Outdated)
     } else {
         None
@@ -179,7 +179,9 @@ fn missing_reason(missed: Option<Miss>, condition: Option<&Condition>, partition
         _ if is_full => Reason::DiskFull,
         Some(Miss::Full) => Reason::DiskFull,
         // The write timed out while the replica was waiting for free space.
-        Some(Miss::Unreached) if reported(&|condition| condition.is(DiskState::Full)) => Reason::DiskFull,
+        Some(Miss::Unreached) if reported(&|condition| condition.has_disk_in_state(DiskState::Full)) => {
+            Reason::DiskFull
+        }
         Some(Miss::Unreached) => Reason::Missed,
         Some(Miss::Clock) => Reason::Clock,
         Some(Miss::Failed) => Reason::Failing,

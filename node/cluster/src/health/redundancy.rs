@@ -21,7 +21,7 @@ use super::time_left::estimate_from_bytes;
 use crate::common::amount::Amount;
 use crate::coordinator::Coordinator;
 use crate::gossip::{LayoutRequest, LayoutResponse};
-use crate::inventory::evidence::ReplicaReport;
+use crate::inventory::repair_state::ReplicaReport;
 use crate::layouts::LayoutSnapshot;
 
 /// The timeout for a node's report on its replicas.
@@ -111,16 +111,16 @@ impl Redundancy {
 
     /// The time since which every node that replied has scrubbed all its blocks, in microseconds since the Unix epoch.
     /// `None` if one of them has not finished a scrub yet.
-    pub fn all_read_since_us(&self) -> Option<u64> {
-        let holders = self.nodes.values().filter(|evidence| evidence.partitions > 0);
-        let since: Option<Vec<u64>> = holders.map(|evidence| evidence.scrubbed_us).collect();
+    pub fn scrubbed_since_us(&self) -> Option<u64> {
+        let storage_nodes = self.nodes.values().filter(|report| report.partitions > 0);
+        let since: Option<Vec<u64>> = storage_nodes.map(|report| report.scrubbed_us).collect();
         since?.into_iter().min()
     }
 
     /// The estimated number of seconds until redundancy is full. `None` if it is unknown for any replica.
-    pub fn left_s(&self) -> Option<u64> {
-        let all: Option<Vec<u64>> = self.lacks.iter().map(|entry| entry.left_s).collect();
-        all?.into_iter().max()
+    pub fn seconds_left(&self) -> Option<u64> {
+        let estimates: Option<Vec<u64>> = self.lacks.iter().map(|entry| entry.left_s).collect();
+        estimates?.into_iter().max()
     }
 }
 
@@ -149,60 +149,59 @@ async fn query_replicas(coordinator: &Coordinator, node: NodeId, is_brief: bool)
 /// Adds the sizes of partitions to brief reports.
 async fn add_sizes(coordinator: &Coordinator, reports: &mut BTreeMap<NodeId, ReplicaReport>) {
     let nodes: Vec<NodeId> = reports.keys().copied().collect();
-    let full = join_all(nodes.into_iter().map(|node| query_replicas(coordinator, node, false))).await;
-    for (report, full) in reports.values_mut().zip(full) {
-        report.held = full.map(|full| full.held).unwrap_or_default();
+    let full_reports = join_all(nodes.into_iter().map(|node| query_replicas(coordinator, node, false))).await;
+    for (report, full_report) in reports.values_mut().zip(full_reports) {
+        report.held = full_report.map(|full_report| full_report.held).unwrap_or_default();
     }
 }
 
 async fn assess(coordinator: &Coordinator, is_brief: bool) -> Redundancy {
-    let known = coordinator.layouts().now();
+    let snapshot = coordinator.layouts().now();
     let misses = &coordinator.replica.repairs().misses;
-    let members = known.peer.knowledge.newest().map(|newest| newest.members.clone());
+    let members = snapshot.peer.knowledge.newest().map(|newest| newest.members.clone());
     let queries = members.into_iter().flatten().map(|member| async move {
-        let moment = misses.moment();
-        let request_evidence = || query_replicas(coordinator, member.id, is_brief);
+        let requested_at = misses.logical_time();
+        let request_report = || query_replicas(coordinator, member.id, is_brief);
         let condition = coordinator.calls.inquire(member.id, &Inquiry::Condition);
-        let (mut evidence, condition) =
-            join(request_evidence(), coordinator.env.timeout(QUERY_TIMEOUT, condition)).await;
+        let (mut report, condition) = join(request_report(), coordinator.env.timeout(QUERY_TIMEOUT, condition)).await;
         // A first comparison that finishes between the two responses would look like one that found a difference.
-        if let (Some(first), Ok(ConditionReply::Condition(condition))) = (&evidence, &condition)
+        if let (Some(first), Ok(ConditionReply::Condition(condition))) = (&report, &condition)
             && first
                 .doubtful
                 .iter()
                 .any(|partition| !condition.uncompared.contains(partition))
         {
-            evidence = request_evidence().await.or(evidence);
+            report = request_report().await.or(report);
         }
-        if let Some(evidence) = &evidence {
-            misses.on_report(member.id, moment, evidence, max_skew_us(coordinator));
+        if let Some(report) = &report {
+            misses.on_report(member.id, requested_at, report, max_skew_us(coordinator));
         }
-        (member.id, evidence, condition.unwrap_or(ConditionReply::Nothing))
+        (member.id, report, condition.unwrap_or(ConditionReply::Nothing))
     });
     let mut reports = NodeReports::default();
-    for (node, evidence, condition) in join_all(queries).await {
-        reports.nodes.extend(evidence.map(|evidence| (node, evidence)));
+    for (node, report, condition) in join_all(queries).await {
+        reports.nodes.extend(report.map(|report| (node, report)));
         reports.conditions.insert(node, condition);
     }
     // A node with a newer layout may have dropped partitions that this node's layout assigns to it.
-    if let Some((ahead, _)) = reports
+    if let Some((newer_node, _)) = reports
         .nodes
         .iter()
-        .find(|(_, evidence)| evidence.layout > known.newest())
+        .find(|(_, report)| report.layout > snapshot.newest())
     {
-        coordinator.calls.exchange(*ahead).await;
+        coordinator.calls.exchange(*newer_node).await;
     }
-    let known = coordinator.layouts().now();
-    let newest = known.peer.knowledge.newest();
-    reports.missed = misses.now(|node, partition| newest.is_some_and(|newest| newest.holds(node, partition)));
+    let snapshot = coordinator.layouts().now();
+    let newest = snapshot.peer.knowledge.newest();
+    reports.missed = misses.outstanding(|node, partition| newest.is_some_and(|newest| newest.holds(node, partition)));
     let is_missing_data = |newest: &Layout| {
         let mut partitions = newest.partitions();
-        partitions.any(|partition| below(&known, newest, partition, &reports).is_some())
+        partitions.any(|partition| under_replicated(&snapshot, newest, partition, &reports).is_some())
     };
     if is_brief && newest.is_some_and(is_missing_data) {
         add_sizes(coordinator, &mut reports.nodes).await;
     }
-    combine_reports(&known, reports)
+    combine_reports(&snapshot, reports)
 }
 
 /// The maximum allowed clock skew between two nodes.
@@ -211,38 +210,38 @@ fn max_skew_us(coordinator: &Coordinator) -> u64 {
 }
 
 /// Combines the reports of all nodes.
-pub fn combine_reports(known: &LayoutSnapshot, mut reports: NodeReports) -> Redundancy {
-    let Some(newest) = known.peer.knowledge.newest() else {
+pub fn combine_reports(snapshot: &LayoutSnapshot, mut reports: NodeReports) -> Redundancy {
+    let Some(newest) = snapshot.peer.knowledge.newest() else {
         return Redundancy {
             nodes: reports.nodes,
             conditions: reports.conditions,
             ..Redundancy::default()
         };
     };
-    let below: Vec<UnderReplicated> = newest
+    let affected: Vec<UnderReplicated> = newest
         .partitions()
-        .filter_map(|partition| below(known, newest, partition, &reports))
+        .filter_map(|partition| under_replicated(snapshot, newest, partition, &reports))
         .collect();
-    let mut lacks = lacks(&below, &reports.nodes);
-    estimate_from_bytes(&mut lacks, &mut reports.conditions);
-    let holders = reports.nodes.values().filter(|evidence| evidence.partitions > 0);
-    let until = holders.map(|evidence| evidence.whole_until_us).min();
+    let mut groups = group_by_node(&affected, &reports.nodes);
+    estimate_from_bytes(&mut groups, &mut reports.conditions);
+    let storage_nodes = reports.nodes.values().filter(|report| report.partitions > 0);
+    let until = storage_nodes.map(|report| report.whole_until_us).min();
     Redundancy {
         layout: newest.version,
-        full_until_us: until.filter(|_| lacks.is_empty()),
-        lacks,
+        full_until_us: until.filter(|_| groups.is_empty()),
+        lacks: groups,
         partitions: newest.partitions().count() as u64,
-        worst_missing: below.iter().map(known_missing).max().unwrap_or(0),
-        outdated: below.iter().filter(|below| known_missing(below) == 0).count() as u64,
-        below,
+        worst_missing: affected.iter().map(known_missing).max().unwrap_or(0),
+        outdated: affected.iter().filter(|entry| known_missing(entry) == 0).count() as u64,
+        below: affected,
         nodes: reports.nodes,
         conditions: reports.conditions,
     }
 }
 
 /// The replicas of a partition that are not known to be in sync; `None` if there are none.
-pub fn below(
-    known: &LayoutSnapshot,
+pub fn under_replicated(
+    snapshot: &LayoutSnapshot,
     newest: &Layout,
     partition: Partition,
     reports: &NodeReports,
@@ -251,29 +250,33 @@ pub fn below(
         .replicas(partition)
         .into_iter()
         .filter_map(|node| {
-            let why = unsynced_reason(reports, newest, node, partition)?;
-            Some((node, why, missing(known, node, why, partition, &reports.nodes)))
+            let reason = unsynced_reason(reports, newest, node, partition)?;
+            Some((
+                node,
+                reason,
+                estimate_missing(snapshot, node, reason, partition, &reports.nodes),
+            ))
         })
         .collect();
     (!replicas.is_empty()).then_some(UnderReplicated { partition, replicas })
 }
 
 /// The number of replicas that are not in sync, excluding those that are only unverified.
-fn known_missing(below: &UnderReplicated) -> u64 {
-    let is_known = |(_, why, _): &&(NodeId, Reason, Missing)| !why.is_only_unseen();
-    below.replicas.iter().filter(is_known).count() as u64
+fn known_missing(partition: &UnderReplicated) -> u64 {
+    let is_known = |(_, reason, _): &&(NodeId, Reason, Missing)| !reason.is_only_unverified();
+    partition.replicas.iter().filter(is_known).count() as u64
 }
 
 /// Estimates how much of a partition a node is missing, from the counts of the other nodes.
-pub fn missing(
-    known: &LayoutSnapshot,
+pub fn estimate_missing(
+    snapshot: &LayoutSnapshot,
     node: NodeId,
-    why: Reason,
+    reason: Reason,
     partition: Partition,
     nodes: &BTreeMap<NodeId, ReplicaReport>,
 ) -> Missing {
-    if why == Reason::Lost {
-        let lost = nodes.get(&node).and_then(|evidence| evidence.lost.get(&partition));
+    if reason == Reason::Lost {
+        let lost = nodes.get(&node).and_then(|report| report.lost.get(&partition));
         let blocks = Amount {
             blocks: lost.copied().unwrap_or_default(),
             ..Amount::default()
@@ -285,27 +288,30 @@ pub fn missing(
         };
     }
     let others = || nodes.iter().filter(|(other, _)| **other != node);
-    let counted = || others().filter_map(|(_, evidence)| evidence.held.get(&partition));
-    let Some(at_most) = counted().map(|held| held.amount).reduce(Amount::max) else {
+    let other_counts = || others().filter_map(|(_, report)| report.held.get(&partition));
+    let Some(at_most) = other_counts().map(|count| count.amount).reduce(Amount::max) else {
         return Missing {
             uncounted: 1,
             ..Missing::default()
         };
     };
     // Writes after the node's count have usually reached it too, so later counts would overstate the difference.
-    let most_until = |at_us| {
-        let before = counted().filter(|held| held.at_us <= at_us);
-        before.map(|held| held.amount).reduce(Amount::max).unwrap_or_default()
+    let largest_until = |at_us| {
+        let earlier_counts = other_counts().filter(|count| count.at_us <= at_us);
+        earlier_counts
+            .map(|count| count.amount)
+            .reduce(Amount::max)
+            .unwrap_or_default()
     };
-    let own = nodes.get(&node).and_then(|evidence| evidence.held.get(&partition));
-    let newest = known.newest();
-    let at_least = match (why, own.filter(|own| own.layout == newest)) {
-        (Reason::Syncing, Some(own)) => most_until(own.at_us).beyond(own.amount),
+    let own_count = nodes.get(&node).and_then(|report| report.held.get(&partition));
+    let newest = snapshot.newest();
+    let at_least = match (reason, own_count.filter(|own_count| own_count.layout == newest)) {
+        (Reason::Syncing, Some(own_count)) => largest_until(own_count.at_us).saturating_sub(own_count.amount),
         // The node has just entered the partition, and has copied nothing yet.
-        (Reason::Syncing, None) if known.peer.knowledge.entered(node, partition) == Some(newest) => at_most,
+        (Reason::Syncing, None) if snapshot.peer.knowledge.entered(node, partition) == Some(newest) => at_most,
         // The replicas in one comparison count at the same time, but their clocks may differ.
-        (Reason::Comparing | Reason::DiskFull | Reason::Failing | Reason::Clock | Reason::Missed, Some(own)) => {
-            most_until(own.at_us.saturating_add(COUNTED_TOGETHER_US)).beyond(own.amount)
+        (Reason::Comparing | Reason::DiskFull | Reason::Failing | Reason::Clock | Reason::Missed, Some(own_count)) => {
+            largest_until(own_count.at_us.saturating_add(COUNTED_TOGETHER_US)).saturating_sub(own_count.amount)
         }
         // The node may have all the data.
         (
@@ -322,36 +328,40 @@ pub fn missing(
     }
 }
 
-pub fn lacks(below: &[UnderReplicated], nodes: &BTreeMap<NodeId, ReplicaReport>) -> Vec<MissingCopies> {
-    let mut lacks: BTreeMap<(NodeId, Reason), (u64, Missing)> = BTreeMap::new();
-    for (node, why, missing) in below.iter().flat_map(|below| &below.replicas) {
-        let (partitions, sum) = lacks.entry((*node, *why)).or_default();
+/// Groups the replicas that are not in sync by node and reason.
+pub fn group_by_node(affected: &[UnderReplicated], nodes: &BTreeMap<NodeId, ReplicaReport>) -> Vec<MissingCopies> {
+    let mut groups: BTreeMap<(NodeId, Reason), (u64, Missing)> = BTreeMap::new();
+    for (node, reason, missing) in affected.iter().flat_map(|entry| &entry.replicas) {
+        let (partitions, sum) = groups.entry((*node, *reason)).or_default();
         *partitions += 1;
         *sum = sum.plus(*missing);
     }
-    let entry = |((node, why), (partitions, missing))| MissingCopies {
+    let entry = |((node, reason), (partitions, missing))| MissingCopies {
         node,
         partitions,
-        why,
+        why: reason,
         missing,
-        left_s: nodes.get(&node).and_then(|evidence| left_s(evidence, why)),
+        left_s: nodes
+            .get(&node)
+            .and_then(|report| estimate_seconds_left(report, reason)),
     };
-    lacks.into_iter().map(entry).collect()
+    groups.into_iter().map(entry).collect()
 }
 
-pub fn left_s(evidence: &ReplicaReport, why: Reason) -> Option<u64> {
-    match why {
+/// The estimated number of seconds until a node has resolved this reason, if that can be estimated.
+pub fn estimate_seconds_left(report: &ReplicaReport, reason: Reason) -> Option<u64> {
+    match reason {
         // The time of a node's or disk's return is unknown, and a new layout arrives soon.
         Reason::Away | Reason::DiskAway | Reason::DiskStalled | Reason::Behind => None,
         // These need action by an operator.
         Reason::OldCopy | Reason::Lost | Reason::DiskFull | Reason::Failing | Reason::Clock => None,
         // The comparison is waiting for an unreachable node.
-        Reason::Outdated if !evidence.away.is_empty() => None,
+        Reason::Outdated if !report.away.is_empty() => None,
         // A comparison follows the sync.
         Reason::Syncing => {
-            let left_s = evidence.sync.as_ref()?.seconds_left?;
-            Some(left_s.saturating_add(evidence.comparison_left_s.unwrap_or(0)))
+            let left_s = report.sync.as_ref()?.seconds_left?;
+            Some(left_s.saturating_add(report.comparison_left_s.unwrap_or(0)))
         }
-        Reason::Comparing | Reason::Starting | Reason::Missed | Reason::Outdated => evidence.comparison_left_s,
+        Reason::Comparing | Reason::Starting | Reason::Missed | Reason::Outdated => report.comparison_left_s,
     }
 }

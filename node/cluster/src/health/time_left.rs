@@ -19,7 +19,7 @@ const COPIERS: [(Worker, &[Reason]); 2] = [
 ];
 
 /// Replaces the estimates of the nodes that are copying blocks.
-pub fn estimate_from_bytes(lacks: &mut [MissingCopies], conditions: &mut BTreeMap<NodeId, ConditionReply>) {
+pub fn estimate_from_bytes(groups: &mut [MissingCopies], conditions: &mut BTreeMap<NodeId, ConditionReply>) {
     for (node, reply) in conditions {
         let ConditionReply::Condition(condition) = reply else {
             continue;
@@ -28,16 +28,16 @@ pub fn estimate_from_bytes(lacks: &mut [MissingCopies], conditions: &mut BTreeMa
             let Some(work) = condition.work.iter_mut().find(|work| work.worker == worker.name()) else {
                 continue;
             };
-            let is_resolved = |lack: &MissingCopies| lack.node == *node && reasons.contains(&lack.why);
-            let resolved = lacks.iter().filter(|lack| is_resolved(lack));
-            let missing = resolved.fold(Amount::default(), |sum, lack| sum.plus(lack.missing.at_least));
+            let is_resolved = |group: &MissingCopies| group.node == *node && reasons.contains(&group.why);
+            let resolved = groups.iter().filter(|group| is_resolved(group));
+            let missing = resolved.fold(Amount::default(), |sum, group| sum.plus(group.missing.at_least));
             if missing.blocks > 0 && work.bytes_per_s > 0 {
                 work.seconds_left = missing.bytes.div_ceil(work.bytes_per_s);
-                for lack in lacks.iter_mut().filter(|lack| lack.node == *node) {
-                    lack.left_s = match is_resolved(lack) {
+                for group in groups.iter_mut().filter(|group| group.node == *node) {
+                    group.left_s = match is_resolved(group) {
                         true => Some(work.seconds_left),
                         // The node's other partitions are verified after the copying.
-                        false => lack.left_s.map(|left_s| left_s.max(work.seconds_left)),
+                        false => group.left_s.map(|left_s| left_s.max(work.seconds_left)),
                     };
                 }
             }

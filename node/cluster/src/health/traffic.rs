@@ -36,7 +36,7 @@ pub enum TrafficReply {
 }
 
 impl TrafficReply {
-    /// Older releases reply to an unknown inquiry with their condition, which has no body.
+    /// Decodes a node's reply. Older releases reply to an unknown inquiry with their condition, which has no body.
     pub fn decode(reply: &Message) -> TrafficReply {
         serde_json::from_slice(&reply.body).map_or(TrafficReply::Unsupported, TrafficReply::History)
     }
@@ -74,12 +74,12 @@ impl Calls {
 
 /// Queries the other nodes of the newest layout concurrently.
 pub async fn traffic_of_peers(coordinator: &Coordinator) -> Vec<(Member, TrafficReply)> {
-    let known = coordinator.layouts().now();
-    let members = known.peer.knowledge.newest().map(|newest| newest.members.clone());
+    let snapshot = coordinator.layouts().now();
+    let members = snapshot.peer.knowledge.newest().map(|newest| newest.members.clone());
     let peers = members
         .into_iter()
         .flatten()
-        .filter(|member| member.id != known.peer.me);
+        .filter(|member| member.id != snapshot.peer.me);
     let queries = peers.map(|member| async move {
         let query = coordinator.calls.traffic_at(member.id);
         let reply = coordinator.env.timeout(REPLY_TIMEOUT, query).await;

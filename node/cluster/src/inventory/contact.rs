@@ -41,7 +41,7 @@ pub struct Contact(Mutex<ContactState>);
 #[derive(Debug, Default)]
 struct ContactState {
     /// When each unreachable node first failed to reply.
-    away: BTreeMap<NodeId, Duration>,
+    unreachable: BTreeMap<NodeId, Duration>,
     /// When each replica last failed to reply.
     failed_at: BTreeMap<NodeId, Duration>,
     /// The replicas that are reachable again. A comparison is scheduled if there are any.
@@ -52,7 +52,7 @@ impl Contact {
     /// Records that a node did not reply.
     pub fn failed(&self, node: NodeId, role: PeerRole, now: Duration) {
         let mut state = self.state();
-        state.away.entry(node).or_insert(now);
+        state.unreachable.entry(node).or_insert(now);
         if role == PeerRole::Replica {
             state.failed_at.insert(node, now);
         }
@@ -61,7 +61,7 @@ impl Contact {
     /// Records that a node replied. Returns whether the caller must schedule a comparison.
     pub fn replied(&self, node: NodeId, role: PeerRole) -> bool {
         let mut state = self.state();
-        let is_back = state.away.remove(&node).is_some();
+        let is_back = state.unreachable.remove(&node).is_some();
         is_back && role == PeerRole::Replica && state.returned.insert(node) && state.returned.len() == 1
     }
 
@@ -82,20 +82,20 @@ impl Contact {
     }
 
     /// The nodes that match the predicate and did not reply to the latest request.
-    pub fn away(&self, predicate: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
-        let away = self.state().away.clone();
-        away.into_keys().filter(|node| predicate(*node)).collect()
+    pub fn unreachable(&self, predicate: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+        let unreachable = self.state().unreachable.clone();
+        unreachable.into_keys().filter(|node| predicate(*node)).collect()
     }
 
-    /// The nodes that do not reply, and for how long. `long` is the threshold for [`Absence::is_long`].
-    pub fn absences(&self, long: Duration, now: Duration) -> BTreeMap<NodeId, Absence> {
+    /// The nodes that do not reply, and for how long. `long_threshold` is the threshold for [`Absence::is_long`].
+    pub fn absences(&self, long_threshold: Duration, now: Duration) -> BTreeMap<NodeId, Absence> {
         let state = self.state();
         let absence = |(node, since): (&NodeId, &Duration)| {
             let since = now.saturating_sub(*since);
-            let is_long = since >= long;
+            let is_long = since >= long_threshold;
             (*node, Absence { since, is_long })
         };
-        state.away.iter().map(absence).collect()
+        state.unreachable.iter().map(absence).collect()
     }
 
     fn state(&self) -> MutexGuard<'_, ContactState> {

@@ -1,4 +1,6 @@
 //! The results of checks of this node's replicas, by partition.
+//!
+//! A *leaf* is one hash range of a partition's digest tree (`docs/design/anti-entropy.md`).
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -19,7 +21,8 @@ type Table<T> = Mutex<BTreeMap<Partition, T>>;
 pub struct Copies {
     /// The partitions that were in sync at their last check.
     in_sync: Table<SyncCheck>,
-    held: Table<Count>,
+    /// The last known size of each partition.
+    sizes: Table<Count>,
     /// The partitions that have been compared since the process started, successfully or not, and whether a lack of
     /// space prevented the repair.
     compared: Table<bool>,
@@ -72,35 +75,35 @@ impl Copies {
     }
 
     /// The partitions of blocks in which every reference had its data at the last check.
-    pub fn complete(&self, known: &LayoutSnapshot) -> Vec<Partition> {
+    pub fn complete(&self, snapshot: &LayoutSnapshot) -> Vec<Partition> {
         let in_sync = self.in_sync();
-        let newest = known.peer.knowledge.newest();
-        let of_blocks = newest.into_iter().flat_map(|newest| newest.block_partitions());
-        of_blocks
+        let newest = snapshot.peer.knowledge.newest();
+        let block_partitions = newest.into_iter().flat_map(|newest| newest.block_partitions());
+        block_partitions
             .filter(|partition| in_sync.contains_key(partition) && self.missing_leaves(*partition).is_empty())
             .collect()
     }
 
     /// Records the counted size of a partition.
-    pub(crate) fn record_size(&self, partition: Partition, held: Count) {
-        locked(&self.held).insert(partition, held);
+    pub(crate) fn record_size(&self, partition: Partition, count: Count) {
+        locked(&self.sizes).insert(partition, count);
     }
 
     /// Adds copied data to the counted size of a partition.
     pub(crate) fn record_copy(&self, partition: Partition, copied: Amount) {
-        if let Some(held) = locked(&self.held).get_mut(&partition) {
-            held.amount = held.amount.plus(copied);
+        if let Some(count) = locked(&self.sizes).get_mut(&partition) {
+            count.amount = count.amount.plus(copied);
         }
     }
 
     /// The last known size of a partition.
-    pub fn held(&self, partition: Partition) -> Option<Count> {
-        locked(&self.held).get(&partition).copied()
+    pub fn size_of(&self, partition: Partition) -> Option<Count> {
+        locked(&self.sizes).get(&partition).copied()
     }
 
     /// The last known sizes of all partitions.
-    pub(crate) fn all_held(&self) -> BTreeMap<Partition, Count> {
-        locked(&self.held).clone()
+    pub(crate) fn all_sizes(&self) -> BTreeMap<Partition, Count> {
+        locked(&self.sizes).clone()
     }
 
     /// Records that a partition was compared, and whether a lack of space prevented its repair.
@@ -111,12 +114,12 @@ impl Copies {
     /// Those of these partitions that have not been compared since the process started.
     pub fn uncompared(&self, partitions: &[Partition]) -> Vec<Partition> {
         let compared = locked(&self.compared);
-        let others = partitions.iter().filter(|partition| !compared.contains_key(partition));
-        others.copied().collect()
+        let uncompared = partitions.iter().filter(|partition| !compared.contains_key(partition));
+        uncompared.copied().collect()
     }
 
     /// The partitions whose missing data this node has no space for.
-    pub(crate) fn without_room(&self) -> Vec<Partition> {
+    pub(crate) fn without_space(&self) -> Vec<Partition> {
         let compared = locked(&self.compared);
         let full = compared.iter().filter(|(_, is_disk_full)| **is_disk_full);
         full.map(|(partition, _)| *partition).collect()
@@ -138,21 +141,21 @@ impl Copies {
     /// The number of lost blocks that were found in each partition, by repairs or from the rows of objects.
     pub(crate) fn lost_blocks(&self) -> BTreeMap<Partition, u64> {
         let (lost, unreadable) = (self.lost(), locked(&self.unreadable));
-        let all = lost.iter().chain(unreadable.iter());
-        all.map(|(partition, lost)| (*partition, lost.blocks())).collect()
+        let entries = lost.iter().chain(unreadable.iter());
+        entries.map(|(partition, lost)| (*partition, lost.blocks())).collect()
     }
 
     /// The references to lost blocks, in a stable order.
     pub(crate) fn lost_references(&self) -> Vec<BlockReference> {
         let (lost, unreadable) = (self.lost(), locked(&self.unreadable));
-        let all = lost.values().chain(unreadable.values());
-        all.flat_map(LostBlocks::references).cloned().collect()
+        let entries = lost.values().chain(unreadable.values());
+        entries.flat_map(LostBlocks::references).cloned().collect()
     }
 
     /// Discards the state of all partitions except these.
     pub fn retain(&self, assigned: &[Partition]) {
         self.in_sync().retain(|partition, _| assigned.contains(partition));
-        locked(&self.held).retain(|partition, _| assigned.contains(partition));
+        locked(&self.sizes).retain(|partition, _| assigned.contains(partition));
         self.lost().retain(|partition, _| assigned.contains(partition));
         locked(&self.unreadable).retain(|partition, _| assigned.contains(partition));
         locked(&self.compared).retain(|partition, _| assigned.contains(partition));

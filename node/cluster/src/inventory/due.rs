@@ -27,7 +27,7 @@ struct Table {
     /// The priority and sequence number of each partition. Within one priority, the order is FIFO.
     waiting: BTreeMap<Partition, (Priority, u64)>,
     in_progress: BTreeSet<Partition>,
-    added: u64,
+    sequence: u64,
 }
 
 /// The exclusive right to check a partition.
@@ -43,11 +43,11 @@ impl Due {
     pub fn add(&self, partitions: impl IntoIterator<Item = Partition>, priority: Priority) {
         {
             let mut table = self.table();
-            table.added += 1;
-            let new = (priority, table.added);
+            table.sequence += 1;
+            let rank = (priority, table.sequence);
             for partition in partitions {
-                let known = table.waiting.entry(partition).or_insert(new);
-                *known = new.min(*known);
+                let entry = table.waiting.entry(partition).or_insert(rank);
+                *entry = rank.min(*entry);
             }
         }
         self.added_signal.notify_one();
@@ -64,13 +64,13 @@ impl Due {
     }
 
     /// Like [`Due::take`], for the partitions that match the predicate.
-    pub fn take_among(&self, is_wanted: impl Fn(Partition) -> bool) -> Option<CheckGuard<'_>> {
+    pub fn take_among(&self, is_eligible: impl Fn(Partition) -> bool) -> Option<CheckGuard<'_>> {
         let mut table = self.table();
-        let free = table
+        let candidates = table
             .waiting
             .iter()
-            .filter(|(partition, _)| !table.in_progress.contains(partition) && is_wanted(**partition));
-        let (partition, (priority, _)) = free
+            .filter(|(partition, _)| !table.in_progress.contains(partition) && is_eligible(**partition));
+        let (partition, (priority, _)) = candidates
             .min_by_key(|(partition, rank)| (**rank, **partition))
             .map(|(partition, rank)| (*partition, *rank))?;
         table.waiting.remove(&partition);

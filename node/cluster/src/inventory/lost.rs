@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use trellis_spec::row::{BlockName, BlockReference};
 
 /// The maximum number of references that are recorded per partition.
-const KEPT_MAX: usize = 10_000;
+const REFERENCES_MAX: usize = 10_000;
 
 /// The blocks of one partition that a repair found on no node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LostBlocks {
     blocks: BTreeSet<BlockName>,
-    /// The references to these blocks, up to `KEPT_MAX`.
+    /// The references to these blocks, up to `REFERENCES_MAX`.
     references: BTreeSet<BlockReference>,
 }
 
@@ -19,7 +19,7 @@ impl LostBlocks {
     /// Records a reference whose data no node has.
     pub fn add(&mut self, reference: &BlockReference) {
         self.blocks.insert(reference.block);
-        if self.references.len() < KEPT_MAX {
+        if self.references.len() < REFERENCES_MAX {
             self.references.insert(reference.clone());
         }
     }
@@ -30,7 +30,7 @@ impl LostBlocks {
 
     /// Whether some references may have been omitted.
     pub fn is_truncated(&self) -> bool {
-        self.references.len() >= KEPT_MAX
+        self.references.len() >= REFERENCES_MAX
     }
 
     /// The number of lost blocks.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use trellis_spec::layout::Partition;
 use trellis_spec::quorum::NodeId;
 
-use super::evidence::ReplicaReport;
+use super::repair_state::ReplicaReport;
 use crate::sync::{Mutex, MutexGuard, Notify, PoisonError};
 
 /// The reason why a replica missed a write.
@@ -36,19 +36,20 @@ pub(crate) struct Misses {
 
 #[derive(Debug, Default)]
 struct Table {
-    missed: BTreeMap<(NodeId, Partition), Missed>,
+    missed: BTreeMap<(NodeId, Partition), MissRecord>,
     /// A logical clock that orders missed writes, notifications and status queries.
-    moment: u64,
+    logical_time: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Missed {
-    why: Miss,
+struct MissRecord {
+    reason: Miss,
+    /// The logical time at which the miss was recorded.
     recorded: u64,
     /// The time of the write, in microseconds by this node's clock.
     at_us: u64,
     notification: Notification,
-    /// Whether another node has been asked to notify the replica, or has asked this one.
+    /// Whether this node has forwarded the notification to another node, or has received it for forwarding.
     is_forwarded: bool,
 }
 
@@ -64,8 +65,8 @@ enum Notification {
 
 impl Misses {
     /// Records that a node missed a write.
-    pub(crate) fn record(&self, node: NodeId, partition: Partition, why: Miss, at_us: u64) {
-        self.insert(node, partition, why, at_us, false);
+    pub(crate) fn record(&self, node: NodeId, partition: Partition, reason: Miss, at_us: u64) {
+        self.insert(node, partition, reason, at_us, false);
     }
 
     /// Records a missed write that another node coordinated, and cannot report itself.
@@ -73,15 +74,15 @@ impl Misses {
         self.insert(node, partition, Miss::Unreached, at_us, true);
     }
 
-    fn insert(&self, node: NodeId, partition: Partition, why: Miss, at_us: u64, is_forwarded: bool) {
+    fn insert(&self, node: NodeId, partition: Partition, reason: Miss, at_us: u64, is_forwarded: bool) {
         {
             let mut table = self.table();
             // This node's own record has the more precise reason.
-            let known = table.missed.get(&(node, partition)).filter(|_| is_forwarded);
-            let why = known.map_or(why, |known| known.why);
+            let existing = table.missed.get(&(node, partition)).filter(|_| is_forwarded);
+            let reason = existing.map_or(reason, |existing| existing.reason);
             let (recorded, notification) = (table.next(), Notification::Pending);
-            let missed = Missed {
-                why,
+            let missed = MissRecord {
+                reason,
                 recorded,
                 at_us,
                 notification,
@@ -101,17 +102,17 @@ impl Misses {
                 pending.entry(*node).or_default().push(*partition);
             }
         }
-        (pending, table.moment)
+        (pending, table.logical_time)
     }
 
-    /// The partitions of which a node must be notified, and that no other node has been asked to report.
+    /// The partitions of which a node must be notified, and whose notification has not been forwarded.
     pub(crate) fn unforwarded(&self, node: NodeId) -> Vec<Partition> {
         let table = self.table();
-        let is_due = |missed: &Missed| missed.notification == Notification::Pending && !missed.is_forwarded;
+        let is_due = |missed: &MissRecord| missed.notification == Notification::Pending && !missed.is_forwarded;
         let due = table
             .missed
             .iter()
-            .filter(|((of, _), missed)| *of == node && is_due(missed));
+            .filter(|((record_node, _), missed)| *record_node == node && is_due(missed));
         due.map(|((_, partition), _)| *partition).collect()
     }
 
@@ -135,43 +136,46 @@ impl Misses {
         } else {
             Notification::Unsupported
         };
-        let of_node = table.missed.iter_mut().filter(|((of, _), _)| *of == node);
-        of_node
+        let node_records = table
+            .missed
+            .iter_mut()
+            .filter(|((record_node, _), _)| *record_node == node);
+        node_records
             .filter(|(_, missed)| missed.recorded <= until)
             .for_each(|(_, missed)| missed.notification = notification);
     }
 
     /// Advances the logical clock. A report that is requested after this call reflects all earlier notifications.
-    pub(crate) fn moment(&self) -> u64 {
+    pub(crate) fn logical_time(&self) -> u64 {
         self.table().next()
     }
 
     /// Removes the records that a node's report shows to be repaired. The report was requested at the logical time
     /// `requested`, and clocks may differ by `skew_us`.
-    pub(crate) fn on_report(&self, node: NodeId, requested: u64, evidence: &ReplicaReport, skew_us: u64) {
+    pub(crate) fn on_report(&self, node: NodeId, requested: u64, report: &ReplicaReport, skew_us: u64) {
         let is_in_sync = |partition: &Partition| {
-            ![&evidence.unsynced, &evidence.doubtful]
+            ![&report.unsynced, &report.doubtful]
                 .iter()
                 .any(|partitions| partitions.contains(partition))
         };
-        self.table().missed.retain(|(of, partition), missed| {
+        self.table().missed.retain(|(record_node, partition), missed| {
             let has_compared = match missed.notification {
                 Notification::Pending => false,
                 Notification::SentAt(notified) => notified < requested,
                 Notification::Unsupported => {
-                    let is_new = evidence.whole_until_us > missed.at_us.saturating_add(skew_us);
-                    is_new && !evidence.outdated.contains(partition)
+                    let is_new = report.whole_until_us > missed.at_us.saturating_add(skew_us);
+                    is_new && !report.outdated.contains(partition)
                 }
             };
-            *of != node || !has_compared || !is_in_sync(partition)
+            *record_node != node || !has_compared || !is_in_sync(partition)
         });
     }
 
     /// The writes that are still missing. Discards the records of nodes that no longer hold the partition.
-    pub(crate) fn now(&self, holds: impl Fn(NodeId, Partition) -> bool) -> BTreeMap<(NodeId, Partition), Miss> {
+    pub(crate) fn outstanding(&self, holds: impl Fn(NodeId, Partition) -> bool) -> BTreeMap<(NodeId, Partition), Miss> {
         let mut table = self.table();
         table.missed.retain(|(node, partition), _| holds(*node, *partition));
-        table.missed.iter().map(|(of, missed)| (*of, missed.why)).collect()
+        table.missed.iter().map(|(key, missed)| (*key, missed.reason)).collect()
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
@@ -182,7 +186,7 @@ impl Misses {
 
 impl Table {
     fn next(&mut self) -> u64 {
-        self.moment += 1;
-        self.moment
+        self.logical_time += 1;
+        self.logical_time
     }
 }

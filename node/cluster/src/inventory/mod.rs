@@ -5,15 +5,15 @@
 
 pub mod contact;
 pub(crate) mod copies;
+pub(crate) mod copy_counter;
 pub(crate) mod corrupt;
 pub mod disks;
 pub mod due;
-pub mod evidence;
 pub mod lost;
 pub(crate) mod misses;
-pub(crate) mod moves;
 pub mod reclaimable;
 pub(crate) mod recovery;
+pub mod repair_state;
 pub mod traffic;
 pub mod trees;
 pub mod workers;

@@ -8,7 +8,7 @@ use trellis_spec::row::BlockName;
 /// Times are rounded up to a multiple of this interval.
 const GRANULARITY_US: u64 = 1_000_000;
 /// The number of blocks from which the average block size is estimated.
-const SAMPLE: usize = 32;
+const SAMPLE_BLOCKS: usize = 32;
 
 /// Bytes by the time at which they may be deleted, in microseconds of this node's clock.
 pub type ByTime = BTreeMap<u64, u64>;
@@ -23,15 +23,15 @@ pub struct ReclaimableBlocks {
     /// Marked blocks in their grace period.
     marked: BTreeMap<u64, u64>,
     /// Referenced blocks whose versions have all been replaced.
-    referred: BTreeMap<u64, u64>,
+    referenced: BTreeMap<u64, u64>,
     /// The block whose references are being scanned, and its due time if it is reclaimable.
     current: Option<(BlockName, Option<u64>)>,
     pub sample: Vec<BlockName>,
 }
 
 impl ReclaimableSpace {
-    pub fn set(&self, found: ByTime) {
-        *self.table() = found;
+    pub fn set(&self, estimate: ByTime) {
+        *self.table() = estimate;
     }
 
     /// The estimate of the last round.
@@ -60,7 +60,7 @@ impl ReclaimableBlocks {
     /// ordered by block.
     pub fn refer(&mut self, block: BlockName, due_us: Option<u64>) {
         match &mut self.current {
-            Some((current, due)) if *current == block => *due = due.zip(due_us).map(|(one, other)| one.max(other)),
+            Some((current, due)) if *current == block => *due = due.zip(due_us).map(|(left, right)| left.max(right)),
             Some(_) | None => {
                 self.end_block();
                 self.current = Some((block, due_us));
@@ -71,7 +71,7 @@ impl ReclaimableBlocks {
     /// Finishes the current block, when the scan of references reaches another block or ends.
     pub fn end_block(&mut self) {
         if let Some((block, Some(due_us))) = self.current.take() {
-            count(&mut self.referred, due_us);
+            count(&mut self.referenced, due_us);
             self.take_sample(block);
         }
     }
@@ -79,14 +79,14 @@ impl ReclaimableBlocks {
     /// The reclaimable bytes, assuming that each block has the size `block_bytes`.
     pub fn sum(self, block_bytes: u64) -> ByTime {
         let mut bytes = ByTime::new();
-        for (due_us, blocks) in self.marked.into_iter().chain(self.referred) {
+        for (due_us, blocks) in self.marked.into_iter().chain(self.referenced) {
             *bytes.entry(due_us).or_default() += blocks.saturating_mul(block_bytes);
         }
         bytes
     }
 
     fn take_sample(&mut self, block: BlockName) {
-        if self.sample.len() < SAMPLE {
+        if self.sample.len() < SAMPLE_BLOCKS {
             self.sample.push(block);
         }
     }

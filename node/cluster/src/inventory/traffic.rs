@@ -60,12 +60,12 @@ impl Sample {
         None
     }
 
-    pub fn record(&mut self, served: &RequestMetrics) {
-        self.client_errors += u64::from((400..500).contains(&served.status));
-        self.server_errors += u64::from(served.status >= 500);
-        self.received_bytes += served.received_bytes;
-        self.sent_bytes += served.sent_bytes;
-        let multiples = served.took.as_micros() / u128::from(FIRST_BOUND_US);
+    pub fn record(&mut self, request: &RequestMetrics) {
+        self.client_errors += u64::from((400..500).contains(&request.status));
+        self.server_errors += u64::from(request.status >= 500);
+        self.received_bytes += request.received_bytes;
+        self.sent_bytes += request.sent_bytes;
+        let multiples = request.took.as_micros() / u128::from(FIRST_BOUND_US);
         let bucket = multiples.checked_ilog2().map_or(0, |log| log as usize + 1);
         self.latencies[bucket.min(LATENCY_BUCKETS - 1)] += 1;
     }
@@ -83,14 +83,14 @@ impl Default for TrafficHistory {
 
 impl TrafficHistory {
     /// Counts a request whose response started at `now_ms`.
-    pub fn record(&self, now_ms: u64, served: &RequestMetrics) {
+    pub fn record(&self, now_ms: u64, request: &RequestMetrics) {
         let interval = now_ms / INTERVAL_MS;
         let mut ring = self.ring();
         let slot = &mut ring[(interval % INTERVALS) as usize];
         if slot.0 != interval {
             *slot = (interval, Sample::default());
         }
-        slot.1.record(served);
+        slot.1.record(request);
     }
 
     /// The samples that have requests, by interval number. On an idle node, they can be older than an hour.

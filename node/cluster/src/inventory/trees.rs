@@ -19,7 +19,7 @@ impl SentTrees {
     /// Caches a tree and returns its root.
     pub fn insert(&self, partition: Partition, tree: Tree) -> Digest {
         let (root, mut trees) = (tree.root(), self.trees());
-        trees.retain(|(of, sent, _)| (*of, *sent) != (partition, root));
+        trees.retain(|(cached_partition, cached_root, _)| (*cached_partition, *cached_root) != (partition, root));
         trees.push_back((partition, root, tree));
         if trees.len() > CACHED_TREES {
             trees.pop_front();
@@ -30,7 +30,9 @@ impl SentTrees {
     /// The tree with this root, if it is still cached.
     pub fn get(&self, partition: Partition, root: Digest) -> Option<Tree> {
         let trees = self.trees();
-        let mut found = trees.iter().filter(|(of, sent, _)| (*of, *sent) == (partition, root));
+        let mut found = trees
+            .iter()
+            .filter(|(cached_partition, cached_root, _)| (*cached_partition, *cached_root) == (partition, root));
         found.next().map(|(_, _, tree)| tree.clone())
     }
 

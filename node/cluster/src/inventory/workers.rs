@@ -13,7 +13,7 @@ use trellis_spec::layout::Partition;
 use crate::common::amount::Amount;
 
 /// The progress of runs that are shorter than this is not reported to peers.
-const LONG_S: u64 = 5;
+const LONG_RUN_S: u64 = 5;
 /// The recent throughput of a worker covers between one and two of these periods.
 const RATE_PERIOD: Duration = Duration::from_secs(30);
 
@@ -98,10 +98,10 @@ pub struct WorkProgress {
 }
 
 impl WorkProgress {
-    /// The progress of the current run, if it is expected to take at least [`LONG_S`].
+    /// The progress of the current run, if it is expected to take at least [`LONG_RUN_S`].
     fn of(report: &WorkerReport, bytes_per_s: u64) -> Option<Self> {
         let seconds_left = report.seconds_left.filter(|_| report.state == WorkerState::Working)?;
-        (report.seconds + seconds_left >= LONG_S).then(|| WorkProgress {
+        (report.seconds + seconds_left >= LONG_RUN_S).then(|| WorkProgress {
             worker: report.worker.name().to_owned(),
             unit: report.worker.unit().to_owned(),
             steps: report.steps,
@@ -197,9 +197,9 @@ struct Work {
     done: Amount,
     started: Duration,
     /// The starts of the previous and the current [`RATE_PERIOD`], with the bytes that were done by then.
-    marks: [(Duration, u64); 2],
+    rate_samples: [(Duration, u64); 2],
     /// The duration of the last run.
-    took: Duration,
+    duration: Duration,
     runs: u64,
     ended_ms: Option<u64>,
     last_error: Option<WorkerError>,
@@ -216,49 +216,49 @@ impl WorkerReport {
 impl Workers {
     /// Lists a worker as idle before its first run.
     pub fn register(&self, worker: Worker) {
-        self.with(worker, |_| {});
+        self.update(worker, |_| {});
     }
 
     /// Starts a run with this number of steps; 0 if the number is unknown.
     pub fn begin(&self, env: &Env, worker: Worker, steps: u64) {
         let now = env.clock.monotonic();
-        self.with(worker, |work| {
+        self.update(worker, |work| {
             work.state = WorkerState::Working;
             work.paused = None;
             (work.steps, work.steps_done, work.done) = (steps, 0, Amount::default());
-            (work.started, work.took) = (now, Duration::ZERO);
-            work.marks = [(now, 0); 2];
+            (work.started, work.duration) = (now, Duration::ZERO);
+            work.rate_samples = [(now, 0); 2];
         });
     }
 
     /// Counts a completed step.
     pub fn step(&self, worker: Worker) {
-        self.with(worker, |work| work.steps_done += 1);
+        self.update(worker, |work| work.steps_done += 1);
     }
 
     /// Sets the number of steps that remain after those in progress.
-    pub fn expect(&self, worker: Worker, steps: usize) {
-        self.with(worker, |work| {
+    pub fn set_remaining_steps(&self, worker: Worker, steps: usize) {
+        self.update(worker, |work| {
             work.steps = work.steps_done + (work.partitions.len() + steps) as u64;
         });
     }
 
     /// Adds to the amount of processed data.
-    pub fn did(&self, worker: Worker, amount: Amount) {
-        self.with(worker, |work| work.done = work.done.plus(amount));
+    pub fn record_processed(&self, worker: Worker, amount: Amount) {
+        self.update(worker, |work| work.done = work.done.plus(amount));
     }
 
     /// Records that work on a partition has started.
     pub fn enter(&self, env: &Env, worker: Worker, partition: Partition) {
         let now = env.clock.monotonic();
-        self.with(worker, |work| {
+        self.update(worker, |work| {
             work.partitions.insert(partition, (now, Amount::default()));
         });
     }
 
     /// Adds to the amount of data that was copied for a partition.
     pub fn copied(&self, worker: Worker, partition: Partition, amount: Amount) {
-        self.with(worker, |work| {
+        self.update(worker, |work| {
             work.done = work.done.plus(amount);
             if let Some((_, done)) = work.partitions.get_mut(&partition) {
                 *done = done.plus(amount);
@@ -268,26 +268,26 @@ impl Workers {
 
     /// Records that work on a partition has ended, successfully or not.
     pub fn leave(&self, worker: Worker, partition: Partition) {
-        self.with(worker, |work| {
+        self.update(worker, |work| {
             work.partitions.remove(&partition);
         });
     }
 
     /// Records an error.
-    pub fn failed(&self, env: &Env, worker: Worker, what: &impl ToString) {
+    pub fn failed(&self, env: &Env, worker: Worker, error_message: &impl ToString) {
         let error = WorkerError {
-            what: what.to_string(),
+            what: error_message.to_string(),
             at_ms: env.clock.wall_us() / 1000,
         };
-        self.with(worker, |work| work.last_error = Some(error));
+        self.update(worker, |work| work.last_error = Some(error));
     }
 
     /// Finishes the run.
     pub fn end(&self, env: &Env, worker: Worker) {
         let (now, at_ms) = (env.clock.monotonic(), env.clock.wall_us() / 1000);
-        self.with(worker, |work| {
+        self.update(worker, |work| {
             work.state = WorkerState::Idle;
-            work.took = now.saturating_sub(work.started);
+            work.duration = now.saturating_sub(work.started);
             work.runs += 1;
             work.ended_ms = Some(at_ms);
             work.partitions.clear();
@@ -295,17 +295,17 @@ impl Workers {
     }
 
     /// Ends an incomplete run that will be retried, and records the reason.
-    pub fn pause(&self, env: &Env, worker: Worker, why: String) {
+    pub fn pause(&self, env: &Env, worker: Worker, reason: String) {
         self.end(env, worker);
-        self.with(worker, |work| {
+        self.update(worker, |work| {
             work.state = WorkerState::Paused;
-            work.paused = Some(why);
+            work.paused = Some(reason);
         });
     }
 
     /// Marks a paused worker as idle, because it has no work left.
     pub(crate) fn unpause(&self, worker: Worker) {
-        self.with(worker, |work| {
+        self.update(worker, |work| {
             if work.state == WorkerState::Paused {
                 work.state = WorkerState::Idle;
                 work.paused = None;
@@ -324,9 +324,9 @@ impl Workers {
     pub(crate) fn long_runs(&self, env: &Env) -> Vec<WorkProgress> {
         let (now, table) = (env.clock.monotonic(), self.table());
         let progress = |(worker, work): (&Worker, &Work)| {
-            let (since, before) = work.marks[0];
+            let (since, bytes_before) = work.rate_samples[0];
             let millis = now.saturating_sub(since).as_millis().max(1);
-            let bytes_per_s = u128::from(work.done.bytes.saturating_sub(before)) * 1000 / millis;
+            let bytes_per_s = u128::from(work.done.bytes.saturating_sub(bytes_before)) * 1000 / millis;
             WorkProgress::of(&work.report(*worker, now), bytes_per_s.try_into().unwrap_or(u64::MAX))
         };
         table.iter().filter_map(progress).collect()
@@ -335,8 +335,8 @@ impl Workers {
     /// Advances the period of the recent throughput of each worker. It must be called every few seconds.
     pub(crate) fn sample(&self, now: Duration) {
         for work in self.table().values_mut() {
-            if now.saturating_sub(work.marks[1].0) >= RATE_PERIOD {
-                work.marks = [work.marks[1], (now, work.done.bytes)];
+            if now.saturating_sub(work.rate_samples[1].0) >= RATE_PERIOD {
+                work.rate_samples = [work.rate_samples[1], (now, work.done.bytes)];
             }
         }
     }
@@ -347,7 +347,7 @@ impl Workers {
         self.table().get(&worker).map(|work| work.report(worker, now))
     }
 
-    fn with(&self, worker: Worker, change: impl FnOnce(&mut Work)) {
+    fn update(&self, worker: Worker, change: impl FnOnce(&mut Work)) {
         change(self.table().entry(worker).or_default());
     }
 
@@ -359,11 +359,11 @@ impl Workers {
 
 impl Work {
     fn report(&self, worker: Worker, now: Duration) -> WorkerReport {
-        let took = match self.state {
+        let duration = match self.state {
             WorkerState::Working => now.saturating_sub(self.started),
-            WorkerState::Idle | WorkerState::Paused => self.took,
+            WorkerState::Idle | WorkerState::Paused => self.duration,
         };
-        let per_s = |count: u64| (u128::from(count) * 1000 / took.as_millis().max(1)).try_into();
+        let per_s = |count: u64| (u128::from(count) * 1000 / duration.as_millis().max(1)).try_into();
         let partition = |(partition, (started, done)): (&Partition, &(Duration, Amount))| PartitionWork {
             partition: partition.0,
             done: *done,
@@ -378,8 +378,8 @@ impl Work {
             done: self.done,
             rows_per_s: per_s(self.done.rows).unwrap_or(u64::MAX),
             bytes_per_s: per_s(self.done.bytes).unwrap_or(u64::MAX),
-            seconds: took.as_secs(),
-            seconds_left: self.left(took).map(|left| left.as_secs()),
+            seconds: duration.as_secs(),
+            seconds_left: self.time_left(duration).map(|remaining| remaining.as_secs()),
             runs: self.runs,
             ended_ms: self.ended_ms,
             last_error: self.last_error.clone(),
@@ -388,10 +388,10 @@ impl Work {
     }
 
     /// Estimates the remaining time from the rate of the completed steps.
-    fn left(&self, took: Duration) -> Option<Duration> {
-        let left = self.steps.checked_sub(self.steps_done)?;
+    fn time_left(&self, duration: Duration) -> Option<Duration> {
+        let remaining = self.steps.checked_sub(self.steps_done)?;
         let is_known = self.state == WorkerState::Working && self.steps_done > 0;
-        let millis = took.as_millis() * u128::from(left) / u128::from(self.steps_done.max(1));
+        let millis = duration.as_millis() * u128::from(remaining) / u128::from(self.steps_done.max(1));
         is_known.then(|| Duration::from_millis(millis.try_into().unwrap_or(u64::MAX)))
     }
 }

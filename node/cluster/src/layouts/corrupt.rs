@@ -27,19 +27,20 @@ impl Layouts {
     }
 }
 
-fn replacement(known: &LayoutSnapshot, key: &[u8]) -> Option<Change> {
+/// The change that restores a record from memory, or removes it. `None` if it can be neither restored nor removed.
+fn replacement(snapshot: &LayoutSnapshot, key: &[u8]) -> Option<Change> {
     let number = key.last_chunk().copied().map(u64::from_be_bytes);
     let (version, partition) = (number.map(LayoutVersion), number_at(key, 2).map(Partition));
-    let knowledge = &known.peer.knowledge;
+    let knowledge = &snapshot.peer.knowledge;
     Some(match *key.get(1)? {
         layout_record::CONTENTS => Change::Put(encode(knowledge.layout(version?)?)),
         layout_record::OLDEST => Change::Put(encode(&knowledge.view(partition?).lo)),
-        layout_record::SYNCED => Change::Put(encode(&known.synced(partition?, NodeId(number?)))),
-        layout_record::DATES => Change::Put(encode(&known.dates(version?))),
-        layout_record::ELECTIONS if version? <= known.newest() => Change::Remove,
+        layout_record::SYNCED => Change::Put(encode(&snapshot.synced(partition?, NodeId(number?)))),
+        layout_record::DATES => Change::Put(encode(&snapshot.dates(version?))),
+        layout_record::ELECTIONS if version? <= snapshot.newest() => Change::Remove,
         // The reconciliation is repeated at the next start.
         layout_record::RECOVERY => Change::Remove,
-        // These serve only reports.
+        // These records serve only reports.
         layout_record::DAMAGED_RANGES | layout_record::MISSING_KEYS => Change::Remove,
         _ => return None,
     })

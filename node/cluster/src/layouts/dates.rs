@@ -29,12 +29,15 @@ pub(super) fn retired(peer: &Peer, dates: &BTreeMap<LayoutVersion, Dates>, now_m
     let retired_versions = peer.knowledge.newest_first().map(|layout| layout.version);
     let retired_versions = retired_versions.filter(|version| *version < oldest);
     let dated = retired_versions.filter_map(|version| {
-        let before = dates.get(&version).copied().unwrap_or_default();
+        let old_dates = dates.get(&version).copied().unwrap_or_default();
         let retired_ms = Some(now_ms);
-        before
-            .retired_ms
-            .is_none()
-            .then_some((version, Dates { retired_ms, ..before }))
+        old_dates.retired_ms.is_none().then_some((
+            version,
+            Dates {
+                retired_ms,
+                ..old_dates
+            },
+        ))
     });
     dated.collect()
 }

@@ -1,4 +1,6 @@
 //! Digests of the sync announcements that a node knows, from which gossip determines which ones to send.
+//!
+//! An *announcement* states that a node has synced a partition for a layout.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -41,9 +43,11 @@ impl Digests {
     }
 
     /// Whether a peer's digest of the announcement's range is known and differs.
-    pub fn differs(&self, theirs: &[u64], announcement: &Announcement) -> bool {
+    pub fn differs(&self, peer_digests: &[u64], announcement: &Announcement) -> bool {
         let range = self.range_of(announcement);
-        theirs.get(range).is_some_and(|digest| *digest != self.ranges[range])
+        peer_digests
+            .get(range)
+            .is_some_and(|digest| *digest != self.ranges[range])
     }
 
     fn range_of(&self, announcement: &Announcement) -> usize {

@@ -2,6 +2,9 @@
 //!
 //! A node detects both cases from its knowledge of layouts, and stops serving. Nodes that know the forced layout also
 //! reject its requests.
+//!
+//! A forced layout has an *epoch*, which the operator assigns, and a *decree*, which consists of that epoch and its
+//! hash. The higher decree wins a conflict (`docs/design/forced-layouts.md`).
 
 use std::fmt;
 
@@ -72,9 +75,9 @@ impl LayoutSnapshot {
     /// Whether the key belongs to a node that was declared lost, and to no current member.
     pub(crate) fn is_lost(&self, key: PeerId) -> bool {
         let knowledge = &self.peer.knowledge;
-        let has_key = |layout: &Layout, lost: bool| {
+        let has_key = |layout: &Layout, must_be_lost: bool| {
             let mut members = layout.members.iter();
-            members.any(|member| member.key == key.0 && (!lost || knowledge.lost().contains(&member.id)))
+            members.any(|member| member.key == key.0 && (!must_be_lost || knowledge.lost().contains(&member.id)))
         };
         !knowledge.lost().is_empty()
             && knowledge.newest_first().any(|layout| has_key(layout, true))
@@ -91,8 +94,8 @@ impl LayoutSnapshot {
         if version == self.newest() {
             return self.hash != *hash;
         }
-        let known = self.peer.knowledge.layout(version);
-        known.is_some_and(|layout| layout.hash() != *hash)
+        let own_layout = self.peer.knowledge.layout(version);
+        own_layout.is_some_and(|layout| layout.hash() != *hash)
     }
 
     /// Logs a newly learned layout if it was forced.

@@ -2,6 +2,8 @@
 //!
 //! The evidence does not last, because garbage collection drops the references of lost rows, and shards move. The
 //! records serve only reports, so a failure to read or write them is logged and otherwise ignored.
+//!
+//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`).
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -15,10 +17,10 @@ use trellis_storage::{Batch, Change, Rows, SpaceClass};
 use super::Layouts;
 use crate::wire::{decode, encode};
 
-/// Followed by a bucket's ID and a layout version. The row with only this key has the newest layout whose ranges are
-/// recorded.
+/// The key prefix of damaged ranges. It is followed by a bucket's ID and a layout version. The row with only this
+/// prefix has the newest layout whose ranges are recorded.
 const RANGES: &[u8] = &[LAYOUTS, layout_record::DAMAGED_RANGES];
-/// Followed by a bucket's ID and an object key.
+/// The key prefix of missing keys. It is followed by a bucket's ID and an object key.
 const KEYS: &[u8] = &[LAYOUTS, layout_record::MISSING_KEYS];
 
 /// The parts of one bucket whose partitions lost their majority in one forced layout.
@@ -74,7 +76,7 @@ impl<'a> LossRecords<'a> {
     }
 
     /// Whether the partition of the key has lost its majority in any forced layout.
-    pub fn is_damaged(self, key: &VersionedKey) -> bool {
+    pub fn may_have_lost(self, key: &VersionedKey) -> bool {
         let prefix = [RANGES, &key.bucket.0[..]].concat();
         let damage: Vec<BucketDamage> = self.scan(&prefix, &prefix, usize::MAX);
         let mut ranges = damage.iter().flat_map(|damage| &damage.objects);
@@ -105,7 +107,7 @@ impl<'a> LossRecords<'a> {
         }
     }
 
-    /// Returns whether the change was made.
+    /// Writes one record, and returns whether that succeeded.
     fn apply(self, key: Vec<u8>, change: Change) -> bool {
         let batch: Batch = vec![(Bytes::from(key), change)];
         let applied = self.rows.apply_within(batch, SpaceClass::Upkeep);

@@ -3,6 +3,8 @@
 //! The knowledge only grows. As with rows, a change is visible before it is durable, so every reply waits until the
 //! newest change is on disk. A crash therefore cannot undo a view under which the node has replied, as fencing
 //! requires.
+//!
+//! `docs/design/layouts.md` defines *view* and *announcement*, and `docs/design/forced-layouts.md` *decree*.
 
 pub(crate) mod corrupt;
 pub(crate) mod dates;
@@ -86,11 +88,11 @@ pub struct LayoutSnapshot {
 pub struct Layouts {
     env: Env,
     rows: Arc<dyn Rows>,
-    now: RwLock<Arc<LayoutSnapshot>>,
+    current: RwLock<Arc<LayoutSnapshot>>,
     /// Serialises changes.
     writing: Mutex<()>,
     changes: Signal,
-    turns: AtomicUsize,
+    rotation: AtomicUsize,
     /// The trace recorder, if tracing is enabled.
     recorder: OnceLock<Arc<Recorder>>,
 }
@@ -121,14 +123,15 @@ impl LayoutSnapshot {
     }
 
     /// All known sync announcements.
-    pub fn heard(&self) -> &AnnouncementSet {
+    pub fn announcements(&self) -> &AnnouncementSet {
         &self.announcements
     }
 
     /// The digests of all sync announcements.
     pub fn digests(&self) -> &Digests {
-        let lines = self.peer.knowledge.newest().map_or(0, |newest| newest.assignment.len());
-        self.digests.get_or_init(|| Digests::of(&self.announcements, 2 * lines))
+        let row_partitions = self.peer.knowledge.newest().map_or(0, |newest| newest.assignment.len());
+        self.digests
+            .get_or_init(|| Digests::of(&self.announcements, 2 * row_partitions))
     }
 
     /// The number of peers that a member of the newest layout has in it.
@@ -147,8 +150,8 @@ impl LayoutSnapshot {
     }
 
     /// Logs a layout that is not optimal. It is used anyway, because all nodes must follow the elected layout.
-    fn check(&self, layout: &Layout) {
-        if let Err(violation) = layout.check(self.before(layout)) {
+    fn log_if_not_optimal(&self, layout: &Layout) {
+        if let Err(violation) = layout.check(self.predecessor(layout)) {
             let version = layout.version.0;
             tracing::error!(
                 version,
@@ -160,9 +163,9 @@ impl LayoutSnapshot {
     }
 
     /// The predecessor of a layout, if it is known.
-    pub fn before(&self, layout: &Layout) -> Option<&Layout> {
-        let before = layout.version.0.checked_sub(1).map(LayoutVersion)?;
-        self.peer.knowledge.layout(before)
+    pub fn predecessor(&self, layout: &Layout) -> Option<&Layout> {
+        let previous_version = layout.version.0.checked_sub(1).map(LayoutVersion)?;
+        self.peer.knowledge.layout(previous_version)
     }
 
     fn apply_update(&mut self, update: &LayoutUpdate) -> Result<LayoutDelta, LayoutsError> {
@@ -177,7 +180,7 @@ impl LayoutSnapshot {
             self.decree = knowledge.decree();
         }
         for layout in self.learned(&delta) {
-            self.check(layout);
+            self.log_if_not_optimal(layout);
             self.log_force(layout);
         }
         Ok(delta)
@@ -201,17 +204,17 @@ impl LayoutSnapshot {
             )
         });
         let raised = raised.map(|(partition, lo)| (oldest_key(*partition), encode(lo)));
-        let all = contents.chain(synced).chain(raised);
-        all.map(|(key, value)| (key, Change::Put(value))).collect()
+        let records = contents.chain(synced).chain(raised);
+        records.map(|(key, value)| (key, Change::Put(value))).collect()
     }
 
-    fn date(&mut self, version: LayoutVersion, dates: Dates, batch: &mut Batch) {
+    fn set_dates(&mut self, version: LayoutVersion, dates: Dates, batch: &mut Batch) {
         self.dates.insert(version, dates);
         batch.push((dates_key(version), Change::Put(encode(&dates))));
     }
 
     /// The state with which a trace starts.
-    fn all(&self) -> LayoutsKnown {
+    fn trace_state(&self) -> LayoutsKnown {
         LayoutsKnown {
             at: self.written_at.0,
             knowledge: self.peer.knowledge.clone(),
@@ -223,17 +226,17 @@ impl LayoutSnapshot {
 impl Layouts {
     /// Loads the layouts from the row store. At the first start, stores the layout of `peer`.
     pub fn open(env: Env, rows: Arc<dyn Rows>, peer: Peer) -> Result<Self, LayoutsError> {
-        let known = match stored(&*rows, &peer)? {
-            Some(known) => known,
-            None => begin(&*rows, peer)?,
+        let snapshot = match load(&*rows, &peer)? {
+            Some(snapshot) => snapshot,
+            None => store_first(&*rows, peer)?,
         };
         Ok(Layouts {
             env,
             rows,
-            now: RwLock::new(Arc::new(known)),
+            current: RwLock::new(Arc::new(snapshot)),
             writing: Mutex::new(()),
             changes: Signal::default(),
-            turns: AtomicUsize::new(0),
+            rotation: AtomicUsize::new(0),
             recorder: OnceLock::new(),
         })
     }
@@ -241,20 +244,20 @@ impl Layouts {
     /// Records the current knowledge, and all further updates, in a trace.
     pub fn record_to(self: &Arc<Self>, recorder: &Arc<Recorder>) {
         let _writing = self.lock();
-        recorder.record(&Record::Known(self.now().all()));
+        recorder.record(&Record::Known(self.now().trace_state()));
         let layouts = Arc::downgrade(self);
-        recorder.set_preamble(move || Some(Record::Known(layouts.upgrade()?.settled().all())));
+        recorder.set_preamble(move || Some(Record::Known(layouts.upgrade()?.consistent_snapshot().trace_state())));
         // A process has only one recorder.
         let _ = self.recorder.set(recorder.clone());
     }
 
     /// The current snapshot.
     pub fn now(&self) -> Arc<LayoutSnapshot> {
-        self.now.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// A snapshot taken between changes, so that it includes every change that has been traced.
-    fn settled(&self) -> Arc<LayoutSnapshot> {
+    fn consistent_snapshot(&self) -> Arc<LayoutSnapshot> {
         let _writing = self.lock();
         self.now()
     }
@@ -270,8 +273,8 @@ impl Layouts {
     }
 
     /// A counter that increases with each call, for rotating among peers.
-    pub(crate) fn next_turn(&self) -> usize {
-        self.turns.fetch_add(1, Ordering::Relaxed)
+    pub(crate) fn next_rotation(&self) -> usize {
+        self.rotation.fetch_add(1, Ordering::Relaxed)
     }
 
     /// A signal at every change.
@@ -287,14 +290,14 @@ impl Layouts {
     ) -> Result<(), LayoutsError> {
         // Nearly all gossip contains no new layout.
         let is_known =
-            |known: &LayoutSnapshot, layout: &Layout| known.peer.knowledge.layout(layout.version) == Some(layout);
-        let now = self.now();
-        if layouts.iter().all(|layout| is_known(&now, layout)) {
+            |snapshot: &LayoutSnapshot, layout: &Layout| snapshot.peer.knowledge.layout(layout.version) == Some(layout);
+        let current = self.now();
+        if layouts.iter().all(|layout| is_known(&current, layout)) {
             return Ok(());
         }
-        let update = |before: &LayoutSnapshot| {
-            let others = layouts.iter().filter(|layout| !is_known(before, layout));
-            LayoutUpdate::Elected(others.cloned().collect())
+        let update = |previous: &LayoutSnapshot| {
+            let new_layouts = layouts.iter().filter(|layout| !is_known(previous, layout));
+            LayoutUpdate::Elected(new_layouts.cloned().collect())
         };
         self.change(update, decided_ms)
     }
@@ -303,15 +306,15 @@ impl Layouts {
     /// because the next contact with a peer reports it again.
     pub(crate) fn overrule(&self, overruled: Overruled) {
         let _writing = self.lock();
-        let known = LayoutSnapshot {
+        let snapshot = LayoutSnapshot {
             overruled: Some(overruled),
             ..LayoutSnapshot::clone(&self.now())
         };
-        *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(known);
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(snapshot);
     }
 
     /// Raises a partition's oldest active layout to that in the view of a peer or of an admitted request.
-    pub fn hear_view(&self, partition: Partition, view: View) -> Result<(), LayoutsError> {
+    pub fn adopt_view(&self, partition: Partition, view: View) -> Result<(), LayoutsError> {
         if self.now().peer.knowledge.view(partition).lo >= view.lo {
             return Ok(());
         }
@@ -319,18 +322,18 @@ impl Layouts {
     }
 
     /// Adds sync announcements, including this node's own, and retires the layouts that they make obsolete.
-    pub fn hear_synced(&self, announced: &[Announcement]) -> Result<(), LayoutsError> {
+    pub fn record_announcements(&self, announced: &[Announcement]) -> Result<(), LayoutsError> {
         // During transitions, each node receives thousands of mostly known announcements many times per second.
-        let now = self.now();
+        let current = self.now();
         if !announced
             .iter()
-            .any(|announced| now.announcements.is_new(&now.peer.knowledge, announced))
+            .any(|announced| current.announcements.is_new(&current.peer.knowledge, announced))
         {
             return Ok(());
         }
-        let update = |before: &LayoutSnapshot| {
+        let update = |previous: &LayoutSnapshot| {
             let is_newer =
-                |announced: &&Announcement| announced.version > before.synced(announced.partition, announced.node);
+                |announced: &&Announcement| announced.version > previous.synced(announced.partition, announced.node);
             LayoutUpdate::Synced(announced.iter().filter(is_newer).copied().collect())
         };
         self.change(update, |_| None)
@@ -348,7 +351,7 @@ impl Layouts {
         let stored = self.rows.get(&key)?;
         let cell: Cell<Layout> = stored.value.as_deref().map(decode).transpose()?.unwrap_or_default();
         let served = serve_elector::<Layout, NodeRules>(&cell, request);
-        let (position, kept) = match &served.changed {
+        let (position, replacement) = match &served.changed {
             Some(changed) => {
                 let batch = vec![(key, Change::Put(encode(changed)))];
                 let position = self.rows.apply_within(batch, SpaceClass::Upkeep)?;
@@ -357,7 +360,7 @@ impl Layouts {
             None => (stored.written_at, Replacement::AsItWas),
         };
         if let Some(recorder) = self.recorder.get() {
-            let step = ElectorStep::taken(version, &cell, request, &served, kept);
+            let step = ElectorStep::from_served(version, &cell, request, &served, replacement);
             recorder.record(&Record::Elector(step));
         }
         Ok((served.reply, position))
@@ -377,32 +380,32 @@ impl Layouts {
         decided_ms: impl Fn(LayoutVersion) -> Option<u64>,
     ) -> Result<(), LayoutsError> {
         let _writing = self.lock();
-        let before = self.now();
-        let (update, mut known) = (update(&before), LayoutSnapshot::clone(&before));
-        let delta = known.apply_update(&update)?;
-        if delta.is_none() {
+        let previous = self.now();
+        let (update, mut snapshot) = (update(&previous), LayoutSnapshot::clone(&previous));
+        let delta = snapshot.apply_update(&update)?;
+        if delta.is_empty() {
             return Ok(());
         }
-        let mut batch = known.to_batch(&delta);
+        let mut batch = snapshot.to_batch(&delta);
         for version in &delta.learned {
             let (decided_ms, retired_ms) = (decided_ms(*version), None);
             let dates = Dates { decided_ms, retired_ms };
-            known.date(*version, dates, &mut batch);
+            snapshot.set_dates(*version, dates, &mut batch);
         }
         let now_ms = self.env.clock.wall_us() / 1000;
-        for (version, dates) in retired(&known.peer, &known.dates, now_ms) {
-            known.date(version, dates, &mut batch);
+        for (version, dates) in retired(&snapshot.peer, &snapshot.dates, now_ms) {
+            snapshot.set_dates(version, dates, &mut batch);
         }
-        known.written_at = self.rows.apply_within(batch, SpaceClass::Upkeep)?;
+        snapshot.written_at = self.rows.apply_within(batch, SpaceClass::Upkeep)?;
         if let Some(recorder) = self.recorder.get() {
-            let written_at = known.written_at.0;
+            let written_at = snapshot.written_at.0;
             recorder.record(&Record::Layouts(LayoutsStep {
                 told: update,
                 news: delta,
                 written_at,
             }));
         }
-        *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(known);
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(snapshot);
         self.changes.changed();
         Ok(())
     }
@@ -414,9 +417,9 @@ impl Layouts {
 }
 
 /// Loads the layouts from the row store. Returns `None` at the first start.
-fn stored(rows: &dyn Rows, configured: &Peer) -> Result<Option<LayoutSnapshot>, LayoutsError> {
+fn load(rows: &dyn Rows, configured: &Peer) -> Result<Option<LayoutSnapshot>, LayoutsError> {
     let (me, mut knowledge) = (configured.me, None::<Knowledge>);
-    for (key, content) in table(rows, CONTENTS)? {
+    for (key, content) in scan_table(rows, CONTENTS)? {
         // The first layout also follows from the configuration.
         let mut first = configured.knowledge.newest_first();
         let first = first.find(|layout| key == contents_key(layout.version));
@@ -435,14 +438,14 @@ fn stored(rows: &dyn Rows, configured: &Peer) -> Result<Option<LayoutSnapshot>, 
     let Some(mut knowledge) = knowledge else {
         return Ok(None);
     };
-    for (key, lo) in table(rows, OLDEST)? {
+    for (key, lo) in scan_table(rows, OLDEST)? {
         if let Some(partition) = number_at(&key, OLDEST.len()) {
             let (lo, hi) = (decode(&lo)?, LayoutVersion::default());
             knowledge.adopt_view(Partition(partition), View { lo, hi });
         }
     }
     let mut stored_announcements = Vec::new();
-    for (key, version) in table(rows, SYNCED)? {
+    for (key, version) in scan_table(rows, SYNCED)? {
         let node = key.get(SYNCED.len() + 2..).and_then(|node| node.try_into().ok());
         if let (Some(partition), Some(node)) = (number_at(&key, SYNCED.len()), node) {
             stored_announcements.push(Announcement {
@@ -453,7 +456,7 @@ fn stored(rows: &dyn Rows, configured: &Peer) -> Result<Option<LayoutSnapshot>, 
         }
     }
     let mut dates = BTreeMap::new();
-    for (key, date) in table(rows, DATES)? {
+    for (key, date) in scan_table(rows, DATES)? {
         let version = key.get(DATES.len()..).and_then(|version| version.try_into().ok());
         if let Some(version) = version.filter(|_| date != CORRUPT_VALUE) {
             dates.insert(LayoutVersion(u64::from_be_bytes(version)), decode(&date)?);
@@ -466,7 +469,7 @@ fn stored(rows: &dyn Rows, configured: &Peer) -> Result<Option<LayoutSnapshot>, 
     }))
 }
 
-fn begin(rows: &dyn Rows, peer: Peer) -> Result<LayoutSnapshot, LayoutsError> {
+fn store_first(rows: &dyn Rows, peer: Peer) -> Result<LayoutSnapshot, LayoutsError> {
     let contents = peer.knowledge.since(LayoutVersion::default());
     let batch: Batch = contents
         .map(|layout| (contents_key(layout.version), Change::Put(encode(layout))))
@@ -478,13 +481,13 @@ fn begin(rows: &dyn Rows, peer: Peer) -> Result<LayoutSnapshot, LayoutsError> {
     })
 }
 
-fn table(rows: &dyn Rows, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, RowsError> {
+fn scan_table(rows: &dyn Rows, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, RowsError> {
     let end = [LAYOUTS, prefix[1] + 1];
     Ok(rows.scan(prefix, &end, usize::MAX)?.value)
 }
 
 /// Whether a node writes this key while it knows only the layout `first` and has voted in no election.
-pub(crate) fn is_of_first(key: &[u8], first: LayoutVersion) -> bool {
+pub(crate) fn belongs_to_first_layout(key: &[u8], first: LayoutVersion) -> bool {
     *key == contents_key(first) || *key == dates_key(first) || key.starts_with(SYNCED) || key.starts_with(OLDEST)
 }
 

@@ -1,4 +1,7 @@
 //! This node's progress in the [reconciliation](trellis_spec::recovery) that follows a forced layout.
+//!
+//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`).
+//! Until its buckets are reconciled, a node deletes no data. An *audit* then searches its objects for lost blocks.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -69,6 +72,7 @@ impl RecoveryState {
         }
     }
 
+    /// Which forced layouts this node knows, and which it has reconciled.
     pub fn now(&self) -> Recovery {
         self.run().recovery
     }
@@ -96,13 +100,13 @@ impl RecoveryState {
     }
 
     /// Whether a fact from a bucket's row may still be used that was cached when [`Self::metadata_lost`] returned
-    /// `cached`.
-    pub fn trusts_cache(&self, cached: LayoutVersion) -> bool {
+    /// `cached_at`.
+    pub fn trusts_cache(&self, cached_at: LayoutVersion) -> bool {
         let recovery = Recovery {
             forced: self.metadata_lost(),
             ..Recovery::default()
         };
-        recovery.trusts_cache::<NodeRules>(cached)
+        recovery.trusts_cache::<NodeRules>(cached_at)
     }
 
     /// The partitions that the unreconciled layouts may have rolled back.
@@ -128,7 +132,7 @@ impl RecoveryState {
         self.changes.subscribe()
     }
 
-    /// Starts over. Returns false if no layout was ever forced.
+    /// Starts the reconciliation again, at the request of an operator. Returns false if no layout was ever forced.
     pub fn request(&self) -> bool {
         let Some(mut state) = self.state() else { return false };
         state.requests += 1;
@@ -142,10 +146,10 @@ impl RecoveryState {
         let Some(mut state) = self.state().filter(|state| state.requests == run.requests) else {
             return;
         };
-        let known = self.layouts.now();
-        let forced = known.peer.knowledge.layout(run.recovery.forced);
+        let snapshot = self.layouts.now();
+        let forced = snapshot.peer.knowledge.layout(run.recovery.forced);
         // A node that joins later only receives rows that have been checked.
-        state.record.needs_audit |= forced.is_some_and(|layout| layout.member(known.peer.me).is_some());
+        state.record.needs_audit |= forced.is_some_and(|layout| layout.member(snapshot.peer.me).is_some());
         (state.record.reconciled, state.record.deadline_us) = (run.recovery.forced, deadline_us);
         self.store(state);
     }
@@ -158,7 +162,8 @@ impl RecoveryState {
         }
     }
 
-    /// A failure is tolerated, because a full disk needs the garbage collection that the record allows.
+    /// Persists the record. A failure is tolerated, because a full disk needs the garbage collection that the record
+    /// allows.
     fn store(&self, state: MutexGuard<'_, State>) {
         let batch = vec![(Bytes::from_static(KEY), Change::Put(encode(&state.record)))];
         if let Err(error) = self.layouts.rows.apply_within(batch, SpaceClass::Upkeep) {
@@ -168,16 +173,16 @@ impl RecoveryState {
         self.changes.changed();
     }
 
-    /// Returns `None` if no layout was ever forced.
+    /// Locks the state, and updates it for the newest layout. Returns `None` if no layout was ever forced.
     fn state(&self) -> Option<MutexGuard<'_, State>> {
-        let known = self.layouts.now();
-        if known.decree == Decree::default() {
+        let snapshot = self.layouts.now();
+        if snapshot.decree == Decree::default() {
             return None;
         }
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if state.newest < known.newest() {
-            let knowledge = &known.peer.knowledge;
-            state.newest = known.newest();
+        if state.newest < snapshot.newest() {
+            let knowledge = &snapshot.peer.knowledge;
+            state.newest = snapshot.newest();
             (state.forced, state.metadata_lost) = (last_force(knowledge), last_metadata_loss(knowledge));
         }
         Some(state)

@@ -11,12 +11,12 @@ use crate::layouts::{LayoutSnapshot, Layouts};
 
 /// Updates the peers that must accept this node whenever the active layouts change.
 pub async fn depend_on_active_layouts(trust: Arc<PeerTrust>, layouts: Arc<Layouts>, me: PeerId) {
-    let (mut changes, mut before) = (layouts.changes(), Vec::new());
+    let (mut changes, mut previous_sets) = (layouts.changes(), Vec::new());
     loop {
         let sets = others_of_active_layouts(&layouts.now(), me);
-        if sets != before {
+        if sets != previous_sets {
             trust.depend_on(sets.clone());
-            before = sets;
+            previous_sets = sets;
         }
         changes.changed().await;
     }
@@ -25,17 +25,17 @@ pub async fn depend_on_active_layouts(trust: Arc<PeerTrust>, layouts: Arc<Layout
 /// A predicate for whether a peer is a member of the newest layout or of one that is still active.
 pub fn needed_by_layouts(layouts: Arc<Layouts>) -> impl Fn(PeerId) -> bool {
     move |peer| {
-        let known = layouts.now();
-        let mut needed = active_layouts(&known).chain(known.peer.knowledge.newest());
+        let snapshot = layouts.now();
+        let mut needed = active_layouts(&snapshot).chain(snapshot.peer.knowledge.newest());
         needed.any(|layout| layout.members.iter().any(|member| member.key == peer.0))
     }
 }
 
 /// The storage nodes of each active layout, except `me` and those declared lost.
-fn others_of_active_layouts(known: &LayoutSnapshot, me: PeerId) -> Vec<Vec<PeerId>> {
-    let others = active_layouts(known).map(|layout| {
+fn others_of_active_layouts(snapshot: &LayoutSnapshot, me: PeerId) -> Vec<Vec<PeerId>> {
+    let others = active_layouts(snapshot).map(|layout| {
         let storage = layout.members.iter().filter(|member| member.role.stores());
-        let lost = known.peer.knowledge.lost();
+        let lost = snapshot.peer.knowledge.lost();
         storage
             .filter(|member| !lost.contains(&member.id))
             .map(|member| PeerId(member.key))
@@ -46,8 +46,8 @@ fn others_of_active_layouts(known: &LayoutSnapshot, me: PeerId) -> Vec<Vec<PeerI
 }
 
 /// The layouts that are active for some partition.
-pub(crate) fn active_layouts(known: &LayoutSnapshot) -> impl Iterator<Item = &Layout> {
-    let knowledge = &known.peer.knowledge;
+pub(crate) fn active_layouts(snapshot: &LayoutSnapshot) -> impl Iterator<Item = &Layout> {
+    let knowledge = &snapshot.peer.knowledge;
     let partitions = knowledge.newest().into_iter().flat_map(Layout::partitions);
     let active = partitions.flat_map(|partition| {
         let view = knowledge.view(partition);

@@ -1,4 +1,7 @@
 //! Runs this node's [`Calendar`]: supplies it with clock readings, and persists the last date that it accepted.
+//!
+//! Peers report their clocks in the replies to periodic *greetings* (`peers::trust`). `docs/design/dates.md` describes
+//! the rules.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -54,8 +57,8 @@ impl CheckedClock {
         })
     }
 
-    /// The clocks are read under the lock, so that the calendar receives them in order.
-    fn with<T>(&self, call: impl FnOnce(&mut Calendar<PeerId>, Now) -> T) -> T {
+    /// Runs `call` on the calendar. The clocks are read under the lock, so that the calendar receives them in order.
+    fn with_calendar<T>(&self, call: impl FnOnce(&mut Calendar<PeerId>, Now) -> T) -> T {
         let mut calendar = self.calendar.lock().unwrap_or_else(PoisonError::into_inner);
         call(&mut calendar, now(&self.env))
     }
@@ -63,7 +66,7 @@ impl CheckedClock {
     pub fn dates(&self) -> Dates {
         match self.is_exempt.load(Ordering::Relaxed) {
             true => Dates::exact(self.env.clock.wall_us()),
-            false => self.with(|calendar, now| calendar.dates::<NodeRules>(now)),
+            false => self.with_calendar(|calendar, now| calendar.dates::<NodeRules>(now)),
         }
     }
 
@@ -74,15 +77,15 @@ impl CheckedClock {
 
     /// Sets the other storage nodes of each active layout.
     pub(super) fn set_voters(&self, voters: Vec<Vec<PeerId>>) {
-        self.with(|calendar, now| calendar.set_voters::<NodeRules>(voters, now));
+        self.with_calendar(|calendar, now| calendar.set_voters::<NodeRules>(voters, now));
         self.changes.changed();
     }
 
-    /// Records the result of a greeting that was sent at the monotonic time `sent`.
-    pub(super) fn on_reply(&self, peer: PeerId, sent: Duration, wall_us: Option<u64>) {
-        let sent_us = micros(sent);
+    /// Records the result of a greeting that was sent at the monotonic time `sent_at`.
+    pub(super) fn on_reply(&self, peer: PeerId, sent_at: Duration, wall_us: Option<u64>) {
+        let sent_us = micros(sent_at);
         let reading = wall_us.map(|wall_us| Reading { wall_us, sent_us });
-        let (before, after) = self.with(|calendar, now| {
+        let (before, after) = self.with_calendar(|calendar, now| {
             let before = calendar.dates::<NodeRules>(now).trust;
             calendar.on_reading::<NodeRules>(peer, reading, now);
             (before, calendar.dates::<NodeRules>(now).trust)
@@ -107,7 +110,8 @@ impl CheckedClock {
     /// Waits for the peers to confirm or contradict the clock, which takes a moment after a start or a jump. If the
     /// clock jumps meanwhile, the result is `Disputed`, because the caller may already have used it.
     pub(crate) async fn await_trust(&self, timeout: Duration) -> Trust {
-        let state = || self.with(|calendar, now| (calendar.dates::<NodeRules>(now).trust, calendar.jumped_us()));
+        let state =
+            || self.with_calendar(|calendar, now| (calendar.dates::<NodeRules>(now).trust, calendar.jumped_us()));
         let (_, jumped_us) = state();
         let (unknown, undecided) = ([Trust::Unknown], [Trust::Unknown, Trust::Disputed]);
         let _ = self.env.timeout(timeout, self.wait_while(&unknown)).await;
@@ -129,7 +133,7 @@ impl CheckedClock {
 
     /// Accepts the clock of a single node. Returns false, and changes nothing, in a cluster.
     pub async fn confirm(&self, rows: &dyn Rows) -> Result<bool, RowsError> {
-        let record = self.with(|calendar, now| {
+        let record = self.with_calendar(|calendar, now| {
             if calendar.is_alone() {
                 calendar.confirm(now);
             }
@@ -144,14 +148,14 @@ impl CheckedClock {
     /// Loads the record, and keeps it up to date for as long as the row store is open.
     pub(crate) fn persist_in(self: &Arc<Self>, rows: &Arc<dyn Rows>) {
         if let Some(record) = load(rows.as_ref()) {
-            self.with(|calendar, now| calendar.restore(record, now));
+            self.with_calendar(|calendar, now| calendar.restore(record, now));
         }
         let task = keep_record(self.env.clone(), Arc::downgrade(self), Arc::downgrade(rows));
         self.env.spawner.spawn("record the date", Box::pin(task));
     }
 }
 
-/// A corrupt record counts as missing, and is replaced.
+/// Loads the record. A corrupt one counts as missing, and is replaced.
 fn load(rows: &dyn Rows) -> Option<Record> {
     decode(&rows.get(RECORD_KEY).ok()?.value?).ok()
 }
@@ -166,7 +170,7 @@ async fn keep_record(env: Env, clock: Weak<CheckedClock>, rows: Weak<dyn Rows>) 
     env.clock.sleep(FIRST_CHECK_DELAY).await;
     while let (Some(clock), Some(rows)) = (clock.upgrade(), rows.upgrade()) {
         let mut changes = clock.changes.subscribe();
-        let record = clock.with(|calendar, now| {
+        let record = clock.with_calendar(|calendar, now| {
             // A member of a cluster needs a record too, because a forced layout can leave it alone.
             let is_confirmed = calendar.dates::<NodeRules>(now).trust == Trust::Confirmed;
             calendar.record().or(is_confirmed.then(|| Record::at(now.wall_us)))

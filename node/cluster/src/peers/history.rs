@@ -32,7 +32,7 @@ impl StoredHistory {
         let file = sibling.with_file_name(FILE);
         let bytes = match std::fs::read(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-            read => read.map_err(secret_file::failed(&file))?,
+            result => result.map_err(secret_file::io_error(&file))?,
         };
         let history = parse(&String::from_utf8_lossy(&bytes));
         Ok(StoredHistory {

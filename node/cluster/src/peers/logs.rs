@@ -2,6 +2,8 @@
 //! disk.
 //!
 //! It also records whether a copy of this node's own data directory is known to be running elsewhere.
+//!
+//! An *incarnation* is one run of a node's process, identified by a random ID.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -12,14 +14,14 @@ use serde::{Deserialize, Serialize};
 use trellis_env::Env;
 use trellis_env::secret_file::{self, SecretFileError};
 use trellis_link::PeerId;
-use trellis_spec::incarnation::{Position, remember};
+use trellis_spec::incarnation::{Position, updated_position};
 
 use super::history::{self, StoredHistory};
 
 /// The maximum number of recorded peers, not counting members of active layouts.
 pub const PEERS_MAX: usize = 4_096;
 
-/// The periodic message in which a node reports its incarnation and commit position.
+/// The periodic message in which a node reports its incarnation and commit position to a peer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Greeting {
     /// The incarnation, which is different for every start.
@@ -39,9 +41,9 @@ pub struct PeerLogs {
     pub file: Option<PathBuf>,
     pub changed: bool,
     /// The commit that another process with this node's key reported, and that this node's log had not reached.
-    pub copy: Option<u64>,
-    pub copy_changed: bool,
-    /// The starts of this node, against which it checks the positions that its peers remember.
+    pub duplicate_commit: Option<u64>,
+    pub is_duplicate_unsaved: bool,
+    /// The starts of this node, against which it checks the positions that its peers have recorded.
     pub history: StoredHistory,
 }
 
@@ -50,20 +52,20 @@ const COPY_FILE: &str = "copy-elsewhere";
 
 impl PeerLogs {
     /// Sets the members of the active layouts.
-    pub fn need(&mut self, needed: BTreeSet<PeerId>) {
+    pub fn set_needed(&mut self, needed: BTreeSet<PeerId>) {
         self.needed = needed;
     }
 
     /// Evicts peers to make space for a new one. Only the promises of members of active layouts still matter.
     fn evict(&mut self) {
         let peers = self.peers.keys().copied();
-        let others: Vec<PeerId> = peers.filter(|peer| !self.needed.contains(peer)).collect();
-        for peer in others.iter().take(others.len().saturating_sub(PEERS_MAX - 1)) {
+        let evictable: Vec<PeerId> = peers.filter(|peer| !self.needed.contains(peer)).collect();
+        for peer in evictable.iter().take(evictable.len().saturating_sub(PEERS_MAX - 1)) {
             self.peers.remove(peer);
         }
     }
 
-    pub fn is_kept(&self) -> bool {
+    pub fn is_persistent(&self) -> bool {
         self.file.is_some()
     }
 
@@ -71,14 +73,15 @@ impl PeerLogs {
     pub fn load(file: PathBuf) -> Result<Self, SecretFileError> {
         let text = match std::fs::read_to_string(&file) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-            read => read.map_err(secret_file::failed(&file))?,
+            result => result.map_err(secret_file::io_error(&file))?,
         };
         let copy_file = file.with_file_name(COPY_FILE);
-        let copy = match std::fs::read_to_string(&copy_file) {
+        let duplicate_commit = match std::fs::read_to_string(&copy_file) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
             // The existence of the file proves the duplicate, whatever its content.
-            read => Some(
-                read.map_err(secret_file::failed(&copy_file))?
+            result => Some(
+                result
+                    .map_err(secret_file::io_error(&copy_file))?
                     .trim()
                     .parse()
                     .unwrap_or(0),
@@ -97,28 +100,31 @@ impl PeerLogs {
             history: StoredHistory::load(&file)?,
             file: Some(file),
             changed: false,
-            copy,
-            copy_changed: false,
+            duplicate_commit,
+            is_duplicate_unsaved: false,
         })
     }
 
     /// Records that another process runs with a copy of this node's data directory, and has reported this commit.
     pub fn record_duplicate(&mut self, commit: u64) {
-        if self.copy < Some(commit) {
-            (self.copy, self.copy_changed) = (Some(commit), true);
+        if self.duplicate_commit < Some(commit) {
+            (self.duplicate_commit, self.is_duplicate_unsaved) = (Some(commit), true);
         }
     }
 
     /// The commit that a duplicate of this node has reported, if any. Earlier copies of the directory do not contain
     /// the record, so replacing the entire directory removes it.
-    pub fn copy(&self) -> Option<u64> {
-        self.copy
+    pub fn duplicate_commit(&self) -> Option<u64> {
+        self.duplicate_commit
     }
 
     /// The path and content of the record of a duplicate, if it has changed.
-    pub fn take_unsaved_copy(&mut self) -> Option<(PathBuf, String)> {
-        let (file, commit) = (self.file.as_ref()?, self.copy.filter(|_| self.copy_changed)?);
-        self.copy_changed = false;
+    pub fn take_unsaved_duplicate(&mut self) -> Option<(PathBuf, String)> {
+        let (file, commit) = (
+            self.file.as_ref()?,
+            self.duplicate_commit.filter(|_| self.is_duplicate_unsaved)?,
+        );
+        self.is_duplicate_unsaved = false;
         Some((file.with_file_name(COPY_FILE), format!("{commit}\n")))
     }
 
@@ -126,7 +132,9 @@ impl PeerLogs {
     pub fn take_unsaved(&mut self) -> Option<(PathBuf, String)> {
         let file = self.file.clone().filter(|_| self.changed)?;
         self.changed = false;
-        let line = |(peer, held): (&PeerId, &Position)| format!("{peer} {:016x} {}\n", held.incarnation, held.commits);
+        let line = |(peer, position): (&PeerId, &Position)| {
+            format!("{peer} {:016x} {}\n", position.incarnation, position.commits)
+        };
         Some((file, self.peers.iter().map(line).collect()))
     }
 
@@ -141,15 +149,15 @@ impl PeerLogs {
             incarnation: greeting.life,
             commits: greeting.commits,
         };
-        let held = self.position_of(from);
-        let position = match remember(held, reported, greeting.opened_at) {
+        let recorded = self.position_of(from);
+        let position = match updated_position(recorded, reported, greeting.opened_at) {
             Ok(position) => position,
             Err(missing) => return Some(missing),
         };
-        if held.is_none() {
+        if recorded.is_none() {
             self.evict();
         }
-        if held != Some(position) {
+        if recorded != Some(position) {
             self.peers.insert(from, position);
             self.changed = true;
         }
@@ -169,7 +177,7 @@ pub fn parse_line(line: &str) -> Option<(PeerId, Position)> {
 }
 
 /// Periodically persists changes, until the record is dropped.
-pub(crate) async fn persist_periodically(logs: Weak<Mutex<PeerLogs>>, env: Env, every: Duration) {
+pub(crate) async fn persist_periodically(logs: Weak<Mutex<PeerLogs>>, env: Env, interval: Duration) {
     while let Some(logs) = logs.upgrade() {
         let to_save = locked(&logs).take_unsaved();
         if let Some((file, text)) = to_save {
@@ -182,13 +190,13 @@ pub(crate) async fn persist_periodically(logs: Weak<Mutex<PeerLogs>>, env: Env, 
         }
         history::save_in_background(&logs).await;
         drop(logs);
-        env.clock.sleep(every).await;
+        env.clock.sleep(interval).await;
     }
 }
 
 /// Persists the record of a duplicate immediately, because this process will soon be stopped.
 pub(super) async fn persist_duplicate(logs: Arc<Mutex<PeerLogs>>) {
-    let to_save = locked(&logs).take_unsaved_copy();
+    let to_save = locked(&logs).take_unsaved_duplicate();
     if let Some((file, text)) = to_save {
         let write = move || secret_file::write_public(&file, &text);
         let written = tokio::task::spawn_blocking(write).await;

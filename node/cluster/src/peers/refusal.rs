@@ -2,8 +2,10 @@
 //! address of another cluster's node.
 //!
 //! If a peer rejects an incarnation that it had accepted, another process has since reported to that peer with the same
-//! key. The same is certain if the position that the peer remembers keeps growing while this node is rejected.
+//! key. The same is certain if the position that the peer has recorded keeps growing while this node is rejected.
 //! Otherwise the directory is an older copy.
+//!
+//! An *incarnation* is one run of a node's process, identified by a random ID.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,8 +16,8 @@ use trellis_link::PeerId;
 #[derive(Debug, Default)]
 pub struct Refusal {
     /// The commit position that each rejecting peer has recorded for this node.
-    remembered: BTreeMap<PeerId, u64>,
-    why: Option<Reason>,
+    recorded_commits: BTreeMap<PeerId, u64>,
+    reason: Option<Reason>,
 }
 
 #[derive(Debug)]
@@ -59,61 +61,67 @@ impl Refusal {
     pub(super) fn new(cause: Cause, text: &str) -> Self {
         let text = text.into();
         Refusal {
-            remembered: BTreeMap::new(),
-            why: Some(Reason { text, cause }),
+            recorded_commits: BTreeMap::new(),
+            reason: Some(Reason { text, cause }),
         }
     }
 
     /// The refusal of a node whose earlier incarnation found that a duplicate had reported this commit.
-    pub(super) fn known(commit: u64) -> Self {
+    pub(super) fn recorded_duplicate(commit: u64) -> Self {
         let text = format!(
             "duplicate node: before this start, another process ran with a copy of this node's data directory and \
-             reported commit {commit}, and the other nodes continued with that process. {COPIED}"
+             reported commit {commit}, and the other nodes continued with that process. {DUPLICATE_INSTRUCTIONS}"
         );
         Refusal::new(Cause::Duplicate, &text)
     }
 
     /// The refusal of a directory that an earlier incarnation found to be missing this commit.
-    pub(super) fn recorded(commit: u64) -> Self {
+    pub(super) fn recorded_older_copy(commit: u64) -> Self {
         let text = format!(
             "the data directory is an older copy: before this start, a peer had seen commit {commit} from this node, \
-             which this directory does not contain. {OUTDATED}"
+             which this directory does not contain. {OLDER_COPY_INSTRUCTIONS}"
         );
         Refusal::new(Cause::OlderCopy, &text)
     }
 
     pub(super) fn cause(&self) -> Option<Cause> {
-        self.why.as_ref().map(|why| why.cause)
+        self.reason.as_ref().map(|reason| reason.cause)
     }
 
     /// The explanation for the operator, if the node must not serve.
-    pub fn why(&self) -> Option<Arc<str>> {
-        self.why.as_ref().map(|why| why.text.clone())
+    pub fn explanation(&self) -> Option<Arc<str>> {
+        self.reason.as_ref().map(|reason| reason.text.clone())
     }
 
     pub fn is_some(&self) -> bool {
-        self.why.is_some()
+        self.reason.is_some()
     }
 
     /// Whether another process is known to run, or to have run, with the same key.
-    pub fn is_copied(&self) -> bool {
+    pub fn is_duplicate(&self) -> bool {
         self.cause() == Some(Cause::Duplicate)
     }
 
     /// Records that a peer has seen the commit `missing` from this node, whose log ended at `opened_at` when it
     /// started. Returns the explanation if it has changed.
-    pub fn note(&mut self, peer: PeerId, missing: u64, opened_at: u64, was_accepted: bool) -> Option<Arc<str>> {
-        let before = self.remembered.insert(peer, missing);
-        let is_copied = was_accepted || before.is_some_and(|before| before < missing);
-        if self.is_copied() || (self.is_some() && !is_copied) {
+    pub fn record_rejection(
+        &mut self,
+        peer: PeerId,
+        missing: u64,
+        opened_at: u64,
+        was_accepted: bool,
+    ) -> Option<Arc<str>> {
+        let previous = self.recorded_commits.insert(peer, missing);
+        let is_duplicate = was_accepted || previous.is_some_and(|previous| previous < missing);
+        if self.is_duplicate() || (self.is_some() && !is_duplicate) {
             return None;
         }
-        let (cause, text) = match is_copied {
-            true => (Cause::Duplicate, copied(peer, missing, opened_at)),
-            false => (Cause::OlderCopy, outdated(peer, missing)),
+        let (cause, text) = match is_duplicate {
+            true => (Cause::Duplicate, duplicate_message(peer, missing, opened_at)),
+            false => (Cause::OlderCopy, older_copy_message(peer, missing)),
         };
         let text: Arc<str> = text.into();
-        self.why = Some(Reason {
+        self.reason = Some(Reason {
             text: text.clone(),
             cause,
         });
@@ -122,29 +130,29 @@ impl Refusal {
 }
 
 /// The instructions for a duplicate node.
-const COPIED: &str = "This process does not know what the other one promised, so it must not serve again. Stop it, \
+const DUPLICATE_INSTRUCTIONS: &str = "This process does not know what the other one promised, so it must not serve again. Stop it, \
                       and keep its data directory until you have verified that no data is missing. If the other \
                       process is the one that should not be running, stop it too. Neither can then be used again, so \
                       replace them with a new node that has an empty data directory: `trellis node replace --help`";
 
-fn copied(peer: PeerId, missing: u64, opened_at: u64) -> String {
+fn duplicate_message(peer: PeerId, missing: u64, opened_at: u64) -> String {
     format!(
         "duplicate node: another process is running with a copy of this node's data directory. This process started \
          at commit {opened_at}; the other one has since reported commit {missing} to node {peer}, and the other \
-         nodes continue with it. {COPIED}"
+         nodes continue with it. {DUPLICATE_INSTRUCTIONS}"
     )
 }
 
 /// The instructions for an older copy.
-const OUTDATED: &str = "It may have lost acknowledged writes, so this node must not serve again, and a restart does not \
+const OLDER_COPY_INSTRUCTIONS: &str = "It may have lost acknowledged writes, so this node must not serve again, and a restart does not \
                         change that. Stop it, keep the directory, and check whether the node is still running where \
                         the copy was taken. If so, keep using that instance. If not, continue with the other nodes: \
                         this machine can rejoin only as a new node with an empty data directory, which replaces the \
                         old node: `trellis node replace --help`";
 
-fn outdated(peer: PeerId, missing: u64) -> String {
+fn older_copy_message(peer: PeerId, missing: u64) -> String {
     format!(
         "the data directory is an older copy: node {peer} has seen commit {missing} from this node, which this \
-         directory does not contain. {OUTDATED}"
+         directory does not contain. {OLDER_COPY_INSTRUCTIONS}"
     )
 }

@@ -9,6 +9,8 @@
 //!
 //! The reply to a greeting also contains the sender's clock, for the `CheckedClock`, and whether the sender is serving
 //! clients, so that other nodes can throttle their copying.
+//!
+//! An *incarnation* is one run of a node's process, identified by a random ID.
 
 mod acceptance;
 mod activity;
@@ -71,7 +73,7 @@ pub struct PeerTrust {
     opened_at: u64,
     peer_logs: Arc<Mutex<PeerLogs>>,
     clock: Arc<CheckedClock>,
-    now: Mutex<TrustState>,
+    state: Mutex<TrustState>,
     /// Signals an acceptance, a rejection, or a change of the peers that must accept this node.
     changes: Signal,
     /// Set when the node starts to send greetings.
@@ -81,8 +83,8 @@ pub struct PeerTrust {
     activity: Activity,
     skew_max_us: u64,
     /// When this node last served a client, and when it last learned that a peer did.
-    served: EventTime,
-    others_served: EventTime,
+    last_served: EventTime,
+    last_peer_served: EventTime,
 }
 
 /// The monotonic time of an event. By default, the event has never happened.
@@ -113,7 +115,7 @@ pub struct TrustState {
     /// Whether they and this node are a majority of each active layout. It is cached because every request checks it.
     pub has_majority: bool,
     /// Why this node must not serve, if so.
-    refused: Refusal,
+    refusal: Refusal,
 }
 
 impl TrustState {
@@ -144,28 +146,28 @@ impl TrustState {
 impl PeerTrust {
     /// Creates the state of a node that does not record its start, like an earlier release. Prefer
     /// [`PeerTrust::tracked`].
-    pub fn new(env: Env, life: IncarnationState, limits: &Limits) -> Arc<Self> {
+    pub fn new(env: Env, start: IncarnationState, limits: &Limits) -> Arc<Self> {
         let incarnation = env.random_u64();
-        Self::begin(env, life, incarnation, false, limits)
+        Self::begin(env, start, incarnation, false, limits)
     }
 
-    fn begin(env: Env, life: IncarnationState, incarnation: u64, is_tracked: bool, limits: &Limits) -> Arc<Self> {
+    fn begin(env: Env, start: IncarnationState, incarnation: u64, is_tracked: bool, limits: &Limits) -> Arc<Self> {
         let IncarnationState {
             opened_at,
             peers,
             peer_logs,
-        } = life;
-        let refused = acceptance::recorded_refusal(&locked(&peer_logs));
-        if let Some(why) = refused.why() {
-            tracing::error!("{why}");
+        } = start;
+        let refusal = acceptance::recorded_refusal(&locked(&peer_logs));
+        if let Some(explanation) = refusal.explanation() {
+            tracing::error!("{explanation}");
         }
-        let mut now = TrustState {
-            refused,
+        let mut state = TrustState {
+            refusal,
             ..TrustState::default()
         };
         let skew_max_us = limits.clock_skew_max_ms.saturating_mul(1000);
         let clock = CheckedClock::new(env.clone(), skew_max_us, peers.clone());
-        now.depend_on(vec![peers]);
+        state.depend_on(vec![peers]);
         Arc::new(PeerTrust {
             incarnation,
             is_tracked,
@@ -173,54 +175,54 @@ impl PeerTrust {
             opened_at,
             peer_logs,
             clock,
-            now: Mutex::new(now),
+            state: Mutex::new(state),
             changes: Signal::default(),
             greeter: OnceLock::new(),
             greeted: Mutex::default(),
             activity: Activity::default(),
             skew_max_us,
-            served: EventTime::default(),
-            others_served: EventTime::default(),
+            last_served: EventTime::default(),
+            last_peer_served: EventTime::default(),
         })
     }
 
     /// Sets the peers that must accept this node: the other storage nodes of each active layout.
     pub fn depend_on(self: &Arc<Self>, sets: Vec<Vec<PeerId>>) {
-        let all: BTreeSet<PeerId> = sets.iter().flatten().copied().collect();
+        let all_peers: BTreeSet<PeerId> = sets.iter().flatten().copied().collect();
         self.clock.set_voters(sets.clone());
-        self.now().depend_on(sets);
-        self.now().knows_layouts = true;
+        self.state().depend_on(sets);
+        self.state().knows_layouts = true;
         self.prune_history();
         self.changes.changed();
-        self.peer_logs().need(all.clone());
-        self.meet(all);
+        self.peer_logs().set_needed(all_peers.clone());
+        self.add_peers(all_peers);
     }
 
     /// Why this node must not serve, if so.
-    pub fn refused(&self) -> Option<Arc<str>> {
-        self.now().refused.why()
+    pub fn refusal_message(&self) -> Option<Arc<str>> {
+        self.state().refusal.explanation()
     }
 
     /// Whether this node must not serve because another process runs with a copy of its data directory.
-    pub fn is_copied(&self) -> bool {
-        self.now().refused.is_copied()
+    pub fn is_duplicate(&self) -> bool {
+        self.state().refusal.is_duplicate()
     }
 
     /// Whether this node must not serve.
     pub(crate) fn is_refused(&self) -> bool {
-        self.now().refused.is_some()
+        self.state().refusal.is_some()
     }
 
     /// Records that a client request is being served.
     pub(crate) fn record_client_request(&self) {
-        self.served.set(self.env.clock.monotonic());
+        self.last_served.set(self.env.clock.monotonic());
     }
 
     /// Whether any peer has recently reported that it serves clients.
     pub(crate) fn peers_serve_clients(&self) -> bool {
         // In a large cluster, the one peer that serves clients is greeted only once per rotation.
         let span = 2 * CLIENT_ACTIVITY_WINDOW + self.rotation_delay();
-        self.others_served.was_within(span, self.env.clock.monotonic())
+        self.last_peer_served.was_within(span, self.env.clock.monotonic())
     }
 
     /// The microseconds by which the clocks of most peers are ahead of this node's (negative if behind), if the skew is
@@ -239,33 +241,33 @@ impl PeerTrust {
 
     /// Waits briefly for a peer to accept this node. Returns whether this node may serve that peer.
     pub async fn is_accepted_by(&self, peer: PeerId) -> bool {
-        let is_accepted = |now: &TrustState| now.accepted_by.contains(&peer);
+        let is_accepted = |state: &TrustState| state.accepted_by.contains(&peer);
         self.greet_unless_accepted(peer);
         self.wait(is_accepted).await
     }
 
     /// Waits briefly for a majority to accept this node. Returns whether its own replies may count towards a quorum.
     pub async fn is_accepted(&self) -> bool {
-        self.wait(|now| now.has_majority).await
+        self.wait(|state| state.has_majority).await
     }
 
     async fn wait(&self, is_accepted: impl Fn(&TrustState) -> bool) -> bool {
-        let is_decided = |now: &TrustState| now.refused.is_some() || is_accepted(now);
+        let is_decided = |state: &TrustState| state.refusal.is_some() || is_accepted(state);
         let decided = async {
             let mut changes = self.changes.subscribe();
-            while !is_decided(&self.now()) {
+            while !is_decided(&self.state()) {
                 changes.changed().await;
             }
         };
-        let may_serve = |now: &TrustState| !now.refused.is_some() && is_accepted(now);
-        if may_serve(&self.now()) {
+        let may_serve = |state: &TrustState| !state.refusal.is_some() && is_accepted(state);
+        if may_serve(&self.state()) {
             return true;
         }
-        if !is_decided(&self.now()) {
+        if !is_decided(&self.state()) {
             // After a timeout, the check below fails.
             let _ = Box::pin(self.env.timeout(REPLY_TIMEOUT, decided)).await;
         }
-        may_serve(&self.now())
+        may_serve(&self.state())
     }
 
     /// The reply to a message, if it is a greeting or the query that precedes one.
@@ -280,8 +282,8 @@ impl PeerTrust {
             self.greet_soon(from);
         }
         // If a copy of the peer's data directory has started, the original must greet again to detect that.
-        let held = self.peer_logs().position_of(from);
-        if held.is_some_and(|held| held.incarnation != greeting.life) {
+        let recorded = self.peer_logs().position_of(from);
+        if recorded.is_some_and(|recorded| recorded.incarnation != greeting.life) {
             self.record_activity();
         }
         let missing = self.peer_logs().check_greeting(from, &greeting);
@@ -293,15 +295,15 @@ impl PeerTrust {
                 "a peer restarted with an older copy of its data directory"
             );
         }
-        let greeted = GreetingReply {
+        let greeting_reply = GreetingReply {
             missing,
             wall_us: self.observe_clock(),
             is_serving: self
-                .served
+                .last_served
                 .was_within(CLIENT_ACTIVITY_WINDOW, self.env.clock.monotonic()),
         };
         Some(Message {
-            head: encode(&greeted),
+            head: encode(&greeting_reply),
             body: Bytes::new(),
         })
     }
@@ -319,34 +321,37 @@ impl PeerTrust {
             head: head.freeze(),
             body: Bytes::new(),
         };
-        let sent = self.env.clock.monotonic();
-        let calling = network.call(peer, Lane::Control, message);
+        let sent_at = self.env.clock.monotonic();
+        let pending_reply = network.call(peer, Lane::Control, message);
         // This background call must not keep the network alive.
         drop(network);
-        let called = self.env.timeout(REPLY_TIMEOUT, calling).await;
-        let greeted: Option<GreetingReply> = called
+        let result = self.env.timeout(REPLY_TIMEOUT, pending_reply).await;
+        let greeting_reply: Option<GreetingReply> = result
             .ok()
             .and_then(Result::ok)
             .and_then(|reply| decode(&reply.head).ok());
-        let wall_us = greeted.as_ref().map(|greeted| greeted.wall_us);
-        self.clock.on_reply(peer, sent, wall_us);
+        let wall_us = greeting_reply.as_ref().map(|greeting_reply| greeting_reply.wall_us);
+        self.clock.on_reply(peer, sent_at, wall_us);
         // The reading of a wrong clock must not outlive its correction, even if the peer cannot announce that.
         if wall_us.is_some_and(|wall_us| wall_us.abs_diff(self.env.clock.wall_us()) > self.skew_max_us) {
             self.greet_soon(peer);
         }
-        if greeted.as_ref().is_some_and(|greeted| greeted.is_serving) {
-            self.others_served.set(self.env.clock.monotonic());
+        if greeting_reply
+            .as_ref()
+            .is_some_and(|greeting_reply| greeting_reply.is_serving)
+        {
+            self.last_peer_served.set(self.env.clock.monotonic());
         }
-        match greeted?.missing {
+        match greeting_reply?.missing {
             Some(missing) => self.record_and_refuse(peer, missing).await,
             None => self.record_acceptance(peer),
         }
         Some(())
     }
 
-    fn now(&self) -> MutexGuard<'_, TrustState> {
+    fn state(&self) -> MutexGuard<'_, TrustState> {
         // A panic leaves the state consistent.
-        self.now.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn peer_logs(&self) -> MutexGuard<'_, PeerLogs> {

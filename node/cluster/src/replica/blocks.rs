@@ -1,4 +1,7 @@
 //! Requests that store and fetch blocks.
+//!
+//! A *reference* is the record, stored with a block, that an object version uses the block. A *view* is the range of
+//! layout versions that are active for a partition.
 
 use std::sync::atomic::Ordering;
 
@@ -16,40 +19,44 @@ impl Replica {
     /// Stores a reference, and the block if one is given.
     pub(super) async fn store_block(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         reference: BlockReference,
         block: Option<Block>,
     ) -> Result<CallReply, ReplicaError> {
-        self.enter(at)?;
-        self.store_entered(at, reference, block).await
+        self.admit(context)?;
+        self.store_admitted(context, reference, block).await
     }
 
-    /// Like [`Self::store_block`], for a request whose view has just been checked. The view is checked again afterwards:
-    /// a new owner that pulled the references meanwhile may have missed this one, so it must not be acknowledged.
-    pub(super) async fn store_entered(
+    /// Like [`Self::store_block`], for a request whose view has just been checked. The view is checked again
+    /// afterwards: a new owner that pulled the references meanwhile may have missed this one, so it must not be
+    /// acknowledged.
+    pub(super) async fn store_admitted(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         reference: BlockReference,
         block: Option<Block>,
     ) -> Result<CallReply, ReplicaError> {
-        let reply = self.block_store.keep(at.partition, reference, block).await?;
-        self.enter(at)?;
+        let reply = self.block_store.store(context.partition, reference, block).await?;
+        self.admit(context)?;
         self.durable(Position::default()).await?;
         Ok(reply)
     }
 
+    /// Converts the result of reading a block to a reply, and schedules a repair if the block should have been
+    /// readable.
     pub(super) fn block_reply(
         &self,
         partition: Partition,
         name: BlockName,
-        found: Result<Option<Bytes>, BlocksError>,
+        read_result: Result<Option<Bytes>, BlocksError>,
     ) -> ReplyWithBody {
-        match found {
+        match read_result {
             Ok(Some(data)) => return (CallReply::Block, data),
             Ok(None) => {
                 // A referenced block that is absent was either removed from the disk or never arrived.
-                let held = self.block_store.references().held(partition, name);
-                if held.is_ok_and(|held| held.value == ReferenceState::Referenced) && self.block_store.suspect(name) {
+                let state = self.block_store.references().state_of(partition, name);
+                if state.is_ok_and(|state| state.value == ReferenceState::Referenced) && self.block_store.suspect(name)
+                {
                     self.repairs.report_loss(&[partition]);
                 }
             }

@@ -2,6 +2,8 @@
 //!
 //! A *fingerprint* combines the replies that a replica would give in a comparison of one partition of rows: the root of
 //! its digest tree, and the version vector of its K2V items. One request covers all partitions that two nodes share.
+//!
+//! A *view* is the range of layout versions that are active for a partition.
 
 use std::sync::atomic::Ordering;
 
@@ -67,7 +69,10 @@ impl Replica {
                 expected,
             } => {
                 let fingerprints = self.fingerprints(view, newest, &partitions).await;
-                tagged(CHANGES, &Some(fingerprints).filter(|own| digest_of(own) != expected))
+                tagged(
+                    CHANGES,
+                    &Some(fingerprints).filter(|local| digest_of(local) != expected),
+                )
             }
         })
     }
@@ -78,9 +83,13 @@ impl Replica {
         let (mut fingerprints, mut position) = (Vec::new(), Position::default());
         for step in partitions.chunks(STEP_PARTITIONS) {
             for partition in step {
-                let found = self.fingerprint(RequestContext::of_sync(*partition, view, newest));
-                position = position.max(found.map(|(_, written_at)| written_at).unwrap_or_default());
-                fingerprints.push(found.map(|(fingerprint, _)| fingerprint));
+                let fingerprint_and_position = self.fingerprint(RequestContext::of_sync(*partition, view, newest));
+                position = position.max(
+                    fingerprint_and_position
+                        .map(|(_, written_at)| written_at)
+                        .unwrap_or_default(),
+                );
+                fingerprints.push(fingerprint_and_position.map(|(fingerprint, _)| fingerprint));
             }
             self.sleep(BETWEEN_STEPS).await;
         }
@@ -90,12 +99,13 @@ impl Replica {
         fingerprints
     }
 
-    /// Errors are left to the full comparison, which reports them.
-    fn fingerprint(&self, at: RequestContext) -> Option<(Digest, Position)> {
+    /// The fingerprint of a partition, and the log position that it depends on. Errors are left to the full comparison,
+    /// which reports them.
+    fn fingerprint(&self, context: RequestContext) -> Option<(Digest, Position)> {
         let tree = Digests { replica: self }
-            .known_tree_of_rows(at, DigestScope::ALL_ROWS)
+            .cached_tree_of_rows(context, DigestScope::ALL_ROWS)
             .ok()??;
-        let items = self.items().item_vector(at).ok()??;
+        let items = self.items().item_vector(context).ok()??;
         let fingerprint = digest_of(&(tree.value.root(), items.value));
         Some((fingerprint, tree.written_at.max(items.written_at)))
     }

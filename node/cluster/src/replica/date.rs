@@ -9,16 +9,16 @@ use super::Replica;
 impl Replica {
     /// The time for each purpose. A replica without peer trust has no peers to compare its clock with.
     pub fn dates(&self) -> Dates {
-        match self.standing() {
-            Some(standing) => standing.clock().dates(),
+        match self.peer_trust() {
+            Some(peer_trust) => peer_trust.clock().dates(),
             None => Dates::exact(self.env.clock.wall_us()),
         }
     }
 
     /// Accepts the clock of a single node. Returns false in a cluster.
     pub async fn confirm_date(&self) -> Result<bool, RowsError> {
-        match self.standing() {
-            Some(standing) => standing.clock().confirm(self.cells.rows.as_ref()).await,
+        match self.peer_trust() {
+            Some(peer_trust) => peer_trust.clock().confirm(self.cells.rows.as_ref()).await,
             None => Ok(false),
         }
     }

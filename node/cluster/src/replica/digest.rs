@@ -12,6 +12,10 @@
 //! roots, so the leaves show the state at the time of the first request.
 //!
 //! The request specifies what a digest covers ([`DigestScope`]), so that all replicas omit the same tombstones, if any.
+//!
+//! A *leaf* is one hash range of the tree. `docs/design/anti-entropy.md` describes the comparison. A partition's
+//! *epoch* is the layout in which this node last became its replica. The *floor*, or purge watermark, is the stamp
+//! above which a replica has purged no tombstone (`docs/design/tombstones.md`).
 
 use std::time::Duration;
 
@@ -35,13 +39,13 @@ use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::common::running_total::ScanProgress;
 
 /// The number of references that are read before other tasks can run.
-const STEP: usize = 500;
+const STEP_REFERENCES: usize = 500;
 pub(crate) const BETWEEN_STEPS: Duration = Duration::from_millis(1);
 
-/// How often a request waits for `WAIT` while another request is scanning the partition's blocks. Most scans are short,
-/// and a waiting request occupies a slot that others need.
+/// How often a request waits for `WAIT_INTERVAL` while another request is scanning the partition's blocks. Most scans
+/// are short, and a waiting request occupies a slot that others need.
 const WAITS_MAX: usize = 50;
-const WAIT: Duration = Duration::from_millis(20);
+const WAIT_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The result of a scan is cached only if at most this many blocks are missing.
 const MISSING_CACHED_MAX: usize = 1_000;
@@ -53,50 +57,50 @@ pub struct Digests<'a> {
 
 impl Digests<'_> {
     /// Returns the root of a partition's digest tree.
-    pub async fn digest(&self, at: RequestContext, scope: DigestScope) -> Result<CallReply, ReplicaError> {
-        let tree = self.tree(at, scope).await?;
+    pub async fn digest(&self, context: RequestContext, scope: DigestScope) -> Result<CallReply, ReplicaError> {
+        let tree = self.tree(context, scope).await?;
         // Read the watermark after the rows, so that it covers the tombstones that were purged from them.
         let floor = self
             .replica
             .cells()
-            .floor(PartitionEpoch::of(&self.replica.enter(at)?))?;
+            .floor(PartitionEpoch::of(&self.replica.admit(context)?))?;
         self.replica.durable(floor.written_at).await?;
         Ok(CallReply::Digest {
-            root: self.replica.repairs().sent_trees.insert(at.partition, tree),
+            root: self.replica.repairs().sent_trees.insert(context.partition, tree),
             floor: floor.value.unwrap_or_default(),
         })
     }
 
     /// Returns the leaves of a root that was reported earlier.
-    pub async fn leaves(&self, at: RequestContext, root: Digest) -> Result<CallReply, ReplicaError> {
-        self.replica.enter(at)?;
+    pub async fn leaves(&self, context: RequestContext, root: Digest) -> Result<CallReply, ReplicaError> {
+        self.replica.admit(context)?;
         // The tree's content was already durable when its root was reported.
         self.replica.durable(Position::default()).await?;
         Ok(CallReply::Leaves(
-            self.replica.repairs().sent_trees.get(at.partition, root),
+            self.replica.repairs().sent_trees.get(context.partition, root),
         ))
     }
 
     /// The tree of a partition under a view.
-    pub async fn tree(&self, at: RequestContext, scope: DigestScope) -> Result<Tree, ReplicaError> {
-        if !self.replica.is_of_blocks(at.partition) {
-            return self.tree_of_rows(at, scope).await;
+    pub async fn tree(&self, context: RequestContext, scope: DigestScope) -> Result<Tree, ReplicaError> {
+        if !self.replica.is_block_partition(context.partition) {
+            return self.tree_of_rows(context, scope).await;
         }
-        self.replica.enter(at)?;
-        let ReferenceTotals { mut tree, count } = self.sum_of_references(at.partition).await?;
+        self.replica.admit(context)?;
+        let ReferenceTotals { mut tree, count } = self.sum_of_references(context.partition).await?;
         // Check the blocks after the references, so that every block in the tree is either present or reported missing.
         let missing = self
-            .missing_blocks(at.partition, count)
+            .missing_blocks(context.partition, count)
             .await?
             .ok_or(ReplicaError::ScanRunning)?;
-        self.replica.enter(at)?;
-        tree.set_apart(&missing, self.replica.layouts().now().peer.me);
+        self.replica.admit(context)?;
+        tree.salt_leaves(&missing, self.replica.layouts().now().peer.me);
         Ok(tree)
     }
 
-    async fn tree_of_rows(&self, at: RequestContext, scope: DigestScope) -> Result<Tree, ReplicaError> {
+    async fn tree_of_rows(&self, context: RequestContext, scope: DigestScope) -> Result<Tree, ReplicaError> {
         loop {
-            if let Some(tree) = self.known_tree_of_rows(at, scope)? {
+            if let Some(tree) = self.cached_tree_of_rows(context, scope)? {
                 self.replica.durable(tree.written_at).await?;
                 return Ok(tree.value);
             }
@@ -105,20 +109,20 @@ impl Digests<'_> {
     }
 
     /// The tree of a partition of rows, if its first scan has finished. Also records the size of the partition.
-    pub(super) fn known_tree_of_rows(
+    pub(super) fn cached_tree_of_rows(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         scope: DigestScope,
     ) -> Result<Option<Versioned<Tree>>, ReplicaError> {
-        let Some(Versioned { value, written_at }) = self.sum_of_rows(at, scope)? else {
+        let Some(Versioned { value, written_at }) = self.sum_of_rows(context, scope)? else {
             return Ok(None);
         };
         if let DigestScope::Values { .. } = scope {
-            let held = Count {
-                amount: value.amount.plus(self.replica.items().item_amount(at.partition)),
-                ..self.count()
+            let size = Count {
+                amount: value.amount.plus(self.replica.items().item_amount(context.partition)),
+                ..self.empty_count()
             };
-            self.replica.repairs().copies.record_size(at.partition, held);
+            self.replica.repairs().copies.record_size(context.partition, size);
         }
         let value = value.tree;
         Ok(Some(Versioned { value, written_at }))
@@ -126,20 +130,24 @@ impl Digests<'_> {
 
     /// The digest and size of a partition's rows. If the first scan since the start has not finished, advances it by
     /// one step and may return `None`. Progress is kept if the requester times out.
-    fn sum_of_rows(&self, at: RequestContext, scope: DigestScope) -> Result<Option<Versioned<RowSum>>, ReplicaError> {
+    fn sum_of_rows(
+        &self,
+        context: RequestContext,
+        scope: DigestScope,
+    ) -> Result<Option<Versioned<RowSum>>, ReplicaError> {
         let (me, now_us) = (self.replica.layouts().now().peer.me, self.replica.env.clock.wall_us());
         let next = {
-            let mut rows = self.replica.cells().lock(at.partition);
-            let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
-            let kept = rows.sum(epoch, scope, me, now_us);
-            if kept.is_some() {
-                return Ok(kept);
+            let mut rows = self.replica.cells().lock(context.partition);
+            let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
+            let sum = rows.sum(epoch, scope, me, now_us);
+            if sum.is_some() {
+                return Ok(sum);
             }
             (epoch, rows.next(epoch))
         };
         self.prefetch_rows(next)?;
-        let mut rows = self.replica.cells().lock(at.partition);
-        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+        let mut rows = self.replica.cells().lock(context.partition);
+        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
         rows.advance_scan(epoch, now_us)?;
         Ok(rows.sum(epoch, scope, me, now_us))
     }
@@ -155,8 +163,8 @@ impl Digests<'_> {
 
     /// Advances the scan that verifies the running totals of a partition's rows or references by one step.
     pub fn advance_scan(&self, partition: Partition) -> Result<ScanProgress, CellsError> {
-        if self.replica.is_of_blocks(partition) {
-            return self.replica.block_store().references().read_on(partition);
+        if self.replica.is_block_partition(partition) {
+            return self.replica.block_store().references().advance_scan(partition);
         }
         let Some(epoch) = self.replica.epoch(partition) else {
             return Ok(ScanProgress::Finished);
@@ -172,17 +180,17 @@ impl Digests<'_> {
 
     /// Discards the totals of a partition that has unreadable rows or references. They are not reported until a scan
     /// succeeds.
-    pub(crate) fn distrust(&self, partition: Partition) {
-        if self.replica.is_of_blocks(partition) {
-            self.replica.block_store().references().distrust(partition);
+    pub(crate) fn discard_totals(&self, partition: Partition) {
+        if self.replica.is_block_partition(partition) {
+            self.replica.block_store().references().discard_totals(partition);
         } else if let Some(epoch) = self.replica.epoch(partition) {
-            self.replica.cells().lock(partition).distrust(epoch);
+            self.replica.cells().lock(partition).discard_totals(epoch);
         }
         self.replica.repairs().report_loss(&[partition]);
     }
 
     /// An empty count with the current time and layout.
-    fn count(&self) -> Count {
+    fn empty_count(&self) -> Count {
         Count {
             amount: Amount::default(),
             at_us: self.replica.env.clock.wall_us(),
@@ -198,7 +206,7 @@ impl Digests<'_> {
                 self.replica.durable(sum.written_at).await?;
                 return Ok(sum.value);
             }
-            references.read_on(partition)?;
+            references.advance_scan(partition)?;
             self.replica.sleep(BETWEEN_STEPS).await;
         }
     }
@@ -210,23 +218,23 @@ impl Digests<'_> {
         for _ in 0..WAITS_MAX {
             let missing = match self.replica.repairs().disk_scans.try_scan(partition, now()) {
                 ScanDecision::Busy => {
-                    self.replica.sleep(WAIT).await;
+                    self.replica.sleep(WAIT_INTERVAL).await;
                     continue;
                 }
-                ScanDecision::Cached(found) => {
-                    let (blocks, bytes) = found.now(references);
-                    self.note_blocks(partition, self.count(), (blocks, bytes));
+                ScanDecision::Cached(totals) => {
+                    let (blocks, bytes) = totals.scaled_to(references);
+                    self.record_block_size(partition, self.empty_count(), (blocks, bytes));
                     self.known_to_be_missing(partition).await?
                 }
                 ScanDecision::Scan(scan) => {
-                    let (missing, found) = self.scan_for_missing(partition).await?;
+                    let (missing, totals) = self.scan_for_missing(partition).await?;
                     // Interrupted uploads normally leave a few blocks missing. If there are many, the scan is repeated
                     // until they have been repaired.
                     if missing.len() <= MISSING_CACHED_MAX {
                         missing
                             .iter()
                             .for_each(|block| _ = self.replica.block_store().suspect(*block));
-                        scan.done(now(), found);
+                        scan.done(now(), totals);
                     } else {
                         scan.finish_without_caching();
                     }
@@ -244,8 +252,8 @@ impl Digests<'_> {
 
     /// The blocks that are known to be missing without a full scan.
     async fn known_to_be_missing(&self, partition: Partition) -> Result<Vec<BlockName>, BlockStoreError> {
-        let known = self.replica.layouts().now();
-        let Some(newest) = known.peer.knowledge.newest() else {
+        let snapshot = self.replica.layouts().now();
+        let Some(newest) = snapshot.peer.knowledge.newest() else {
             return Ok(Vec::new());
         };
         let is_in_partition = |block: &BlockName| newest.block_partition_of(&block.0) == partition;
@@ -254,26 +262,26 @@ impl Digests<'_> {
 
     /// Checks every block of a partition on disk, and records the size of those that are present.
     async fn scan_for_missing(&self, partition: Partition) -> Result<(Vec<BlockName>, ScanTotals), BlockStoreError> {
-        let (mut missing, mut seen, started) = (Vec::new(), ScanTotals::default(), self.count());
+        let (mut missing, mut totals, started) = (Vec::new(), ScanTotals::default(), self.empty_count());
         let (mut after, mut last): (Option<(BlockName, VersionId)>, _) = (None, None);
         loop {
-            let (found, next) = self
+            let (references, next) = self
                 .replica
                 .block_store()
-                .local_references(partition, after, STEP, &Extent::Everything)
+                .local_references(partition, after, STEP_REFERENCES, &Extent::Everything)
                 .await?;
-            for own in &found {
-                seen.references += 1;
+            for local in &references {
+                totals.references += 1;
                 // The references to one block are adjacent.
-                if last.replace(own.reference.block) == Some(own.reference.block) {
+                if last.replace(local.reference.block) == Some(local.reference.block) {
                     continue;
                 }
-                match own.bytes() {
+                match local.bytes() {
                     Some(bytes) => {
-                        seen.blocks += 1;
-                        seen.bytes = seen.bytes.saturating_add(bytes);
+                        totals.blocks += 1;
+                        totals.bytes = totals.bytes.saturating_add(bytes);
                     }
-                    None => missing.push(own.reference.block),
+                    None => missing.push(local.reference.block),
                 }
             }
             match next {
@@ -282,11 +290,11 @@ impl Digests<'_> {
             }
             self.replica.sleep(BETWEEN_STEPS).await;
         }
-        self.note_blocks(partition, started, (seen.blocks, seen.bytes));
-        Ok((missing, seen))
+        self.record_block_size(partition, started, (totals.blocks, totals.bytes));
+        Ok((missing, totals))
     }
 
-    fn note_blocks(&self, partition: Partition, started: Count, (blocks, bytes): (u64, u64)) {
+    fn record_block_size(&self, partition: Partition, started: Count, (blocks, bytes): (u64, u64)) {
         let amount = Amount { rows: 0, blocks, bytes };
         self.replica
             .repairs()
@@ -327,8 +335,8 @@ impl Digests<'_> {
             .replica
             .block_store()
             .local_references(partition, None, 1, &Extent::Everything);
-        let (found, _) = first.await.ok()?;
-        let without = found.iter().find(|own| own.bytes().is_none());
-        without.map(|own| own.reference.block)
+        let (references, _) = first.await.ok()?;
+        let without_data = references.iter().find(|local| local.bytes().is_none());
+        without_data.map(|local| local.reference.block)
     }
 }

@@ -1,6 +1,12 @@
-//! Epoch fencing of a replica's rows and blocks. The view of each request is compared with the replica's, and the side
-//! that is behind catches up. A node that has just entered a partition serves no rows until it has its gates, fences
-//! and purge watermark.
+//! Epoch fencing of a replica's rows and blocks (`docs/design/layouts.md`).
+//!
+//! A *view* is the range of layout versions that are active for a partition. The view of each request is compared with
+//! the replica's, and the side that is behind catches up. A node that has just entered a partition serves no rows until
+//! it has copied its purge watermark, its gates, which block writes to buckets that are being deleted, and its fences,
+//! which record the key ranges of shards.
+//!
+//! A partition's *epoch* is the layout in which this node last became its replica. A *fence* is the row that records a
+//! shard's key range and the version of its shard map (`docs/design/sharding.md`).
 
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_spec::layout::{Admitted, LayoutMark, LayoutVersion, Partition, Refusal, View, is_open};
@@ -31,7 +37,7 @@ enum Purpose {
     /// An operation on rows, which requires the replica to have its purge watermark.
     Service,
     /// A transfer of data to or from the replica, which does not require the watermark.
-    Copies,
+    Transfer,
 }
 
 impl RequestContext {
@@ -44,7 +50,7 @@ impl RequestContext {
             purpose: if envelope.call.needs_floor() {
                 Purpose::Service
             } else {
-                Purpose::Copies
+                Purpose::Transfer
             },
         }
     }
@@ -66,7 +72,7 @@ impl RequestContext {
             partition,
             view,
             newest,
-            purpose: Purpose::Copies,
+            purpose: Purpose::Transfer,
             fence: None,
         }
     }
@@ -88,7 +94,7 @@ pub enum ReplicaError {
     #[error(transparent)]
     Layouts(#[from] LayoutsError),
     #[error(transparent)]
-    Keeper(#[from] BlockStoreError),
+    BlockStore(#[from] BlockStoreError),
 }
 
 impl ReplicaError {
@@ -102,7 +108,7 @@ impl ReplicaError {
         match self {
             ReplicaError::Cells(error) => error.is_full(),
             ReplicaError::Layouts(error) => matches!(error, LayoutsError::Rows(RowsError::Full { .. })),
-            ReplicaError::Keeper(error) => error.is_full(),
+            ReplicaError::BlockStore(error) => error.is_full(),
             ReplicaError::StaleView(_)
             | ReplicaError::OtherLayouts
             | ReplicaError::ScanRunning
@@ -112,7 +118,7 @@ impl ReplicaError {
 
     /// The fault of a disk, if that is the cause. The row store reports its faults as lack of space.
     fn fault(&self, rows: &dyn Rows) -> Option<StorageFault> {
-        if let ReplicaError::Keeper(BlockStoreError::Blocks(error)) = self {
+        if let ReplicaError::BlockStore(BlockStoreError::Blocks(error)) = self {
             return error.fault();
         }
         self.is_full().then(|| rows.fault()).flatten()
@@ -123,7 +129,7 @@ impl ReplicaError {
         match self {
             ReplicaError::Cells(error) => error.is_stopping(),
             ReplicaError::Layouts(error) => matches!(error, LayoutsError::Rows(error) if error.is_stopping()),
-            ReplicaError::Keeper(error) => error.is_stopping(),
+            ReplicaError::BlockStore(error) => error.is_stopping(),
             ReplicaError::StaleView(_)
             | ReplicaError::OtherLayouts
             | ReplicaError::ScanRunning
@@ -135,49 +141,57 @@ impl ReplicaError {
 impl Replica {
     /// Admits a request by epoch fencing. A newer view in the request is adopted: it is visible at once, and durable
     /// before any reply.
-    pub fn enter(&self, at: RequestContext) -> Result<Admitted, ReplicaError> {
-        self.admit_with_input(at).1
+    pub fn admit(&self, context: RequestContext) -> Result<Admitted, ReplicaError> {
+        self.admit_with_input(context).1
     }
 
-    /// Like [`Self::enter`], for a request about the row `key` or a range that starts there. Also returns the input of
+    /// Like [`Self::admit`], for a request about the row `key` or a range that starts there. Also returns the input of
     /// the decision, and traces a rejection.
-    pub(super) fn enter_for(&self, at: RequestContext, key: &[u8]) -> Result<(FencingInput, Admitted), ReplicaError> {
-        let (shown, admitted) = self.admit_with_input(at);
-        let admitted = admitted.inspect_err(|rejection| self.record_rejection(at.partition, key, shown, rejection))?;
-        Ok((shown, admitted))
+    pub(super) fn admit_for_row(
+        &self,
+        context: RequestContext,
+        key: &[u8],
+    ) -> Result<(FencingInput, Admitted), ReplicaError> {
+        let (input, admitted) = self.admit_with_input(context);
+        let admitted =
+            admitted.inspect_err(|rejection| self.record_rejection(context.partition, key, input, rejection))?;
+        Ok((input, admitted))
     }
 
-    fn admit_with_input(&self, at: RequestContext) -> (FencingInput, Result<Admitted, ReplicaError>) {
-        let known = self.layouts.now();
-        let peer = &known.peer;
-        let mut shown = FencingInput {
-            known_at: known.written_at.0,
-            footing: peer.knowledge.fencing_state(peer.me, at.partition),
-            asked: at.view,
-            newest: at.newest,
+    fn admit_with_input(&self, context: RequestContext) -> (FencingInput, Result<Admitted, ReplicaError>) {
+        let snapshot = self.layouts.now();
+        let peer = &snapshot.peer;
+        let mut input = FencingInput {
+            known_at: snapshot.written_at.0,
+            footing: peer.knowledge.fencing_state(peer.me, context.partition),
+            asked: context.view,
+            newest: context.newest,
             opened: None,
         };
-        let admitted = self.check_admission(at, &known, &mut shown);
-        (shown, admitted)
+        let admitted = self.check_admission(context, &snapshot, &mut input);
+        (input, admitted)
     }
 
     fn check_admission(
         &self,
-        at: RequestContext,
-        known: &LayoutSnapshot,
-        shown: &mut FencingInput,
+        context: RequestContext,
+        snapshot: &LayoutSnapshot,
+        input: &mut FencingInput,
     ) -> Result<Admitted, ReplicaError> {
-        if shown.footing.is_contradicted(known.mark(), at.view, at.newest) {
+        if input
+            .footing
+            .is_contradicted(snapshot.mark(), context.view, context.newest)
+        {
             return Err(ReplicaError::OtherLayouts);
         }
-        let admitted = shown.footing.admit::<NodeRules>(at.partition, at.view);
+        let admitted = input.footing.admit::<NodeRules>(context.partition, context.view);
         let admitted = admitted.map_err(ReplicaError::StaleView)?;
         if admitted.raises_view() {
-            self.layouts.hear_view(at.partition, admitted.view())?;
+            self.layouts.adopt_view(context.partition, admitted.view())?;
         }
-        if at.purpose == Purpose::Service {
-            let openness = self.openness(known, PartitionEpoch::of(&admitted))?;
-            shown.opened = Some(openness);
+        if context.purpose == Purpose::Service {
+            let openness = self.openness(snapshot, PartitionEpoch::of(&admitted))?;
+            input.opened = Some(openness);
             if !is_open::<NodeRules>(admitted.entered(), openness.synced, openness.raised) {
                 return Err(ReplicaError::StaleView(Refusal::Entering));
             }
@@ -185,19 +199,19 @@ impl Replica {
         Ok(admitted)
     }
 
-    fn record_rejection(&self, partition: Partition, key: &[u8], shown: FencingInput, rejection: &ReplicaError) {
-        let said = match rejection {
+    fn record_rejection(&self, partition: Partition, key: &[u8], input: FencingInput, rejection: &ReplicaError) {
+        let reason = match rejection {
             ReplicaError::StaleView(refusal) => FencingRejection::Refused(*refusal),
             ReplicaError::OtherLayouts => FencingRejection::OtherLayouts,
             ReplicaError::ScanRunning | ReplicaError::Resharded(_) => return,
-            ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::Keeper(_) => return,
+            ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::BlockStore(_) => return,
         };
-        if let Some(recorder) = self.recorder().filter(|recorder| recorder.wants(key)) {
+        if let Some(recorder) = self.recorder().filter(|recorder| recorder.is_traced(key)) {
             recorder.record(&Record::Refused(RefusedStep {
                 partition,
                 key: key.to_vec(),
-                shown,
-                said,
+                shown: input,
+                said: reason,
             }));
         }
     }
@@ -240,17 +254,17 @@ impl Replica {
             },
             // The replica abstains. The row store has logged the row, and its repair is in progress.
             ReplicaError::Cells(error) if error.is_corrupt() => CallReply::Failed,
-            rejection @ (ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::Keeper(_))
+            rejection @ (ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::BlockStore(_))
                 if rejection.is_full() =>
             {
                 CallReply::Full
             }
-            rejection @ (ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::Keeper(_))
+            rejection @ (ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::BlockStore(_))
                 if rejection.is_stopping() =>
             {
                 CallReply::Failed
             }
-            rejection @ (ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::Keeper(_)) => {
+            rejection @ (ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::BlockStore(_)) => {
                 tracing::error!(error = %rejection, "this node cannot serve a request");
                 CallReply::Failed
             }
@@ -258,15 +272,15 @@ impl Replica {
     }
 
     /// Whether this node serves the rows of a partition's epoch.
-    pub(super) fn is_open(&self, known: &LayoutSnapshot, epoch: PartitionEpoch) -> Result<bool, CellsError> {
-        let Openness { synced, raised } = self.openness(known, epoch)?;
+    pub(super) fn is_open(&self, snapshot: &LayoutSnapshot, epoch: PartitionEpoch) -> Result<bool, CellsError> {
+        let Openness { synced, raised } = self.openness(snapshot, epoch)?;
         Ok(is_open::<NodeRules>(epoch.entered, synced, raised))
     }
 
     /// The state that determines whether this node serves an epoch.
-    fn openness(&self, known: &LayoutSnapshot, epoch: PartitionEpoch) -> Result<Openness, CellsError> {
+    fn openness(&self, snapshot: &LayoutSnapshot, epoch: PartitionEpoch) -> Result<Openness, CellsError> {
         let PartitionEpoch { partition, entered } = epoch;
-        let synced = known.synced(partition, known.peer.me);
+        let synced = snapshot.synced(partition, snapshot.peer.me);
         // Any stored watermark, even zero, was written by a sync after the node entered the partition.
         let is_raised = synced < entered && self.cells().floor(epoch)?.value.is_some();
         let raised = if is_raised { entered } else { LayoutVersion::default() };
@@ -275,12 +289,12 @@ impl Replica {
 
     /// Whether this node has entered a partition but does not have its purge watermark yet.
     pub fn is_entering(&self, partition: Partition) -> bool {
-        let known = self.layouts().now();
-        let entered = known.peer.knowledge.entered(known.peer.me, partition);
+        let snapshot = self.layouts().now();
+        let entered = snapshot.peer.knowledge.entered(snapshot.peer.me, partition);
         let is_closed = |entered| {
             let epoch = PartitionEpoch { partition, entered };
             // If the watermark is unreadable, let the request proceed and report the error.
-            self.is_open(&known, epoch).is_ok_and(|is_open| !is_open)
+            self.is_open(&snapshot, epoch).is_ok_and(|is_open| !is_open)
         };
         entered.is_some_and(is_closed)
     }

@@ -21,9 +21,9 @@ impl Replica {
     /// Raises the format if a bucket has versioning. Earlier versions did so only on the replicas of the bucket's
     /// index, which leaves its row and the encryption keys of its locked versions unprotected.
     pub(super) fn enter_format_of_buckets(&self) -> Result<(), CellsError> {
-        let known = self.layouts.now();
-        let system = known.peer.knowledge.newest();
-        let epoch = system.and_then(|layout| self.epoch(Placement::System.partition(layout)));
+        let snapshot = self.layouts.now();
+        let newest = snapshot.peer.knowledge.newest();
+        let epoch = newest.and_then(|layout| self.epoch(Placement::System.partition(layout)));
         let Some(epoch) = epoch.filter(|_| (SINCE_EXTENDED_ROWS..SINCE_VERSIONING).contains(&self.rows_format()))
         else {
             return Ok(());

@@ -3,6 +3,10 @@
 //! Every reply, even to a read or with a rejection, waits until the state that it reports is durable. Group commit
 //! makes rows visible before they are on disk, and a reply about such a row would promise something that a crash can
 //! undo.
+//!
+//! A partition's *epoch* is the layout in which this node last became its replica. A *stamp* is a unique version number
+//! that is derived from a clock, and also serves as a Paxos ballot. A *gate* is the row that rejects writes while a
+//! bucket is being deleted, and records whether it has versioning.
 
 pub mod blocks;
 pub mod cells;
@@ -46,7 +50,7 @@ use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::common::limits::Limits;
 use crate::events::Queue;
 use crate::inventory::disks::DiskProbe;
-use crate::inventory::evidence::RepairState;
+use crate::inventory::repair_state::RepairState;
 use crate::inventory::traffic::TrafficHistory;
 use crate::layouts::{Layouts, LayoutsError};
 use crate::peers::trust::PeerTrust;
@@ -86,7 +90,7 @@ pub struct Replica {
     /// The log position that must be durable for all rows that syncs have copied.
     pub copied: AtomicU64,
     /// Whether the peers trust this node; `None` if trust is not checked.
-    standing: Option<Arc<PeerTrust>>,
+    peer_trust: Option<Arc<PeerTrust>>,
     /// The trace recorder, if tracing is enabled.
     recorder: Option<Arc<Recorder>>,
     /// Reports the state of the node's disks, if it has any.
@@ -126,7 +130,7 @@ impl Replica {
             limits,
             greatest_us,
             copied: AtomicU64::new(0),
-            standing: None,
+            peer_trust: None,
             recorder: None,
             disks: None,
             events: None,
@@ -141,10 +145,10 @@ impl Replica {
     }
 
     /// Enables peer trust: the replica then serves only peers that trust this node.
-    pub fn with_standing(self, standing: Arc<PeerTrust>) -> Self {
-        standing.clock().persist_in(&self.cells.rows);
+    pub fn with_peer_trust(self, peer_trust: Arc<PeerTrust>) -> Self {
+        peer_trust.clock().persist_in(&self.cells.rows);
         Replica {
-            standing: Some(standing),
+            peer_trust: Some(peer_trust),
             ..self
         }
     }
@@ -185,8 +189,8 @@ impl Replica {
     }
 
     /// Whether the peers trust this node; `None` if trust is not checked.
-    pub fn standing(&self) -> Option<&PeerTrust> {
-        self.standing.as_deref()
+    pub fn peer_trust(&self) -> Option<&PeerTrust> {
+        self.peer_trust.as_deref()
     }
 
     /// Serves a request from this node's own coordinator.
@@ -199,9 +203,9 @@ impl Replica {
 
     /// Whether this node may serve its own requests: it is not fenced, and its peers trust it.
     async fn may_serve_here(&self) -> bool {
-        match &self.standing {
+        match &self.peer_trust {
             _ if self.layouts.now().fenced().is_some() => false,
-            Some(standing) => !standing.is_refused() && standing.is_accepted().await,
+            Some(peer_trust) => !peer_trust.is_refused() && peer_trust.is_accepted().await,
             None => true,
         }
     }
@@ -219,12 +223,12 @@ impl Replica {
     }
 
     /// Sleeps, so that other tasks can run.
-    pub async fn sleep(&self, pause: Duration) {
-        self.env.clock.sleep(pause).await;
+    pub async fn sleep(&self, duration: Duration) {
+        self.env.clock.sleep(duration).await;
     }
 
     /// Records that a row with this stamp was stored.
-    pub(crate) fn note_stamp(&self, stamp: Stamp) {
+    pub(crate) fn record_stamp(&self, stamp: Stamp) {
         self.greatest_us.fetch_max(stamp.time, Ordering::Relaxed);
         self.change_count.fetch_add(1, Ordering::Relaxed);
     }
@@ -281,84 +285,91 @@ impl Replica {
 
     /// Hashes data, so that it can be stored as a block.
     pub async fn hash_block(&self, data: Bytes, urgency: Urgency) -> Result<Block, BlocksError> {
-        self.block_store.name(data, urgency).await
+        self.block_store.hash(data, urgency).await
     }
 
     /// Serves one request. Rare requests are boxed, because otherwise every call would allocate and copy the largest
     /// future.
     pub async fn serve_call(&self, envelope: Envelope, mut payload: Payload) -> ReplyWithBody {
-        let (mut at, mut call) = (RequestContext::of(&envelope), envelope.call);
+        let (mut context, mut call) = (RequestContext::of(&envelope), envelope.call);
         if let Call::Shard(header) = &call {
             let inner = std::mem::replace(&mut payload, Payload::Nothing).into_call();
-            let entered = Box::pin(self.shards().enter_shard(at, header)).await;
-            (at, call) = match (entered, inner) {
-                (Ok(at), Some(inner)) => (at, inner),
+            let entered = Box::pin(self.shards().enter_shard(context, header)).await;
+            (context, call) = match (entered, inner) {
+                (Ok(context), Some(inner)) => (context, inner),
                 (Ok(_), None) => return (CallReply::Failed, Bytes::new()),
                 (Err(rejection), _) => return Box::pin(self.reject(rejection)).await,
             };
         }
         let result = match call {
-            Call::Row { key, gate, request } => self.rows().serve_row(at, &key, gate.as_deref(), &request).await,
-            Call::Key { key, gate, request } => Box::pin(self.versions().key(at, &key, gate, &request)).await,
-            Call::ListCurrent(range) => Box::pin(self.versions().list_current(at, &range))
+            Call::Row { key, gate, request } => self.rows().serve_row(context, &key, gate.as_deref(), &request).await,
+            Call::Key { key, gate, request } => {
+                Box::pin(self.versions().serve_key(context, &key, gate, &request)).await
+            }
+            Call::ListCurrent(range) => Box::pin(self.versions().list_current(context, &range))
                 .await
                 .map(CallReply::Current),
-            Call::ListCurrentHeads(range) => Box::pin(self.versions().list_current(at, &range))
+            Call::ListCurrentHeads(range) => Box::pin(self.versions().list_current(context, &range))
                 .await
                 .map(CallReply::CurrentHeads),
-            Call::ListVersions { range, below } => Box::pin(self.versions().list_versions(at, &range, below)).await,
-            Call::Search(request) => Box::pin(self.rows().search(at, &request)).await,
+            Call::ListVersions { range, below } => {
+                Box::pin(self.versions().list_versions(context, &range, below)).await
+            }
+            Call::Search(request) => Box::pin(self.rows().search(context, &request)).await,
             Call::Scan { from, to, limit, gate } => {
                 let gate = gate.as_deref();
-                Box::pin(self.rows().scan::<Row>(at, &from, &to, limit, gate)).await
+                Box::pin(self.rows().scan::<Row>(context, &from, &to, limit, gate)).await
             }
             Call::Summarize { from, to, limit, gate } => {
                 let gate = gate.as_deref();
-                Box::pin(self.rows().scan::<Summary>(at, &from, &to, limit, gate)).await
+                Box::pin(self.rows().scan::<Summary>(context, &from, &to, limit, gate)).await
             }
-            Call::Skip { from, to, limit } => Box::pin(self.rows().summarize_tombstones(at, from, &to, limit)).await,
+            Call::Skip { from, to, limit } => {
+                Box::pin(self.rows().summarize_tombstones(context, from, &to, limit)).await
+            }
             Call::StoreBlock(reference) => {
                 let block = payload.into_block(reference.block);
-                Box::pin(self.store_block(at, reference, Some(block))).await
+                Box::pin(self.store_block(context, reference, Some(block))).await
             }
-            Call::ReferBlock(reference) => Box::pin(self.store_block(at, reference, None)).await,
-            Call::FetchBlock(name) => match self.enter(at) {
+            Call::ReferBlock(reference) => Box::pin(self.store_block(context, reference, None)).await,
+            Call::FetchBlock(name) => match self.admit(context) {
                 Ok(admitted) => {
-                    let found = Box::pin(self.block_store.fetch(name)).await;
-                    return self.block_reply(admitted.partition(), name, found);
+                    let read_result = Box::pin(self.block_store.fetch(name)).await;
+                    return self.block_reply(admitted.partition(), name, read_result);
                 }
-                // A former owner keeps its blocks until the new ones are synced, and their hashes make it a safe source.
+                // A former owner keeps its blocks until the new ones are synced, and their hashes make it a safe
+                // source.
                 Err(rejection) if rejection.is_not_owner() => match Box::pin(self.block_store.fetch(name)).await {
                     Ok(Some(data)) => return (CallReply::Block, data),
                     Ok(None) | Err(_) => Err(rejection),
                 },
                 Err(rejection) => Err(rejection),
             },
-            Call::FetchWithin { block, from, to } => match self.enter(at) {
+            Call::FetchWithin { block, from, to } => match self.admit(context) {
                 Ok(admitted) => {
-                    let found = Box::pin(self.block_store.fetch_within(block, from as usize..to as usize)).await;
-                    return self.block_reply(admitted.partition(), block, found);
+                    let read_result = Box::pin(self.block_store.fetch_within(block, from as usize..to as usize)).await;
+                    return self.block_reply(admitted.partition(), block, read_result);
                 }
                 Err(rejection) => Err(rejection),
             },
             Call::Pull { extent, from, limit } => {
-                Box::pin(self.rows().pull(at, &extent, from.unwrap_or_default(), limit)).await
+                Box::pin(self.rows().pull(context, &extent, from.unwrap_or_default(), limit)).await
             }
-            Call::Digest(scope) => Box::pin(self.digests().digest(at, scope)).await,
-            Call::Leaves(root) => Box::pin(self.digests().leaves(at, root)).await,
+            Call::Digest(scope) => Box::pin(self.digests().digest(context, scope)).await,
+            Call::Leaves(root) => Box::pin(self.digests().leaves(context, root)).await,
             Call::PullReferences { extent, after, limit } => {
-                Box::pin(self.pull_references(at, &extent, after, limit)).await
+                Box::pin(self.pull_references(context, &extent, after, limit)).await
             }
-            Call::Items => match self.items().serve_items_body(at, payload.into_bytes()).await {
+            Call::Items => match self.items().serve_items_body(context, payload.into_bytes()).await {
                 Ok(result) => return result,
                 Err(rejection) => Err(rejection),
             },
-            Call::Move(request) => Box::pin(self.shards().serve_move(at, request)).await,
-            Call::Local(request) => Box::pin(self.rows().serve_local(at, request)).await,
+            Call::Move(request) => Box::pin(self.shards().serve_move(context, request)).await,
+            Call::Local(request) => Box::pin(self.rows().serve_local(context, request)).await,
             // Headers are not nested.
             Call::Shard(_) => Ok(CallReply::Failed),
-            Call::Report(keys) => Box::pin(self.rows().report(at, &keys)).await,
-            Call::Forget(tombstones) => Box::pin(self.rows().purge(at, &tombstones)).await,
+            Call::Report(keys) => Box::pin(self.rows().report(context, &keys)).await,
+            Call::Forget(tombstones) => Box::pin(self.rows().purge(context, &tombstones)).await,
         };
         match result {
             Ok(call_reply) => (call_reply, Bytes::new()),
@@ -366,6 +377,7 @@ impl Replica {
         }
     }
 
+    /// The state of the gate in the row `key`. The gate is open if there is no key or no such row.
     pub fn gate(&self, epoch: PartitionEpoch, key: Option<&[u8]>) -> Result<Versioned<GateState>, CellsError> {
         let Some(key) = key else {
             return Ok(Versioned {

@@ -4,7 +4,7 @@ use trellis_spec::layout::Partition;
 use trellis_spec::quorum::NodeId;
 
 use super::Replica;
-use crate::inventory::evidence::assigned_partitions;
+use crate::inventory::repair_state::assigned_partitions;
 
 impl Replica {
     /// The partitions that this node must store.
@@ -14,21 +14,25 @@ impl Replica {
 
     /// This node's partitions of rows.
     pub fn partitions_of_rows(&self) -> Vec<Partition> {
-        let all = self.partitions().into_iter();
-        all.filter(|partition| !self.is_of_blocks(*partition)).collect()
+        let partitions = self.partitions().into_iter();
+        partitions
+            .filter(|partition| !self.is_block_partition(*partition))
+            .collect()
     }
 
     /// This node's partitions of blocks.
     pub(crate) fn partitions_of_blocks(&self) -> Vec<Partition> {
-        let all = self.partitions().into_iter();
-        all.filter(|partition| self.is_of_blocks(*partition)).collect()
+        let partitions = self.partitions().into_iter();
+        partitions
+            .filter(|partition| self.is_block_partition(*partition))
+            .collect()
     }
 
     /// Whether a partition holds blocks rather than rows.
-    pub fn is_of_blocks(&self, partition: Partition) -> bool {
-        let known = self.layouts().now();
-        let newest = known.peer.knowledge.newest();
-        newest.is_some_and(|newest| newest.is_of_blocks(partition))
+    pub fn is_block_partition(&self, partition: Partition) -> bool {
+        let snapshot = self.layouts().now();
+        let newest = snapshot.peer.knowledge.newest();
+        newest.is_some_and(|newest| newest.is_block_partition(partition))
     }
 
     /// Whether no other replica of the partition can replace this one in a quorum.
@@ -38,8 +42,8 @@ impl Replica {
 
     /// The replica of a partition, if its oldest active layout has only one.
     pub fn sole_replica(&self, partition: Partition) -> Option<NodeId> {
-        let known = self.layouts.now();
-        let knowledge = &known.peer.knowledge;
+        let snapshot = self.layouts.now();
+        let knowledge = &snapshot.peer.knowledge;
         let replicas = knowledge.layout(knowledge.view(partition).lo)?.replicas(partition);
         replicas.first().copied().filter(|_| replicas.len() == 1)
     }

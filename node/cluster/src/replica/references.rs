@@ -1,4 +1,7 @@
 //! Serves pages of block references to a new owner, or to a replica that is missing some.
+//!
+//! A *reference* is the record, stored with a block, that an object version uses the block. An *extent* is the part of
+//! a partition that is copied: all of it, or some leaves of its digest tree.
 
 use trellis_spec::digest::leaves::Extent;
 use trellis_spec::layout::Partition;
@@ -17,19 +20,22 @@ impl Replica {
     /// acknowledged.
     pub(super) async fn pull_references(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         extent: &Extent,
         after: Option<(BlockName, VersionId)>,
         limit: u32,
     ) -> Result<CallReply, ReplicaError> {
-        self.enter(at)?;
+        self.admit(context)?;
         self.durable(Position::default()).await?;
         let limit = self.pull_limit(limit);
-        let picked = self.pick_references(at.partition, extent, after, limit).await;
-        self.enter(at)?;
-        let (found, next) = picked?;
-        let found = found.into_iter().map(LocalReference::into_pulled).collect();
-        Ok(CallReply::References { found, next })
+        let result = self.pick_references(context.partition, extent, after, limit).await;
+        self.admit(context)?;
+        let (references, next) = result?;
+        let references = references.into_iter().map(LocalReference::into_pulled).collect();
+        Ok(CallReply::References {
+            found: references,
+            next,
+        })
     }
 
     /// At most `limit` references of an extent that follow `after`, and the position at which to continue.
@@ -40,20 +46,20 @@ impl Replica {
         mut after: Option<(BlockName, VersionId)>,
         limit: usize,
     ) -> Result<(Vec<LocalReference>, Option<(BlockName, VersionId)>), BlockStoreError> {
-        let mut found: Vec<LocalReference> = Vec::new();
+        let mut references: Vec<LocalReference> = Vec::new();
         for _ in 0..STEPS_MAX {
-            let step = STEP.min(limit - found.len());
-            let (step, next) = self
+            let step_limit = STEP.min(limit - references.len());
+            let (page, next) = self
                 .block_store
-                .local_references(partition, after, step, extent)
+                .local_references(partition, after, step_limit, extent)
                 .await?;
-            found.extend(step);
+            references.extend(page);
             after = next;
-            if after.is_none() || found.len() == limit {
+            if after.is_none() || references.len() == limit {
                 break;
             }
             self.sleep(BETWEEN_STEPS).await;
         }
-        Ok((found, after))
+        Ok((references, after))
     }
 }

@@ -49,17 +49,17 @@ impl StoreFrom {
         let Call::StoreBlock(reference) = &self.envelope.call else {
             return Ok(CallReply::Failed);
         };
-        let (at, mut fetched) = (RequestContext::of(&self.envelope), None);
+        let (context, mut fetched) = (RequestContext::of(&self.envelope), None);
         for step in relay_steps::<NodeRules>() {
             match step {
                 RelayStep::Fetch => fetched = self.fetch(replica, reference.block).await,
                 RelayStep::CheckView => {
-                    replica.enter(at)?;
+                    replica.admit(context)?;
                 }
             }
         }
         match fetched {
-            Some(block) => replica.store_entered(at, reference.clone(), Some(block)).await,
+            Some(block) => replica.store_admitted(context, reference.clone(), Some(block)).await,
             None => Ok(CallReply::NeedData),
         }
     }
@@ -74,8 +74,8 @@ impl StoreFrom {
         };
         let (head, body) = (encode(&envelope), Bytes::new());
         let call = network.call(calls.peer_of(self.source)?, Lane::Bulk, Message { head, body });
-        let limit = Duration::from_millis(replica.limits.block_deadline_ms);
-        let reply = calls.transfer(self.source, Lane::Bulk, limit, call).await?.ok()?;
+        let timeout = Duration::from_millis(replica.limits.block_deadline_ms);
+        let reply = calls.transfer(self.source, Lane::Bulk, timeout, call).await?.ok()?;
         if decode::<CallReply>(&reply.head).ok()? != CallReply::Block {
             return None;
         }

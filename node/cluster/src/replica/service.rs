@@ -9,7 +9,7 @@ use trellis_env::tags::message::{
     BANDWIDTH, CHANGES, CONDITION, EVENTS, GOSSIP, GREETING, RECALL, STORE_FROM, USAGE, WATCHES,
 };
 use trellis_link::{Message, PeerId, Service, VERSION};
-use trellis_s3api::front::note_small_request;
+use trellis_s3api::front::record_small_request;
 use trellis_spec::compatibility::Check;
 use trellis_spec::peer::{CallReply, Envelope};
 
@@ -26,7 +26,7 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message
     // These requests establish trust, or explain its absence, so any peer may send them.
     match message.head.split_first() {
         Some((&(GREETING | RECALL), _)) => {
-            if let Some(reply) = replica.standing().and_then(|trust| trust.serve(from, &message)) {
+            if let Some(reply) = replica.peer_trust().and_then(|trust| trust.serve(from, &message)) {
                 return reply;
             }
         }
@@ -63,7 +63,7 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message
         },
         // A call has no separate tag, and an unknown tag fails to decode as one.
         _ => {
-            note_small_request();
+            record_small_request();
             let call = match decode::<Envelope>(&message.head) {
                 Ok(envelope) => envelope,
                 Err(error) => return reject_malformed(from, &error),
@@ -81,12 +81,15 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message
 /// Whether a peer may access this node's data: it trusts this node, neither of them is excluded by a forced layout, and
 /// it can read the data format.
 async fn may_serve(replica: &Replica, peer: PeerId, readable: u32) -> bool {
-    let is_trusted = match replica.standing() {
+    let is_trusted = match replica.peer_trust() {
         Some(trust) => trust.is_accepted_by(peer).await,
         None => true,
     };
-    let known = replica.layouts.now();
-    is_trusted && known.fenced().is_none() && !known.is_lost(peer) && replica.admits_format(readable, Check::Arrival)
+    let snapshot = replica.layouts.now();
+    is_trusted
+        && snapshot.fenced().is_none()
+        && !snapshot.is_lost(peer)
+        && replica.admits_format(readable, Check::Arrival)
 }
 
 fn reject_malformed(from: PeerId, error: &DecodeError) -> Message {

@@ -1,4 +1,9 @@
-//! Sends the requests that plan and drive a move to the replicas of a shard.
+//! Sends the requests that plan and drive the move of a key range to the replicas of a shard.
+//!
+//! A *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
+//! A *cut* is a key at which a shard can be split, and a row has *departed* once its range has moved. A *view* is the
+//! range of layout versions that are active for a partition, and a *place* is a partition with its replicas under one
+//! view.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -82,7 +87,7 @@ impl<'a> ShardClient<'a> {
         }))
     }
 
-    /// The size of a shard's rows. It is the median, because a replica may lack rows or still have departed ones.
+    /// The size of a shard's rows. It is the median, because a replica may be missing rows or still have departed ones.
     pub async fn size(self, shard: ShardId) -> Result<u64, ClusterError> {
         let mut sizes = Vec::new();
         for response in self
@@ -115,7 +120,7 @@ impl<'a> ShardClient<'a> {
         // A replica that has just responded is unlikely to use up the long timeout.
         let responsive = self.send(shard, None, Request::Size(shard)).await?.by_node;
         let mut replicas: Vec<_> = responsive.into_iter().collect();
-        replicas.sort_by(|(_, one), (_, other)| other.cmp(one));
+        replicas.sort_by(|(_, left), (_, right)| right.cmp(left));
         let place = coordinator.place_shard(shard, Spread::Majorities);
         for (node, _) in replicas {
             let request = Request::Cut {
@@ -126,7 +131,7 @@ impl<'a> ShardClient<'a> {
             let call = coordinator.call_member(&place, node, Lane::Bulk, Call::Move(request));
             let reply = tokio::select! {
                 biased;
-                pending = coordinator.env.timeout(CUT_TIMEOUT, call) => pending.ok(),
+                result = coordinator.env.timeout(CUT_TIMEOUT, call) => result.ok(),
                 () = self.until_absent(node) => None,
             };
             if let Some((CallReply::Move(Response::Cut(cut)), _)) = reply {
@@ -141,13 +146,13 @@ impl<'a> ShardClient<'a> {
         let interval = Duration::from_millis(coordinator.limits.request_deadline_ms);
         loop {
             coordinator.env.clock.sleep(interval).await;
-            if !contact.away(|away| away == node).is_empty() {
+            if !contact.unreachable(|peer| peer == node).is_empty() {
                 return;
             }
         }
     }
 
-    /// Makes the nodes that are responsible for the bucket take up its move now, rather than in their next round.
+    /// Makes the nodes that are responsible for the bucket start its move now, rather than in their next round.
     pub async fn wake(self) -> Result<(), ClusterError> {
         // They find the bucket by this fence.
         self.send_fenced(self.map.bucket(), Request::Wake).await.map(drop)
@@ -178,7 +183,7 @@ impl<'a> ShardClient<'a> {
                     let sets = place.sets;
                     return Ok(Responses { sets, by_node });
                 }
-                Err(_) if coordinator.moved(&place).is_some() => {}
+                Err(_) if coordinator.changed_place(&place).is_some() => {}
                 Err(error) => return Err(error),
             }
         }
@@ -186,15 +191,15 @@ impl<'a> ShardClient<'a> {
 
     async fn send_at(self, place: &Place, request: &Request) -> Result<Replies<Response>, ClusterError> {
         let (coordinator, members) = (self.coordinator, place.sets.members());
-        let limit = Duration::from_millis(coordinator.limits.block_deadline_ms);
-        let ended = &Mutex::new(Vec::new());
+        let timeout = Duration::from_millis(coordinator.limits.block_deadline_ms);
+        let replied = &Mutex::new(Vec::new());
         let mut calls = FuturesUnordered::new();
         for &node in &members {
-            let pending = coordinator.call_member(place, node, Lane::Bulk, Call::Move(request.clone()));
-            let pending = coordinator.calls.transfer(node, Lane::Bulk, limit, pending);
+            let pending_reply = coordinator.call_member(place, node, Lane::Bulk, Call::Move(request.clone()));
+            let pending_reply = coordinator.calls.transfer(node, Lane::Bulk, timeout, pending_reply);
             calls.push(async move {
-                let reply = pending.await.map_or(CallReply::Failed, |(reply, _)| reply);
-                ended.lock().unwrap_or_else(PoisonError::into_inner).push(node);
+                let reply = pending_reply.await.map_or(CallReply::Failed, |(reply, _)| reply);
+                replied.lock().unwrap_or_else(PoisonError::into_inner).push(node);
                 (node, reply)
             });
         }
@@ -205,32 +210,32 @@ impl<'a> ShardClient<'a> {
                 responses.insert(node, response);
             } else if reply == CallReply::Full {
                 failure = ClusterError::Full;
-            } else if matches!(reply, CallReply::Resharded { .. }) || coordinator.moved(place).is_some() {
+            } else if matches!(reply, CallReply::Resharded { .. }) || coordinator.changed_place(place).is_some() {
                 return Err(ClusterError::Unreached);
             }
         }
         // Waits briefly for the other replicas too, because repairs would otherwise have to copy most rows to them.
         let contact = &coordinator.replica.repairs().contact;
-        let absent = contact.away(|node| members.contains(&node) && !responses.contains_key(&node));
+        let absent = contact.unreachable(|node| members.contains(&node) && !responses.contains_key(&node));
         let is_copying = |node: NodeId| {
-            let ended = ended.lock().unwrap_or_else(PoisonError::into_inner);
-            matches!(request, Request::Copy(_)) && !ended.contains(&node)
+            let replied = replied.lock().unwrap_or_else(PoisonError::into_inner);
+            matches!(request, Request::Copy(_)) && !replied.contains(&node)
         };
         let timer = coordinator.straggler_timer(place);
-        let mut timeout = (coordinator.calls).extend_while_transferring(timer, members.clone(), is_copying);
+        let mut straggler_timeout = (coordinator.calls).extend_while_transferring(timer, members.clone(), is_copying);
         while calls.len() > absent.len() {
             tokio::select! {
                 biased;
                 Some((node, reply)) = calls.next() => if let CallReply::Move(response) = reply {
                     responses.insert(node, response);
                 },
-                () = &mut timeout => break,
+                () = &mut straggler_timeout => break,
             }
         }
         Ok(responses)
     }
 }
 
-pub(super) fn is_quorum(sets: &ReplicaSets, counts: impl Fn(NodeId) -> bool) -> bool {
-    sets.verdict(|node| if counts(node) { Vote::Yes } else { Vote::Open }) == Verdict::Reached
+pub(super) fn is_quorum(sets: &ReplicaSets, is_counted: impl Fn(NodeId) -> bool) -> bool {
+    sets.verdict(|node| if is_counted(node) { Vote::Yes } else { Vote::Open }) == Verdict::Reached
 }

@@ -1,4 +1,8 @@
 //! The shards that this node stores: removal of their departed rows, and the buckets for which the node plans moves.
+//!
+//! A row has *departed* once its key range has moved to another shard. A *fence* is the row that records a shard's key
+//! range and the version of its shard map (`docs/design/sharding.md`). A partition's *epoch* is the layout in which
+//! this node last became its replica.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,8 +26,8 @@ pub struct LocalBucket {
 
 /// The buckets that have been split, and those with at least `min_bytes` of rows.
 pub fn local_buckets(coordinator: &Coordinator, min_bytes: Option<u64>) -> Vec<LocalBucket> {
-    let (replica, known) = (&coordinator.replica, coordinator.layouts().now());
-    let absent = replica.repairs().contact.away(|node| node != known.peer.me);
+    let (replica, snapshot) = (&coordinator.replica, coordinator.layouts().now());
+    let absent = replica.repairs().contact.unreachable(|node| node != snapshot.peer.me);
     let mut buckets = Vec::new();
     for epoch in epochs(coordinator) {
         let mut ids = BTreeSet::new();
@@ -38,9 +42,9 @@ pub fn local_buckets(coordinator: &Coordinator, min_bytes: Option<u64>) -> Vec<L
                 false => ids.remove(&fence.shard),
             };
         }
-        let newest = known.peer.knowledge.newest();
+        let newest = snapshot.peer.knowledge.newest();
         let mut replicas = newest.into_iter().flat_map(|layout| layout.replicas(epoch.partition));
-        let is_planner = replicas.find(|node| !absent.contains(node)) == Some(known.peer.me);
+        let is_planner = replicas.find(|node| !absent.contains(node)) == Some(snapshot.peer.me);
         buckets.extend(ids.into_iter().map(|id| LocalBucket { id, is_planner }));
     }
     buckets
@@ -60,7 +64,7 @@ pub async fn remove_departed_rows(coordinator: &Coordinator) {
         coordinator.pause_until_reconciled(Worker::Sharding).await;
         fences.mark_unchanged();
         for epoch in epochs(coordinator) {
-            match clean(coordinator, epoch).await {
+            match remove_departed_in(coordinator, epoch).await {
                 Err(error) if !error.is_stopping() => {
                     let partition = epoch.partition.0;
                     tracing::warn!(partition, %error, "cannot remove rows that have moved to another shard; retrying");
@@ -72,12 +76,12 @@ pub async fn remove_departed_rows(coordinator: &Coordinator) {
     }
 }
 
-async fn clean(coordinator: &Coordinator, epoch: PartitionEpoch) -> Result<(), CellsError> {
+async fn remove_departed_in(coordinator: &Coordinator, epoch: PartitionEpoch) -> Result<(), CellsError> {
     let replica = &coordinator.replica;
     for fence in replica.shards().fences(epoch)? {
         if !replica.shards().is_clean(epoch, &fence) {
-            let pause = || -> Boxed<'_, ()> { Box::pin(coordinator.throttle_steps(1)) };
-            replica.shards().remove_departed(epoch, &fence, pause).await?;
+            let throttle = || -> Boxed<'_, ()> { Box::pin(coordinator.throttle_steps(1)) };
+            replica.shards().remove_departed(epoch, &fence, throttle).await?;
         }
     }
     Ok(())

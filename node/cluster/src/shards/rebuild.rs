@@ -1,4 +1,8 @@
 //! Drives the [rebuild](ShardMap::rebuilt) of a shard map that a forced layout has rolled back.
+//!
+//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`). A
+//! *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
+//! Shards are *frozen* during the rebuild: their fences reject all clients.
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
@@ -53,20 +57,21 @@ pub async fn rebuild<'a>(
     Ok(Some(rebuilt.map))
 }
 
-/// The same ID on every node, so that concurrent rebuilds fill the same shard.
+/// The ID of a shard that the rebuild creates. It is the same on every node, so that concurrent rebuilds fill the same
+/// shard.
 fn new_shard(bucket: BucketId, era: u64, keys: &KeySpan) -> ShardId {
     let hash = BlockName::of(&encode(&(bucket, era, keys)));
     BucketId(std::array::from_fn(|index| hash.0[index]))
 }
 
-/// A stamp below all writes that followed an unreconciled force.
+/// A stamp below all writes that followed a forced layout that is not yet reconciled.
 fn before_forces(coordinator: &Coordinator) -> Option<Stamp> {
-    let (known, reconciled) = (coordinator.layouts().now(), coordinator.recovery.now().reconciled);
-    let layouts = known.peer.knowledge.newest_first();
+    let (snapshot, reconciled) = (coordinator.layouts().now(), coordinator.recovery.now().reconciled);
+    let layouts = snapshot.peer.knowledge.newest_first();
     let first = layouts
         .filter(|layout| layout.forced.is_some() && layout.version > reconciled)
         .last()?;
-    let decided_ms = known.dates(first.version).decided_ms?;
+    let decided_ms = snapshot.dates(first.version).decided_ms?;
     let earliest_ms = decided_ms.saturating_sub(coordinator.limits.clock_skew_max_ms);
     Some(Stamp::new(earliest_ms.saturating_mul(1000), 0))
 }

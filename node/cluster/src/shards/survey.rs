@@ -1,4 +1,10 @@
 //! Reads the fences and gates that have survived a forced layout, from all partitions.
+//!
+//! A *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`). A
+//! *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`). A
+//! *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has versioning.
+//!
+//! A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,7 +26,7 @@ use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::Spread;
 use crate::inventory::recovery::RecoveryStage;
 
-/// The tables of fences and of gates are adjacent.
+/// The key range of the tables of fences and of gates, which are adjacent.
 const FIRST_KEY: &[u8] = b"f";
 const END_KEY: &[u8] = b"h";
 const CONCURRENT_PARTITIONS: usize = 32;
@@ -41,8 +47,8 @@ impl Survey {
     /// Reads a quorum of every partition, all other replicas that are reachable, and this node's own rows.
     #[boxed]
     pub async fn read(coordinator: &Coordinator) -> Result<Self, NoQuorum> {
-        let known = coordinator.layouts().now();
-        let newest = known.peer.knowledge.newest();
+        let snapshot = coordinator.layouts().now();
+        let newest = snapshot.peer.knowledge.newest();
         let partitions: Vec<Partition> = newest.into_iter().flat_map(Layout::row_partitions).collect();
         let progress = &coordinator.replica.repairs().recovery;
         progress.begin(RecoveryStage::Survey, partitions.len());
@@ -53,7 +59,7 @@ impl Survey {
         let mut reads = stream::iter(reads).buffer_unordered(CONCURRENT_PARTITIONS);
         let mut survey = Survey::default();
         while let Some(rows) = reads.next().await {
-            rows?.into_iter().for_each(|(key, held)| survey.add(key, &held));
+            rows?.into_iter().for_each(|(key, accepted)| survey.add(key, &accepted));
             progress.step();
         }
         Ok(survey)
@@ -80,8 +86,8 @@ impl Survey {
         self.gates.get(&address.key).into_iter().flatten().copied().collect()
     }
 
-    fn add(&mut self, key: RowKey, held: &Accepted<Row>) {
-        let (row, ballot) = (held.content.live(), held.ballot);
+    fn add(&mut self, key: RowKey, accepted: &Accepted<Row>) {
+        let (row, ballot) = (accepted.content.live(), accepted.ballot);
         if let Some(fence) = row.and_then(Row::fence) {
             self.fences.entry(fence.bucket).or_default().insert(fence.clone());
         } else if let Some(&gate) = row.and_then(Row::gate) {
@@ -121,7 +127,7 @@ async fn read_partition(
                 .replica
                 .repairs()
                 .contact
-                .away(|node| members.contains(&node));
+                .unreachable(|node| members.contains(&node));
             has_quorum(pages)
                 && members
                     .iter()
@@ -130,7 +136,7 @@ async fn read_partition(
         let polled = coordinator.poll(&place, Lane::Bulk, requests.into_iter(), timeout, page_in, is_complete);
         let pages = polled.await;
         if !has_quorum(&pages) {
-            coordinator.moved(&place).ok_or(NoQuorum(partition))?;
+            coordinator.changed_place(&place).ok_or(NoQuorum(partition))?;
             next = Some(from);
             continue;
         }
@@ -141,13 +147,13 @@ async fn read_partition(
         }
         // A replica that its peers do not trust yet returns no page. One with a corrupt row is repaired from the
         // others.
-        if let Ok(own) = coordinator
+        if let Ok(local_rows) = coordinator
             .replica
             .rows()
             .scan_local(partition, &from, END_KEY, usize::MAX)
         {
-            rows.extend(scanned_rows(own.cells));
-            bounds.extend(own.bound);
+            rows.extend(scanned_rows(local_rows.cells));
+            bounds.extend(local_rows.bound);
         }
         next = bounds.into_iter().min();
     }

@@ -1,7 +1,13 @@
-//! Copies the rows of a moving range from its source to its destination, page by page.
+//! Copies the rows of a moving range from its source shard to its destination, page by page
+//! (`docs/design/sharding.md`).
 //!
-//! The source sends metadata only. The destination reports which inline bodies it lacks, so a pass over rows that have
-//! been copied before is cheap.
+//! The source sends metadata only. The destination reports which inline bodies it is missing, so a pass over rows that
+//! have been copied before is cheap.
+//!
+//! A row is *settled* if a quorum has accepted its value. Other rows are settled on the *joint quorum*, which consists
+//! of majorities of both shards.
+//!
+//! A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +21,8 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Accepted, SettleOutcome};
 use trellis_spec::row::{Row, RowKey};
 use trellis_spec::shard::{
-    CopyResult, KeySpan, Merge, Move, Request, Response, ShardId, Stage, TABLES, TransferPage, is_copied, position,
-    relocate, row_range, transfer_page,
+    CopyResult, KeySpan, Merge, Move, Request, Response, ShardId, Stage, TABLES, TransferPage, is_copied,
+    object_key_of, relocate, row_range, transfer_page,
 };
 use trellis_spec::stamp::Stamp;
 use trellis_spec::usage::Usage;
@@ -52,12 +58,12 @@ type Unsettled = (RowKey, Stamp);
 pub enum Pass {
     /// Skips the rows that cannot be copied.
     Precopy,
-    /// Settles them on the joint quorum.
+    /// Settles the rows that cannot be copied on the joint quorum.
     Final,
 }
 
 /// The destination's response to one row.
-struct Offered {
+struct OfferResult {
     row: SourceRow,
     is_copied: bool,
     /// Whether some replica, not necessarily a quorum, needs the inline body.
@@ -74,16 +80,16 @@ impl ShardClient<'_> {
         pass: Pass,
         progress: &(dyn Fn(Amount) + Sync),
     ) -> Result<Usage, ClusterError> {
-        let mut tally = UsageCounters::default();
+        let mut usage = UsageCounters::default();
         for table in TABLES {
             let (mut from, to) = row_range(table, moving.source, &moving.keys);
             loop {
                 let (mut page, pages) = self.pull(moving.source, from, to.clone()).await?;
                 let holders: Vec<NodeId> = pages.into_keys().collect();
                 let mut amount = Amount::default();
-                for (key, held) in &page.copies {
-                    tally = tally.plus(UsageCounters::of(key, Some(held)));
-                    (amount.rows, amount.bytes) = (amount.rows + 1, amount.bytes + row_size(key, Some(held)));
+                for (key, accepted) in &page.copies {
+                    usage = usage.plus(UsageCounters::of(key, Some(accepted)));
+                    (amount.rows, amount.bytes) = (amount.rows + 1, amount.bytes + row_size(key, Some(accepted)));
                 }
                 page.unsettled.extend(self.copy(moving, page.copies, &holders).await?);
                 if pass == Pass::Final {
@@ -100,9 +106,9 @@ impl ShardClient<'_> {
             }
         }
         Ok(Usage {
-            objects: tally.objects,
-            bytes: tally.bytes,
-            uploads: tally.uploads,
+            objects: usage.objects,
+            bytes: usage.bytes,
+            uploads: usage.uploads,
             is_exact: false,
         })
     }
@@ -110,15 +116,19 @@ impl ShardClient<'_> {
     /// The lowest of these keys for which any responding replica of a shard has a row.
     #[boxed]
     pub(crate) async fn lowest_key(&self, shard: ShardId, keys: &KeySpan) -> Result<Option<RowKey>, ClusterError> {
-        let mut found = Vec::new();
+        let mut lowest_keys = Vec::new();
         for table in TABLES {
             let (from, to) = row_range(table, shard, keys);
             if from < to {
                 let (_, pages) = self.pull(shard, from, to).await?;
-                found.extend(pages.values().filter_map(|page| Some(position(&page.rows.first()?.0))));
+                lowest_keys.extend(
+                    pages
+                        .values()
+                        .filter_map(|page| Some(object_key_of(&page.rows.first()?.0))),
+                );
             }
         }
-        Ok(found.into_iter().min())
+        Ok(lowest_keys.into_iter().min())
     }
 
     /// Copies the newest value that any replica reports for each row of a frozen range, unless the owner has a newer
@@ -141,7 +151,7 @@ impl ShardClient<'_> {
                 let holders: Vec<NodeId> = pages.keys().copied().collect();
                 let mut rows = page.copies;
                 rows.extend(page.unsettled.iter().filter_map(|(key, _)| newest_value(&pages, key)));
-                rows.retain(|(_, held)| held.ballot > merge.cutoff);
+                rows.retain(|(_, accepted)| accepted.ballot > merge.cutoff);
                 for _ in 0..MERGE_ATTEMPTS {
                     let failed = BTreeMap::from_iter(self.copy(moving, rows.clone(), &holders).await?);
                     rows.retain(|(key, _)| failed.contains_key(key));
@@ -184,11 +194,11 @@ impl ShardClient<'_> {
     ) -> Result<Vec<Unsettled>, ClusterError> {
         let (mut without_body, mut unsettled) = (Vec::new(), Vec::new());
         for batch in batches(rows, |_| 0) {
-            for offered in self.offer(moving, batch).await? {
-                if offered.needs_body {
-                    without_body.push(offered.row);
-                } else if !offered.is_copied {
-                    unsettled.push(to_settle(offered.row));
+            for offer_result in self.offer(moving, batch).await? {
+                if offer_result.needs_body {
+                    without_body.push(offer_result.row);
+                } else if !offer_result.is_copied {
+                    unsettled.push(to_settle(offer_result.row));
                 }
             }
         }
@@ -220,17 +230,21 @@ impl ShardClient<'_> {
             let mut fetched: BTreeMap<&RowKey, Option<Accepted<Row>>> = keys.iter().zip(rows).collect();
             for (key, head) in std::mem::take(&mut missing) {
                 // The row may have been replaced since it was pulled.
-                let is_same = |found: &Accepted<Row>| (found.ballot, found.op) == (head.ballot, head.op);
+                let is_same = |row: &Accepted<Row>| (row.ballot, row.op) == (head.ballot, head.op);
                 match fetched.remove(&key).flatten().filter(is_same) {
-                    Some(found) => complete.push((key, found)),
+                    Some(row) => complete.push((key, row)),
                     None => missing.push((key, head)),
                 }
             }
         }
         drop(fetch);
         if !complete.is_empty() {
-            let offered = self.offer(moving, complete).await?.into_iter();
-            missing.extend(offered.filter(|offered| !offered.is_copied).map(|offered| offered.row));
+            let offer_result = self.offer(moving, complete).await?.into_iter();
+            missing.extend(
+                offer_result
+                    .filter(|offer_result| !offer_result.is_copied)
+                    .map(|offer_result| offer_result.row),
+            );
         }
         self.coordinator.throttle_steps(1).await;
         Ok(missing.into_iter().map(to_settle).collect())
@@ -248,7 +262,7 @@ impl ShardClient<'_> {
         (rows, bytes)
     }
 
-    async fn offer(self, moving: &Move, rows: Vec<SourceRow>) -> Result<Vec<Offered>, ClusterError> {
+    async fn offer(self, moving: &Move, rows: Vec<SourceRow>) -> Result<Vec<OfferResult>, ClusterError> {
         let mut copies = rows.clone();
         copies.iter_mut().for_each(|(key, _)| relocate(key, moving.destination));
         let destination = self.coordinator.place_shard(moving.destination, Spread::Majorities);
@@ -263,19 +277,19 @@ impl ShardClient<'_> {
             };
             results.get(index).copied()
         };
-        let offered = rows.into_iter().enumerate().map(|(index, row)| Offered {
+        let offer_result = rows.into_iter().enumerate().map(|(index, row)| OfferResult {
             row,
             is_copied: is_copied::<NodeRules>(&sets, |node| result(node, index) == Some(CopyResult::Stored)),
             needs_body: (by_node.keys()).any(|node| result(*node, index) == Some(CopyResult::NeedsBody)),
         });
-        Ok(offered.collect())
+        Ok(offer_result.collect())
     }
 
     /// Settles a row through the cached map, which is at least as new as this one.
     async fn settle(self, (mut row, above): Unsettled) -> Result<(), ClusterError> {
         let (coordinator, bucket) = (self.coordinator, self.map.bucket());
         relocate(&mut row, bucket);
-        let place = coordinator.place_key(bucket, &position(&row), Spread::Majorities);
+        let place = coordinator.place_key(bucket, &object_key_of(&row), Spread::Majorities);
         match coordinator.settle(place, &row, above, Contention::Expected).await {
             SettleOutcome::Settled(_) => Ok(()),
             SettleOutcome::Gated => Err(ClusterError::Gated),
@@ -287,15 +301,15 @@ impl ShardClient<'_> {
 fn newest_value(pages: &Pages, key: &RowKey) -> Option<SourceRow> {
     let cells = pages.values().flat_map(|page| &page.rows).filter(|(row, _)| row == key);
     let values = cells.filter_map(|(_, cell)| cell.accepted.as_ref());
-    Some((key.clone(), values.max_by_key(|held| held.ballot)?.clone()))
+    Some((key.clone(), values.max_by_key(|accepted| accepted.ballot)?.clone()))
 }
 
-fn body_bytes(held: &Accepted<Row>) -> u64 {
-    held.content.live().map_or(0, Row::inline_bytes)
+fn body_bytes(accepted: &Accepted<Row>) -> u64 {
+    accepted.content.live().map_or(0, Row::inline_bytes)
 }
 
-fn to_settle((key, held): SourceRow) -> Unsettled {
-    (key, held.ballot)
+fn to_settle((key, accepted): SourceRow) -> Unsettled {
+    (key, accepted.ballot)
 }
 
 /// Divides rows into messages. `body_bytes` is the size that a row will have in addition to its metadata.

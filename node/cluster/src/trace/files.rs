@@ -1,4 +1,5 @@
-//! Writes a trace as a series of files (*parts*) of bounded size, and deletes the oldest ones to make room.
+//! Writes a trace as a series of files (*parts*) of bounded size, and deletes the oldest ones to stay within the size
+//! limit.
 
 use std::ffi::OsStr;
 use std::fs::{File, OpenOptions};
@@ -46,9 +47,9 @@ pub struct TraceFiles {
 }
 
 impl TraceFiles {
-    /// Starts writing a node's trace. `life` must be unique among the node's incarnations.
-    pub fn start(node: NodeId, life: u64, settings: &TraceSettings) -> io::Result<Self> {
-        let recorder = Recorder::new(node, life, WAITING_MAX_BYTES, settings.percent);
+    /// Starts writing a node's trace. `incarnation` must be unique among the node's incarnations.
+    pub fn start(node: NodeId, incarnation: u64, settings: &TraceSettings) -> io::Result<Self> {
+        let recorder = Recorder::new(node, incarnation, WAITING_MAX_BYTES, settings.percent);
         let mut parts = PartWriter::open(recorder.clone(), settings)?;
         let write = move || while parts.write_some() {};
         let thread = std::thread::Builder::new().name("trace".to_owned()).spawn(write)?;
@@ -81,7 +82,7 @@ impl Drop for TraceFiles {
 /// Writes and rotates the trace files of one node.
 pub struct PartWriter {
     recorder: Arc<Recorder>,
-    folder: PathBuf,
+    directory: PathBuf,
     max_bytes: u64,
     /// The number in the name of the next file. It continues from the node's previous incarnation.
     next_number: u64,
@@ -100,7 +101,7 @@ impl PartWriter {
         std::fs::create_dir_all(&settings.folder)?;
         let mut parts = PartWriter {
             recorder,
-            folder: settings.folder.clone(),
+            directory: settings.folder.clone(),
             max_bytes: settings.max_bytes,
             next_number: 0,
             part: 0,
@@ -134,7 +135,7 @@ impl PartWriter {
             // The file may end with a partial record, so the trace resumes in a new part.
             self.open = None;
             if !self.is_failing {
-                tracing::warn!(folder = %self.folder.display(), %error, "cannot write the trace; it will have a gap");
+                tracing::warn!(folder = %self.directory.display(), %error, "cannot write the trace; it will have a gap");
             }
             self.is_failing = true;
         }
@@ -148,8 +149,8 @@ impl PartWriter {
             return Ok(());
         }
         let length = frames.len() as u64;
-        let has_room = |(_, written): &(File, u64)| written + length <= self.max_bytes / PARTS;
-        if !self.open.as_ref().is_some_and(has_room) {
+        let has_capacity = |(_, written): &(File, u64)| written + length <= self.max_bytes / PARTS;
+        if !self.open.as_ref().is_some_and(has_capacity) {
             self.start_part()?;
         }
         let (file, written) = self.open.as_mut().ok_or(io::ErrorKind::NotFound)?;
@@ -159,28 +160,28 @@ impl PartWriter {
         Ok(())
     }
 
-    /// Starts a new part, after deleting old parts to make room for it.
+    /// Starts a new part, after deleting old parts to free its space.
     pub fn start_part(&mut self) -> io::Result<()> {
         self.open = None;
-        let opening = self.opening();
-        let room = self.max_bytes / PARTS + opening.len() as u64;
+        let header = self.header();
+        let needed_bytes = self.max_bytes / PARTS + header.len() as u64;
         let mut existing = self.existing()?;
         let mut total: u64 = existing.iter().map(|(_, _, length)| length).sum();
         existing.reverse();
-        while total + room > self.max_bytes
+        while total + needed_bytes > self.max_bytes
             && let Some((_, path, length)) = existing.pop()
         {
             std::fs::remove_file(path)?;
             total -= length;
         }
-        let path = self.folder.join(name(self.recorder.node(), self.next_number));
+        let path = self.directory.join(name(self.recorder.node(), self.next_number));
         // Only the owner may read the file, because it contains object names and metadata.
         let mut file = OpenOptions::new()
             .write(true)
             .create_new(true)
             .mode(0o600)
             .open(&path)?;
-        if let Err(error) = file.write_all(&opening) {
+        if let Err(error) = file.write_all(&header) {
             // The next attempt uses the same name.
             std::fs::remove_file(path)?;
             return Err(error);
@@ -195,18 +196,18 @@ impl PartWriter {
     }
 
     /// The header of the next part.
-    fn opening(&self) -> Vec<u8> {
-        let opening = self.recorder.opening(self.part);
+    fn header(&self) -> Vec<u8> {
+        let header = self.recorder.file_header(self.part);
         match self.part {
-            0 => opening,
-            _ => self.recorder.append_preamble(opening, self.lost),
+            0 => header,
+            _ => self.recorder.append_preamble(header, self.lost),
         }
     }
 
     /// The number, path and size of each of the node's files, oldest first.
     fn existing(&self) -> io::Result<Vec<(u64, PathBuf, u64)>> {
         let mut existing = Vec::new();
-        for entry in std::fs::read_dir(&self.folder)? {
+        for entry in std::fs::read_dir(&self.directory)? {
             let entry = entry?;
             if let Some(number) = number(&entry.path(), self.recorder.node()) {
                 existing.push((number, entry.path(), entry.metadata()?.len()));
@@ -221,9 +222,9 @@ pub fn name(node: NodeId, number: u64) -> String {
     format!("{:016x}-{number:010}.{EXTENSION}", node.0)
 }
 
-/// The number in a file's name, if it is a trace file of the node `of`.
-pub fn number(path: &Path, of: NodeId) -> Option<u64> {
-    let is_ours = path.extension() == Some(OsStr::new(EXTENSION));
-    let (node, number) = path.file_stem().filter(|_| is_ours)?.to_str()?.split_once('-')?;
-    (u64::from_str_radix(node, 16) == Ok(of.0)).then(|| number.parse().ok())?
+/// The number in a file's name, if it is a trace file of the node `owner`.
+pub fn number(path: &Path, owner: NodeId) -> Option<u64> {
+    let is_trace = path.extension() == Some(OsStr::new(EXTENSION));
+    let (node, number) = path.file_stem().filter(|_| is_trace)?.to_str()?.split_once('-')?;
+    (u64::from_str_radix(node, 16) == Ok(owner.0)).then(|| number.parse().ok())?
 }

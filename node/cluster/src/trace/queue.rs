@@ -12,8 +12,8 @@ pub(super) const WAKE_BYTES: usize = 64 << 10;
 /// A bounded buffer of encoded records, with many producers and one consumer.
 pub struct Queue {
     max_bytes: usize,
-    waiting: Mutex<Buffer>,
-    woken: Condvar,
+    buffer: Mutex<Buffer>,
+    wakeup: Condvar,
 }
 
 #[derive(Default)]
@@ -39,79 +39,79 @@ impl Queue {
     pub(super) fn new(max_bytes: usize) -> Self {
         Queue {
             max_bytes,
-            waiting: Mutex::default(),
-            woken: Condvar::new(),
+            buffer: Mutex::default(),
+            wakeup: Condvar::new(),
         }
     }
 
     /// Whether a record would be accepted. If the buffer is full, the record is counted as lost, and need not be
     /// encoded.
-    pub(super) fn has_room(&self) -> bool {
-        let mut waiting = self.waiting();
-        let is_full = self.is_full(&waiting);
-        waiting.lost += u64::from(is_full && !waiting.is_ended);
-        !is_full && !waiting.is_ended
+    pub(super) fn has_capacity(&self) -> bool {
+        let mut buffer = self.buffer();
+        let is_full = self.is_full(&buffer);
+        buffer.lost += u64::from(is_full && !buffer.is_ended);
+        !is_full && !buffer.is_ended
     }
 
     /// Appends a record's frame, or counts it as lost if the buffer is full.
     pub(super) fn append(&self, frame: &[u8]) {
-        self.add(&mut self.waiting(), frame);
+        self.add(&mut self.buffer(), frame);
     }
 
     /// Appends the final frame, if any, and ignores all later ones.
     pub(super) fn end(&self, last: Option<&[u8]>) {
-        let mut waiting = self.waiting();
-        last.into_iter().for_each(|last| self.add(&mut waiting, last));
-        waiting.is_ended = true;
-        drop(waiting);
-        self.woken.notify_all();
+        let mut buffer = self.buffer();
+        last.into_iter().for_each(|last| self.add(&mut buffer, last));
+        buffer.is_ended = true;
+        drop(buffer);
+        self.wakeup.notify_all();
     }
 
     /// Drains the buffer.
     pub(super) fn take(&self) -> Drained {
-        drain(&mut self.waiting(), Vec::new())
+        drain(&mut self.buffer(), Vec::new())
     }
 
     /// Drains the buffer once there is enough data to write, the trace has ended, or `timeout` has passed. `spare`
     /// becomes the new buffer.
     pub(super) fn take_after(&self, timeout: Duration, spare: Vec<u8>) -> Drained {
-        let is_below_threshold = |waiting: &mut Buffer| waiting.frames.len() < WAKE_BYTES && !waiting.is_ended;
-        let waited = self
-            .woken
-            .wait_timeout_while(self.waiting(), timeout, is_below_threshold);
-        let (mut waiting, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        drain(&mut waiting, spare)
+        let is_below_threshold = |buffer: &mut Buffer| buffer.frames.len() < WAKE_BYTES && !buffer.is_ended;
+        let result = self
+            .wakeup
+            .wait_timeout_while(self.buffer(), timeout, is_below_threshold);
+        let (mut buffer, _) = result.unwrap_or_else(PoisonError::into_inner);
+        drain(&mut buffer, spare)
     }
 
-    fn add(&self, waiting: &mut Buffer, frame: &[u8]) {
-        if waiting.is_ended {
+    fn add(&self, buffer: &mut Buffer, frame: &[u8]) {
+        if buffer.is_ended {
             return;
         }
-        if self.is_full(waiting) {
-            waiting.lost += 1;
+        if self.is_full(buffer) {
+            buffer.lost += 1;
             return;
         }
-        let before = waiting.frames.len();
-        waiting.frames.extend_from_slice(frame);
-        if before < WAKE_BYTES && waiting.frames.len() >= WAKE_BYTES {
-            self.woken.notify_all();
+        let previous_len = buffer.frames.len();
+        buffer.frames.extend_from_slice(frame);
+        if previous_len < WAKE_BYTES && buffer.frames.len() >= WAKE_BYTES {
+            self.wakeup.notify_all();
         }
     }
 
-    fn is_full(&self, waiting: &Buffer) -> bool {
-        waiting.frames.len() > self.max_bytes
+    fn is_full(&self, buffer: &Buffer) -> bool {
+        buffer.frames.len() > self.max_bytes
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Buffer> {
+    fn buffer(&self) -> MutexGuard<'_, Buffer> {
         // A panic cannot leave the buffer inconsistent.
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn drain(waiting: &mut Buffer, spare: Vec<u8>) -> Drained {
+fn drain(buffer: &mut Buffer, spare: Vec<u8>) -> Drained {
     Drained {
-        frames: std::mem::replace(&mut waiting.frames, spare),
-        lost: std::mem::take(&mut waiting.lost),
-        is_last: waiting.is_ended,
+        frames: std::mem::replace(&mut buffer.frames, spare),
+        lost: std::mem::take(&mut buffer.lost),
+        is_last: buffer.is_ended,
     }
 }

@@ -1,15 +1,17 @@
 //! Encodes and buffers trace records. Each record is framed with its length, as four little-endian bytes.
+//!
+//! A trace is written as a series of files, its *parts*. An *incarnation* is one run of a node's process, identified by
+//! a random ID.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use serde::Serialize;
 use trellis_spec::peer::StoredRow;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Request, Served};
 use trellis_spec::row::Row;
 use trellis_spec::trace::{MAGIC, Opened, Record, Replacement, RowCommit, RowContext, RowStep, Sink};
-
-use serde::Serialize;
 use trellis_storage::Position;
 
 use super::queue::Queue;
@@ -20,7 +22,7 @@ const RECORD_BYTES: usize = 768;
 /// Collects the trace records of one incarnation of a node.
 pub struct Recorder {
     node: NodeId,
-    life: u64,
+    incarnation: u64,
     /// The percentage of rows that are traced.
     percent: u8,
     pub(super) queue: Queue,
@@ -34,12 +36,12 @@ pub struct Recorder {
 type Preamble = Box<dyn Fn() -> Option<Record> + Send + Sync>;
 
 impl Recorder {
-    /// Creates a recorder that traces `percent` percent of the rows. `life` must be unique among the node's
+    /// Creates a recorder that traces `percent` percent of the rows. `incarnation` must be unique among the node's
     /// incarnations. Records are dropped while more than `waiting_max_bytes` are buffered.
-    pub fn new(node: NodeId, life: u64, waiting_max_bytes: usize, percent: u8) -> Arc<Self> {
+    pub fn new(node: NodeId, incarnation: u64, waiting_max_bytes: usize, percent: u8) -> Arc<Self> {
         Arc::new(Recorder {
             node,
-            life,
+            incarnation,
             percent,
             queue: Queue::new(waiting_max_bytes),
             durable: AtomicU64::new(0),
@@ -53,10 +55,10 @@ impl Recorder {
     }
 
     /// The header of a part's file.
-    pub fn opening(&self, part: u32) -> Vec<u8> {
+    pub fn file_header(&self, part: u32) -> Vec<u8> {
         let opened = Opened {
             node: self.node,
-            life: self.life,
+            life: self.incarnation,
             part,
         };
         frame(MAGIC.to_vec(), &Record::Opened(opened))
@@ -82,7 +84,7 @@ impl Recorder {
     }
 
     /// Whether the row with this key is traced. All nodes select the same rows.
-    pub fn wants(&self, key: &[u8]) -> bool {
+    pub fn is_traced(&self, key: &[u8]) -> bool {
         self.percent >= 100 || crc32fast::hash(key) % 100 < u32::from(self.percent)
     }
 
@@ -90,19 +92,19 @@ impl Recorder {
     /// row store accepts the change, the caller must report that to the returned guard.
     pub fn start_step(
         &self,
-        at: RowContext<'_>,
+        context: RowContext<'_>,
         stored: &StoredRow<Row>,
         request: &Request<Row>,
         served: &Served<Row>,
     ) -> Option<StepGuard<'_>> {
-        if !self.wants(at.key) || !self.queue.has_room() {
+        if !self.is_traced(context.key) || !self.queue.has_capacity() {
             return None;
         }
-        let step = RowStep::taken(at, stored, request, served);
+        let step = RowStep::from_served(context, stored, request, served);
         Some(StepGuard {
             recorder: self,
             frame: start_frame(Vec::with_capacity(RECORD_BYTES), &Record::Row(step)),
-            kept: served
+            replacement: served
                 .changed
                 .as_ref()
                 .map_or(Replacement::AsItWas, |_| Replacement::NotTaken),
@@ -110,7 +112,7 @@ impl Recorder {
     }
 
     /// Records that the log is durable up to `position`.
-    pub fn durable(&self, position: Position) {
+    pub fn record_durable(&self, position: Position) {
         self.durable.fetch_max(position.0, Ordering::Relaxed);
     }
 
@@ -131,7 +133,7 @@ impl Recorder {
 
     /// Buffers a record, or counts it as lost if the buffer is full.
     pub fn record(&self, record: &Record) {
-        if self.queue.has_room() {
+        if self.queue.has_capacity() {
             // Encoded outside the queue's lock, because some records are large, and holders of partition locks wait for
             // it.
             self.queue.append(&frame(Vec::with_capacity(RECORD_BYTES), record));
@@ -149,20 +151,20 @@ impl Sink for Recorder {
 pub struct StepGuard<'a> {
     recorder: &'a Recorder,
     frame: Vec<u8>,
-    kept: Replacement,
+    replacement: Replacement,
 }
 
 impl StepGuard<'_> {
     /// Records that the row store has accepted the change at this log position.
-    pub fn stored(&mut self, at: Position) {
-        self.kept = Replacement::Replaced(at.0);
+    pub fn stored(&mut self, position: Position) {
+        self.replacement = Replacement::Replaced(position.0);
     }
 }
 
 impl Drop for StepGuard<'_> {
     fn drop(&mut self) {
         let commit = RowCommit {
-            kept: self.kept,
+            kept: self.replacement,
             durable: self.recorder.durable_so_far(),
         };
         let step = finish_frame(encode(std::mem::take(&mut self.frame), &commit), 0);
@@ -180,8 +182,8 @@ fn append_loss(frames: Vec<u8>, lost: u64) -> Vec<u8> {
 
 /// Appends a record's frame to `frames`.
 pub fn frame(frames: Vec<u8>, record: &Record) -> Vec<u8> {
-    let at = frames.len();
-    finish_frame(start_frame(frames, record), at)
+    let offset = frames.len();
+    finish_frame(start_frame(frames, record), offset)
 }
 
 /// Appends a placeholder for a frame's length, followed by the start of its contents.
@@ -190,18 +192,18 @@ fn start_frame(mut frames: Vec<u8>, first: &impl Serialize) -> Vec<u8> {
     encode(frames, first)
 }
 
-/// Fills in the length of the last frame, which starts at offset `at`.
-fn finish_frame(mut frames: Vec<u8>, at: usize) -> Vec<u8> {
-    let length = frames.len().saturating_sub(at + 4);
+/// Fills in the length of the last frame, which starts at offset `offset`.
+fn finish_frame(mut frames: Vec<u8>, offset: usize) -> Vec<u8> {
+    let length = frames.len().saturating_sub(offset + 4);
     let length = u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes();
-    if let Some(room) = frames.get_mut(at..at + 4) {
-        room.copy_from_slice(&length);
+    if let Some(length_field) = frames.get_mut(offset..offset + 4) {
+        length_field.copy_from_slice(&length);
     }
     frames
 }
 
-fn encode(buffer: Vec<u8>, what: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(what, buffer).expect("writing to a vector cannot fail")
+fn encode(buffer: Vec<u8>, value: &impl Serialize) -> Vec<u8> {
+    postcard::to_extend(value, buffer).expect("writing to a vector cannot fail")
 }
 
 /// Counts the frames.

@@ -1,4 +1,8 @@
 //! Runs the election of the next layout on the node that proposes it.
+//!
+//! The storage nodes of the newest layout are the *electors*, and they decide by Paxos (`docs/design/layouts.md`). A
+//! *forced layout* replaces lost nodes without their quorum, and can lose data (`docs/design/forced-layouts.md`). A
+//! *stamp* is a unique version number that is derived from a clock, and also serves as a Paxos ballot.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,9 +16,9 @@ use trellis_spec::quorum::{NodeId, majority};
 use trellis_spec::register::{Audience, ConditionalOutcome, Content, Input, Request, RoundRequest, Step};
 use trellis_spec::stamp::Stamp;
 
-use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::recorded::{self, RecordedElection};
-use crate::coordinator::quorum::retry::Tries;
+use crate::coordinator::quorum::retry::Retries;
+use crate::coordinator::{Contention, Coordinator};
 use crate::gossip::{LayoutRequest, LayoutResponse};
 use crate::layouts::epochs::Fenced;
 use crate::layouts::{LayoutSnapshot, LayoutsError};
@@ -67,11 +71,11 @@ pub async fn elect(coordinator: &Coordinator, next: Layout) -> Result<ElectionRe
         .env
         .timeout(EXCHANGE_TIMEOUT, coordinator.calls.exchange_with_all())
         .await;
-    let known = coordinator.layouts().now();
-    if let Some(fenced) = known.fenced() {
+    let snapshot = coordinator.layouts().now();
+    if let Some(fenced) = snapshot.fenced() {
         return Err(ElectError::Fenced(fenced));
     }
-    let knowledge = &known.peer.knowledge;
+    let knowledge = &snapshot.peer.knowledge;
     check_candidate::<NodeRules>(knowledge, &next, |partition| knowledge.view(partition).lo)
         .map_err(ElectError::Unfit)?;
     run_election(coordinator, knowledge, &next).await
@@ -90,37 +94,33 @@ pub async fn force(coordinator: &Coordinator, next: &Layout) -> Result<ElectionR
     let exchanges: FuturesUnordered<_> = survivors.map(|node| coordinator.calls.exchange(node)).collect();
     let exchanged = exchanges.for_each(|_| std::future::ready(()));
     let _ = coordinator.env.timeout(FORCE_EXCHANGE_TIMEOUT, exchanged).await;
-    let known = known_to_force(coordinator, next, forced)?;
-    let knowledge = &known.peer.knowledge;
+    let snapshot = check_force(coordinator, next, forced)?;
+    let knowledge = &snapshot.peer.knowledge;
     let can_elect = |newest| has_majority_without(knowledge, newest, &forced.lost);
     if knowledge.newest().is_some_and(can_elect) {
         let elected = run_election(coordinator, knowledge, next).await;
         if !matches!(elected, Err(ElectError::Unreached)) || can_trust_electors(knowledge, &forced.lost) {
             return elected;
         }
-        known_to_force(coordinator, next, forced)?;
+        check_force(coordinator, next, forced)?;
     }
     store_elected(coordinator, next).await?;
     Ok(ElectionResult::Won)
 }
 
 /// The current knowledge, if `next` may be forced as its successor and loses no more than it declares.
-fn known_to_force(
-    coordinator: &Coordinator,
-    next: &Layout,
-    forced: &Forced,
-) -> Result<Arc<LayoutSnapshot>, ElectError> {
-    let known = coordinator.layouts().now();
-    if let Some(fenced) = known.fenced() {
+fn check_force(coordinator: &Coordinator, next: &Layout, forced: &Forced) -> Result<Arc<LayoutSnapshot>, ElectError> {
+    let snapshot = coordinator.layouts().now();
+    if let Some(fenced) = snapshot.fenced() {
         return Err(ElectError::Fenced(fenced));
     }
-    let knowledge = &known.peer.knowledge;
+    let knowledge = &snapshot.peer.knowledge;
     check_candidate::<NodeRules>(knowledge, next, |partition| knowledge.view(partition).lo)
         .map_err(ElectError::Unfit)?;
     if !forced.covers(&Forced::assess(knowledge, forced.epoch, forced.lost.clone())) {
         return Err(ElectError::Changed);
     }
-    Ok(known)
+    Ok(snapshot)
 }
 
 /// Runs the election between `next` and any competing proposals among the nodes of the newest layout.
@@ -157,7 +157,7 @@ fn election_result(coordinator: &Coordinator, next: &Layout) -> Result<ElectionR
     }
 }
 
-/// Returns the elected layout, or `None` if it was learned through gossip instead.
+/// Drives the election's state machine. Returns the elected layout, or `None` if it was learned through gossip instead.
 async fn campaign(
     coordinator: &Coordinator,
     candidacy: &mut RecordedElection<'_>,
@@ -177,7 +177,7 @@ async fn campaign(
     };
     let mut straggler_timeout = straggler_timer();
     let mut calls: FuturesUnordered<Boxed<'_, ElectorReply>> = FuturesUnordered::new();
-    let mut tries = Tries::new(coordinator.env.clock.monotonic());
+    let mut retries = Retries::new(coordinator.env.clock.monotonic());
     let mut stamp = coordinator.stamp(Stamp::ZERO);
     let mut step = candidacy.on(Input::Start(stamp));
     let mut failure = ElectError::Unreached;
@@ -192,9 +192,7 @@ async fn campaign(
                 calls.extend(send_to_electors(coordinator, candidacy, &voters, next, &round_request));
             }
             Step::Again { above } => {
-                coordinator
-                    .pause(&mut tries, crate::coordinator::Contention::Expected)
-                    .await;
+                coordinator.back_off(&mut retries, Contention::Expected).await;
                 stamp = coordinator.stamp(above.max(stamp));
                 step = candidacy.on(Input::Again(stamp));
                 continue;
@@ -222,8 +220,8 @@ async fn campaign(
         };
     };
     match outcome {
-        ConditionalOutcome::Written(held) => Ok(live(held.content)),
-        ConditionalOutcome::Refused(held) => Ok(held.and_then(|held| live(held.content))),
+        ConditionalOutcome::Written(accepted) => Ok(live(accepted.content)),
+        ConditionalOutcome::Refused(accepted) => Ok(accepted.and_then(|accepted| live(accepted.content))),
         ConditionalOutcome::Unknown => Err(ElectError::Unknown),
         ConditionalOutcome::Unreached | ConditionalOutcome::Gated => Err(failure),
     }
@@ -238,13 +236,13 @@ fn send_to_electors<'a>(
 ) -> Vec<Boxed<'a, ElectorReply>> {
     let is_recipient = |node: &&NodeId| match round_request.audience {
         Audience::All => true,
-        Audience::One(one) => one == **node,
+        Audience::One(recipient) => recipient == **node,
     };
-    let after = coordinator.layouts().now().mark();
+    let predecessor = coordinator.layouts().now().mark();
     let call = |node: &NodeId| -> Boxed<'a, ElectorReply> {
         let (node, round) = (*node, round_request.round);
-        candidacy.also(|run| run.sent(node, &round_request.request));
-        let request = LayoutRequest::Elect(next.version, after, round_request.request.clone());
+        candidacy.record_event(|run| run.record_sent(node, &round_request.request));
+        let request = LayoutRequest::Elect(next.version, predecessor, round_request.request.clone());
         Box::pin(async move { (round, node, send_to_elector(coordinator, node, &request).await) })
     };
     voters.iter().filter(is_recipient).map(call).collect()

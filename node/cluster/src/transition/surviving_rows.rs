@@ -32,15 +32,15 @@ pub struct SurvivingRows {
 
 impl SurvivingRows {
     fn add(&mut self, rows: Vec<(RowKey, Accepted<Row>)>, bound: Option<RowKey>) {
-        for (key, held) in rows {
-            let newest = self.rows.get(&key).map(|known| known.ballot);
-            if newest.is_none_or(|newest| newest < held.ballot) {
-                self.rows.insert(key, held);
+        for (key, accepted) in rows {
+            let newest = self.rows.get(&key).map(|existing| existing.ballot);
+            if newest.is_none_or(|newest| newest < accepted.ballot) {
+                self.rows.insert(key, accepted);
             }
         }
         self.next = match (self.next.take(), bound) {
-            (Some(one), Some(other)) => Some(one.min(other)),
-            (one, other) => one.or(other),
+            (Some(left), Some(right)) => Some(left.min(right)),
+            (left, right) => left.or(right),
         };
     }
 }
@@ -51,7 +51,7 @@ pub fn holders(coordinator: &Coordinator, partition: Partition) -> Vec<NodeId> {
 }
 
 /// Reads one page of a key range from `nodes`, without a quorum. Returns `None` if none of them replies.
-pub async fn scan_remains(
+pub async fn scan_surviving_rows(
     coordinator: &Coordinator,
     partition: Partition,
     nodes: &[NodeId],
@@ -61,12 +61,12 @@ pub async fn scan_remains(
     let (mut surviving, mut has_reply) = (SurvivingRows::default(), false);
     if nodes.contains(&coordinator.me()) {
         // The local rows are read directly, because no peer may be left to accept this incarnation.
-        let own = coordinator
+        let local_rows = coordinator
             .replica
             .rows()
             .scan_local(partition, from, to, PAGE_ROWS as usize)
             .ok()?;
-        surviving.add(scanned_rows(own.cells), own.bound);
+        surviving.add(scanned_rows(local_rows.cells), local_rows.bound);
         has_reply = true;
     }
     let others: Vec<NodeId> = nodes.iter().copied().filter(|node| *node != coordinator.me()).collect();
@@ -82,10 +82,10 @@ pub async fn scan_remains(
         Some(scanned)
     };
     let place = coordinator.place_of(partition, Spread::Majorities);
-    let (requests, all) = (others.iter().copied().map(request), others.len());
+    let (requests, node_count) = (others.iter().copied().map(request), others.len());
     let replies = coordinator
         .poll(&place, Lane::Bulk, requests, PAGE_TIMEOUT, scanned, |replies| {
-            replies.len() == all
+            replies.len() == node_count
         })
         .await;
     has_reply |= !replies.is_empty();

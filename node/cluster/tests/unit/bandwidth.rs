@@ -12,7 +12,7 @@ use trellis_spec::quorum::NodeId;
 const RATE: u64 = 250_000;
 
 /// A limit that applies only during one period.
-fn during(from: &str, to: &str, utc_offset: Option<&str>) -> BandwidthLimit {
+fn limit_during(from: &str, to: &str, utc_offset: Option<&str>) -> BandwidthLimit {
     let period = BandwidthPeriod {
         from: from.to_owned(),
         to: to.to_owned(),
@@ -36,7 +36,7 @@ fn schedule_uses_its_offset_and_can_span_midnight() {
         ("22:00", "24:00", "+00:00", vec![22, 23]),
         ("22:00", "00:00", "+00:00", vec![22, 23]),
     ] {
-        let limit = during(from, to, Some(offset));
+        let limit = limit_during(from, to, Some(offset));
         assert_eq!(limit.check(), Ok(()));
         let limited: Vec<u64> = (0..24)
             .filter(|hour| limit.at((480 + hour) * 3_600_000_000).is_some())
@@ -48,15 +48,18 @@ fn schedule_uses_its_offset_and_can_span_midnight() {
 #[test]
 fn invalid_limits_are_rejected() {
     for time in ["7:00", "25:00", "07:60", "+7:00", "", "ü:00"] {
-        let checked = during(time, "10:00", Some("+00:00")).check();
+        let checked = limit_during(time, "10:00", Some("+00:00")).check();
         assert_eq!(checked, Err(InvalidLimit::Time(time.to_owned())));
     }
     for offset in ["01:00", "+15:00", "CET", "", "ü"] {
-        let checked = during("07:00", "10:00", Some(offset)).check();
+        let checked = limit_during("07:00", "10:00", Some(offset)).check();
         assert_eq!(checked, Err(InvalidLimit::Offset(offset.to_owned())));
     }
-    assert_eq!(during("07:00", "10:00", None).check(), Err(InvalidLimit::NoOffset));
-    let empty = during("07:00", "07:00", Some("+00:00"));
+    assert_eq!(
+        limit_during("07:00", "10:00", None).check(),
+        Err(InvalidLimit::NoOffset)
+    );
+    let empty = limit_during("07:00", "07:00", Some("+00:00"));
     assert!(matches!(empty.check(), Err(InvalidLimit::EmptyPeriod(_))));
     let zero = BandwidthLimit {
         bytes_per_s: Some(0),

@@ -1,16 +1,14 @@
 //! Tests of `blocks::references`.
 
-use proptest::prelude::{any, prop_assert_eq, proptest};
 use std::sync::Arc;
+
+use proptest::prelude::{any, prop_assert_eq, proptest};
 use trellis_cluster::blocks::references::{ReferenceTotals, References, mark_key, partition_of, reference_key};
 use trellis_cluster::common::running_total::ScanProgress;
 use trellis_env::simulation::Simulation;
 use trellis_spec::layout::Partition;
-use trellis_spec::row::{Address, BucketId};
-use trellis_spec::row::{BlockName, BlockReference, VersionId};
-use trellis_storage::Change;
-use trellis_storage::Rows;
-use trellis_storage::{Flush, MemoryDisk, MemoryRows};
+use trellis_spec::row::{Address, BlockName, BlockReference, BucketId, VersionId};
+use trellis_storage::{Change, Flush, MemoryDisk, MemoryRows, Rows};
 use trellis_strategies::any_value;
 
 proptest! {
@@ -22,7 +20,7 @@ proptest! {
     }
 }
 
-const HERE: Partition = Partition(7);
+const PARTITION: Partition = Partition(7);
 
 fn reference(block: u8, version: u8) -> BlockReference {
     BlockReference {
@@ -34,11 +32,11 @@ fn reference(block: u8, version: u8) -> BlockReference {
 }
 
 /// Recomputes the digest from a full scan of the references.
-fn read(references: &References) -> ReferenceTotals {
-    let mut referred = ReferenceTotals::default();
-    let (found, _, _) = references.after(HERE, None, usize::MAX).unwrap();
-    found.iter().for_each(|reference| referred.add(reference));
-    referred
+fn scan_totals(references: &References) -> ReferenceTotals {
+    let mut totals = ReferenceTotals::default();
+    let (stored, _, _) = references.page_after(PARTITION, None, usize::MAX).unwrap();
+    stored.iter().for_each(|reference| totals.add(reference));
+    totals
 }
 
 #[test]
@@ -55,13 +53,17 @@ fn incremental_digest_matches_a_full_scan_of_the_references() {
             for _ in 0..1_500 {
                 let reference = reference(simulation.draw(60) as u8, simulation.draw(9) as u8);
                 match simulation.draw(999) {
-                    0..600 => _ = references.refer(HERE, &reference).unwrap(),
-                    600..900 => _ = references.remove(HERE, &reference, None).unwrap(),
-                    900..995 => assert_ne!(references.read_on(HERE).unwrap(), ScanProgress::Mismatch, "seed {seed}"),
+                    0..600 => _ = references.refer(PARTITION, &reference).unwrap(),
+                    600..900 => _ = references.remove(PARTITION, &reference, None).unwrap(),
+                    900..995 => assert_ne!(
+                        references.advance_scan(PARTITION).unwrap(),
+                        ScanProgress::Mismatch,
+                        "seed {seed}"
+                    ),
                     _ => references = open(),
                 }
-                if let Some(kept) = references.sum(HERE) {
-                    assert_eq!(kept.value, read(&references), "seed {seed}");
+                if let Some(running) = references.sum(PARTITION) {
+                    assert_eq!(running.value, scan_totals(&references), "seed {seed}");
                     compared += 1;
                 }
             }
@@ -78,12 +80,12 @@ fn rescan_detects_a_lost_reference() {
         let rows = Arc::new(MemoryRows::open(&disk, env, Flush::ByHand).unwrap().0);
         let references = References::new(rows.clone());
         for block in 0..3 {
-            references.refer(HERE, &reference(block, 0)).unwrap();
+            references.refer(PARTITION, &reference(block, 0)).unwrap();
         }
-        assert_eq!(references.read_on(HERE).unwrap(), ScanProgress::Finished);
-        let lost = vec![(reference_key(HERE, &reference(1, 0)), Change::Remove)];
+        assert_eq!(references.advance_scan(PARTITION).unwrap(), ScanProgress::Finished);
+        let lost = vec![(reference_key(PARTITION, &reference(1, 0)), Change::Remove)];
         rows.apply(lost).unwrap();
-        assert_eq!(references.read_on(HERE).unwrap(), ScanProgress::Mismatch);
-        assert_eq!(references.sum(HERE).unwrap().value, read(&references));
+        assert_eq!(references.advance_scan(PARTITION).unwrap(), ScanProgress::Mismatch);
+        assert_eq!(references.sum(PARTITION).unwrap().value, scan_totals(&references));
     });
 }

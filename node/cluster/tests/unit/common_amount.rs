@@ -17,7 +17,7 @@ proptest! {
             prop_assert_eq!(join(join(a, b), c), join(a, join(b, c)));
             prop_assert_eq!(join(a, Amount::default()), a);
         }
-        prop_assert_eq!(a.plus(b).beyond(b), a);
-        prop_assert_eq!(a.beyond(b).plus(b), a.max(b));
+        prop_assert_eq!(a.plus(b).saturating_sub(b), a);
+        prop_assert_eq!(a.saturating_sub(b).plus(b), a.max(b));
     }
 }

@@ -1,8 +1,7 @@
 //! Tests of `common::row_names`.
 
 use trellis_cluster::common::row_names::describe;
-use trellis_spec::row::VersionedKey;
-use trellis_spec::row::{self, BucketId};
+use trellis_spec::row::{self, BucketId, VersionedKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{RowId, VersionId};
 

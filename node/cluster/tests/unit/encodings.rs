@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use proptest::collection::vec as vectors;
+use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, prop_assert_eq, proptest};
 use trellis_cluster::anti_entropy::scrub_log::ScrubLog;
-use trellis_cluster::assert_encoding_round_trip;
 use trellis_cluster::gossip::{LayoutRequest, LayoutResponse};
 use trellis_cluster::peers::logs::Greeting;
 use trellis_cluster::peers::trust::GreetingReply;
-use trellis_cluster::{Dates, Layouts, decode, encode};
+use trellis_cluster::{Dates, Layouts, assert_encoding_round_trip, decode, encode};
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::LAYOUTS;
 use trellis_s3api::store::multipart::Completion;
@@ -76,11 +75,11 @@ proptest! {
     #[test]
     fn status_messages_round_trip(
         greeting in any_value::<Greeting>(),
-        greeted in any_value::<GreetingReply>(),
+        reply in any_value::<GreetingReply>(),
         cut in any::<usize>(),
     ) {
         assert_encoding_round_trip(&greeting, cut);
-        assert_encoding_round_trip(&greeted, cut);
+        assert_encoding_round_trip(&reply, cut);
     }
 
     /// A retried completion is recognised by a digest of these bytes, so different completions must have different
@@ -104,11 +103,11 @@ proptest! {
     ) {
         assert_encoding_round_trip(&layout, cut);
         let (bytes, hash) = (encode(&layout), layout.hash());
-        for at in 0..bytes.len() {
+        for index in 0..bytes.len() {
             let mut changed = bytes.to_vec();
-            changed[at] ^= 1 << bit;
+            changed[index] ^= 1 << bit;
             if let Ok(other) = decode::<Layout>(&changed) {
-                prop_assert_eq!(other.hash() == hash, other == layout, "byte {}", at);
+                prop_assert_eq!(other.hash() == hash, other == layout, "byte {}", index);
             }
         }
     }
@@ -123,11 +122,11 @@ fn layouts() -> Vec<Layout> {
     let mut layouts = vec![initial((0..4).map(member).collect(), 3, 8).unwrap()];
     for first in 1..3 {
         let last = layouts.last().unwrap();
-        let wanted = LayoutRequirements {
+        let requirements = LayoutRequirements {
             members: (first..first + 4).map(member).collect(),
-            ..last.wanted()
+            ..last.requirements()
         };
-        layouts.push(successor(last, wanted, Default::default()).unwrap());
+        layouts.push(successor(last, requirements, Default::default()).unwrap());
     }
     layouts
 }
@@ -139,31 +138,31 @@ proptest! {
     /// Each of these facts is stored in a row whose key identifies its subject.
     #[test]
     fn layout_knowledge_survives_a_restart(
-        synced in vectors((0..6_u8, 0..8_u16, 1..4_u64), 0..60),
-        views in vectors((0..8_u16, 1..4_u64), 0..4),
+        synced in vec((0..6_u8, 0..8_u16, 1..4_u64), 0..60),
+        views in vec((0..8_u16, 1..4_u64), 0..4),
         decided_ms in any::<Option<u64>>(),
         corrupts in any::<bool>(),
     ) {
         Simulation::run(1, |simulation| async move {
             let env = simulation.node("node").env();
             let (rows, _) = MemoryRows::open(&MemoryDisk::default(), env.clone(), Flush::ByHand).unwrap();
-            let (rows, all): (Arc<dyn Rows>, _) = (Arc::new(rows), layouts());
+            let (rows, all_layouts): (Arc<dyn Rows>, _) = (Arc::new(rows), layouts());
             let open = || {
-                let knowledge = Knowledge::of(all[0].clone());
+                let knowledge = Knowledge::of(all_layouts[0].clone());
                 let peer = Peer { me: member(1).id, knowledge };
                 Layouts::open(env.clone(), rows.clone(), peer).unwrap()
             };
             let before = open();
-            before.learn(&all, |_| decided_ms).unwrap();
+            before.learn(&all_layouts, |_| decided_ms).unwrap();
             let announcements = synced.into_iter().map(|(node, partition, version)| Announcement {
                 node: member(node).id,
                 partition: Partition(partition),
                 version: LayoutVersion(version),
             });
-            before.hear_synced(&announcements.collect::<Vec<_>>()).unwrap();
+            before.record_announcements(&announcements.collect::<Vec<_>>()).unwrap();
             for (partition, lo) in views {
                 let (lo, hi) = (LayoutVersion(lo), LayoutVersion(3));
-                before.hear_view(Partition(partition), View { lo, hi }).unwrap();
+                before.adopt_view(Partition(partition), View { lo, hi }).unwrap();
             }
             // Corrupt records are rewritten from memory.
             for key in rows.keys(&[LAYOUTS], &[LAYOUTS + 1], usize::MAX).unwrap().value {
@@ -174,8 +173,8 @@ proptest! {
                 }
             }
             let (before, after) = (before.now(), open().now());
-            assert_eq!((&after.peer, after.heard()), (&before.peer, before.heard()));
-            for layout in &all {
+            assert_eq!((&after.peer, after.announcements()), (&before.peer, before.announcements()));
+            for layout in &all_layouts {
                 assert_eq!(after.dates(layout.version), before.dates(layout.version));
             }
         });

@@ -1,8 +1,7 @@
 //! Tests of `health::condition`.
 
 use trellis_cluster::health::condition::Condition;
-use trellis_cluster::inventory::disks::DiskContents;
-use trellis_cluster::inventory::disks::DiskState;
+use trellis_cluster::inventory::disks::{DiskContents, DiskState};
 use trellis_spec::layout::Partition;
 
 #[test]

@@ -5,10 +5,10 @@ use trellis_cluster::health::condition::ConditionReply;
 use trellis_cluster::health::format::unready;
 use trellis_link::PeerId;
 
-fn condition(reads: u32, folder: u32) -> ConditionReply {
+fn condition(reads_format: u32, directory_format: u32) -> ConditionReply {
     ConditionReply::Condition(Condition {
-        reads_format: Some(reads),
-        folder_format: Some(folder),
+        reads_format: Some(reads_format),
+        folder_format: Some(directory_format),
         ..Condition::default()
     })
 }

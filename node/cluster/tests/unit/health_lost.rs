@@ -2,25 +2,29 @@
 
 use trellis_cluster::health::lost::LostObject;
 use trellis_cluster::inventory::lost::LostBlocks;
-use trellis_spec::row::BlockName;
-use trellis_spec::row::BucketId;
-use trellis_spec::row::{Address, BlockReference, VersionId};
+use trellis_spec::row::{Address, BlockName, BlockReference, BucketId, VersionId};
 
 #[test]
 fn long_keys_are_truncated_between_characters_and_escaped() {
-    let words = |key: &str| {
+    let describe = |key: &str| {
         let object = LostObject {
             bucket: Some("bucket".to_owned()),
             key: key.to_owned(),
             upload_id: None,
             parts: Vec::new(),
         };
-        object.words(60)
+        object.describe(60)
     };
-    assert_eq!(words("a/\u{1b}b"), r#"object "a/\u{1b}b" in bucket "bucket""#);
-    let (fits, longer) = ("ö".repeat(60), "ö".repeat(61));
-    assert_eq!(words(&fits), format!("object {fits:?} in bucket \"bucket\""));
-    assert_eq!(words(&longer), format!("object {fits:?}… in bucket \"bucket\""));
+    assert_eq!(describe("a/\u{1b}b"), r#"object "a/\u{1b}b" in bucket "bucket""#);
+    let (longest_allowed, longer) = ("ö".repeat(60), "ö".repeat(61));
+    assert_eq!(
+        describe(&longest_allowed),
+        format!("object {longest_allowed:?} in bucket \"bucket\"")
+    );
+    assert_eq!(
+        describe(&longer),
+        format!("object {longest_allowed:?}… in bucket \"bucket\"")
+    );
 }
 
 #[test]

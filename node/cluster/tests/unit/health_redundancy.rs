@@ -1,14 +1,14 @@
 //! Tests of `health::redundancy`.
 
 use std::collections::BTreeMap;
+
 use trellis_cluster::common::amount::Amount;
 use trellis_cluster::health::reason::{NodeReports, Reason};
 use trellis_cluster::health::redundancy::{Redundancy, combine_reports};
-use trellis_cluster::inventory::evidence::ReplicaReport;
+use trellis_cluster::inventory::repair_state::ReplicaReport;
 use trellis_cluster::layouts::LayoutSnapshot;
 use trellis_cluster::{Count, Worker, WorkerReport};
-use trellis_spec::layout::{Knowledge, Member, initial};
-use trellis_spec::layout::{Layout, LayoutVersion, Partition};
+use trellis_spec::layout::{Knowledge, Layout, LayoutVersion, Member, Partition, initial};
 use trellis_spec::peer::Peer;
 use trellis_spec::quorum::NodeId;
 
@@ -31,25 +31,29 @@ fn count(rows: u64, bytes: u64, at_us: u64) -> Count {
 }
 
 fn in_sync() -> ReplicaReport {
-    let held = count(5, 500, 70);
+    let size = count(5, 500, 70);
     ReplicaReport {
         layout: LayoutVersion(1),
         partitions: 2,
         whole_until_us: 77,
-        held: BTreeMap::from([(Partition(0), held)]),
+        held: BTreeMap::from([(Partition(0), size)]),
         ..ReplicaReport::default()
     }
 }
 
-fn assessed(third: Option<ReplicaReport>) -> Redundancy {
-    let known = LayoutSnapshot::begin(Peer {
+/// Assesses a cluster in which two nodes are in sync, and the third has sent this report.
+fn assess_with_third(third: Option<ReplicaReport>) -> Redundancy {
+    let snapshot = LayoutSnapshot::begin(Peer {
         me: NodeId(1),
         knowledge: Knowledge::of(newest()),
     });
-    let two = [(NodeId(1), in_sync()), (NodeId(2), in_sync())];
-    let nodes = two.into_iter().chain(third.map(|third| (NodeId(3), third))).collect();
+    let in_sync_nodes = [(NodeId(1), in_sync()), (NodeId(2), in_sync())];
+    let nodes = in_sync_nodes
+        .into_iter()
+        .chain(third.map(|third| (NodeId(3), third)))
+        .collect();
     combine_reports(
-        &known,
+        &snapshot,
         NodeReports {
             nodes,
             ..NodeReports::default()
@@ -58,23 +62,23 @@ fn assessed(third: Option<ReplicaReport>) -> Redundancy {
 }
 
 #[test]
-fn full_redundancy_needs_current_evidence_from_every_replica() {
-    assert_eq!(assessed(Some(in_sync())).full_until_us, Some(77));
+fn full_redundancy_needs_a_current_report_from_every_replica() {
+    assert_eq!(assess_with_third(Some(in_sync())).full_until_us, Some(77));
     let outdated = ReplicaReport {
         outdated: vec![Partition(0)],
         comparison_left_s: Some(9),
         ..in_sync()
     };
-    let report = assessed(Some(outdated));
-    assert_eq!((report.full_until_us, report.left_s()), (None, Some(9)));
+    let report = assess_with_third(Some(outdated));
+    assert_eq!((report.full_until_us, report.seconds_left()), (None, Some(9)));
     assert_eq!((report.lacks[0].why, report.outdated), (Reason::Outdated, 1));
     let behind = ReplicaReport {
         layout: LayoutVersion(0),
         ..in_sync()
     };
-    let report = assessed(Some(behind));
-    assert_eq!((report.full_until_us, report.left_s()), (None, None));
-    let mut offline = assessed(None);
+    let report = assess_with_third(Some(behind));
+    assert_eq!((report.full_until_us, report.seconds_left()), (None, None));
+    let mut offline = assess_with_third(None);
     assert_eq!(
         (offline.full_until_us, offline.worst_missing, offline.below.len()),
         (None, 1, 2)
@@ -92,28 +96,28 @@ fn lost_blocks_and_stale_copies_are_reported() {
         lost: BTreeMap::from([(Partition(0), 3)]),
         ..in_sync()
     };
-    let report = assessed(Some(lost));
-    let [lack] = &report.lacks[..] else {
+    let report = assess_with_third(Some(lost));
+    let [group] = &report.lacks[..] else {
         panic!("{report:?}")
     };
     assert_eq!(
-        (lack.why, lack.missing.at_least.blocks, lack.left_s),
+        (group.why, group.missing.at_least.blocks, group.left_s),
         (Reason::Lost, 3, None)
     );
     let old = ReplicaReport {
         is_old_copy: true,
         ..in_sync()
     };
-    let report = assessed(Some(old));
+    let report = assess_with_third(Some(old));
     assert_eq!((report.lacks[0].why, report.full_until_us), (Reason::OldCopy, None));
 }
 
 #[test]
 fn syncing_node_is_missing_at_least_the_difference_to_its_peers() {
-    let held = count(2, 120, 71);
+    let size = count(2, 120, 71);
     let syncing = ReplicaReport {
         unsynced: vec![Partition(0)],
-        held: BTreeMap::from([(Partition(0), held)]),
+        held: BTreeMap::from([(Partition(0), size)]),
         sync: Some(WorkerReport {
             seconds_left: Some(30),
             ..WorkerReport::idle(Worker::Migration)
@@ -121,17 +125,20 @@ fn syncing_node_is_missing_at_least_the_difference_to_its_peers() {
         comparison_left_s: Some(2),
         ..in_sync()
     };
-    let report = assessed(Some(syncing.clone()));
-    let [lack] = &report.lacks[..] else {
+    let report = assess_with_third(Some(syncing.clone()));
+    let [group] = &report.lacks[..] else {
         panic!("{report:?}")
     };
-    assert_eq!((lack.why, lack.partitions, lack.left_s), (Reason::Syncing, 1, Some(32)));
-    assert_eq!((lack.missing.at_least.rows, lack.missing.at_least.bytes), (3, 380));
+    assert_eq!(
+        (group.why, group.partitions, group.left_s),
+        (Reason::Syncing, 1, Some(32))
+    );
+    assert_eq!((group.missing.at_least.rows, group.missing.at_least.bytes), (3, 380));
     assert_eq!(report.missing().at_most.rows, 5);
     // The other nodes counted later, so this node may have received their additional rows since its own count.
     let earlier = ReplicaReport {
         held: BTreeMap::from([(Partition(0), count(2, 120, 69))]),
         ..syncing
     };
-    assert_eq!(assessed(Some(earlier)).missing().at_least, Amount::default());
+    assert_eq!(assess_with_third(Some(earlier)).missing().at_least, Amount::default());
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::time::Duration;
+
 use trellis_cluster::inventory::contact::{Contact, PeerRole};
 use trellis_spec::quorum::NodeId;
 
@@ -33,6 +34,9 @@ fn returning_peers_trigger_only_one_check() {
 fn failed_sync_source_is_reported_offline_without_affecting_redundancy() {
     let contact = Contact::default();
     contact.failed(NodeId(1), PeerRole::Source, Duration::from_secs(6));
-    assert_eq!((contact.away(|_| true), contact.failed_at()), (vec![NodeId(1)], None));
-    assert!(!contact.replied(NodeId(1), PeerRole::Source) && contact.away(|_| true).is_empty());
+    assert_eq!(
+        (contact.unreachable(|_| true), contact.failed_at()),
+        (vec![NodeId(1)], None)
+    );
+    assert!(!contact.replied(NodeId(1), PeerRole::Source) && contact.unreachable(|_| true).is_empty());
 }

@@ -1,14 +1,15 @@
 //! Tests of `inventory::traffic`.
 
 use std::time::Duration;
+
 use trellis_cluster::inventory::traffic::{INTERVAL_MS, INTERVALS, Sample, TrafficHistory};
 use trellis_s3api::front::RequestMetrics;
 
-fn served(status: u16, took: Duration) -> RequestMetrics {
+fn request(status: u16, duration: Duration) -> RequestMetrics {
     RequestMetrics {
         operation: "GetObject",
         status,
-        took,
+        took: duration,
         received_bytes: 2,
         sent_bytes: 5,
     }
@@ -19,7 +20,7 @@ fn history_keeps_only_the_newest_intervals() {
     let history = TrafficHistory::default();
     for interval in 0..3 * INTERVALS {
         for status in [200, 304, 404, 503] {
-            history.record(interval * INTERVAL_MS, &served(status, Duration::ZERO));
+            history.record(interval * INTERVAL_MS, &request(status, Duration::ZERO));
         }
     }
     let samples = history.samples();
@@ -39,8 +40,8 @@ fn history_keeps_only_the_newest_intervals() {
 fn percentiles_of_added_samples_are_within_a_factor_of_two() {
     let (mut fast, mut slow) = (Sample::default(), Sample::default());
     assert_eq!(fast.latency(50), None);
-    (0..95).for_each(|_| fast.record(&served(200, Duration::from_millis(3))));
-    (0..5).for_each(|_| slow.record(&served(200, Duration::from_millis(700))));
+    (0..95).for_each(|_| fast.record(&request(200, Duration::from_millis(3))));
+    (0..5).for_each(|_| slow.record(&request(200, Duration::from_millis(700))));
     fast.add(&slow);
     let [median, tail] = [50, 99].map(|percentile| fast.latency(percentile).unwrap().as_millis());
     assert!(
@@ -52,6 +53,6 @@ fn percentiles_of_added_samples_are_within_a_factor_of_two() {
 #[test]
 fn extreme_latency_is_counted_in_the_last_bucket() {
     let mut sample = Sample::default();
-    sample.record(&served(200, Duration::MAX));
+    sample.record(&request(200, Duration::MAX));
     assert!(sample.latency(50).unwrap() > Duration::from_secs(60));
 }

@@ -6,23 +6,23 @@ use trellis_spec::layout::Partition;
 
 #[test]
 fn most_recent_trees_are_cached_with_their_partition() {
-    let tree = |held: usize| {
+    let tree = |value: usize| {
         let mut tree = Tree::default();
-        tree.add(b"key", &[&held.to_le_bytes()]);
+        tree.add(b"key", &[&value.to_le_bytes()]);
         tree
     };
-    let (trees, here) = (SentTrees::default(), Partition(1));
-    let first = trees.insert(here, tree(0));
-    assert_eq!(trees.get(here, first), Some(tree(0)));
+    let (trees, partition) = (SentTrees::default(), Partition(1));
+    let first = trees.insert(partition, tree(0));
+    assert_eq!(trees.get(partition, first), Some(tree(0)));
     assert_eq!(trees.get(Partition(2), first), None);
     for number in 1..CACHED_TREES {
-        trees.insert(here, tree(number));
+        trees.insert(partition, tree(number));
     }
     // Adding a tree again does not create a second entry, but makes it the newest.
-    trees.insert(here, tree(0));
-    let second = trees.get(here, tree(1).root());
+    trees.insert(partition, tree(0));
+    let second = trees.get(partition, tree(1).root());
     assert_eq!(second, Some(tree(1)));
-    trees.insert(here, tree(CACHED_TREES));
-    assert_eq!(trees.get(here, tree(1).root()), None);
-    assert_eq!(trees.get(here, first), Some(tree(0)));
+    trees.insert(partition, tree(CACHED_TREES));
+    assert_eq!(trees.get(partition, tree(1).root()), None);
+    assert_eq!(trees.get(partition, first), Some(tree(0)));
 }

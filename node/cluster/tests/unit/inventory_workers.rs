@@ -1,6 +1,7 @@
 //! Tests of `inventory::workers`.
 
 use std::time::Duration;
+
 use trellis_cluster::common::amount::Amount;
 use trellis_cluster::inventory::workers::{Worker, WorkerState, Workers};
 use trellis_env::simulation::Simulation;
@@ -13,13 +14,19 @@ fn worker_run_reports_its_rate_estimate_and_state() {
         assert_eq!(workers.of(&env, Worker::Migration), None);
         workers.begin(&env, Worker::Migration, 4);
         workers.enter(&env, Worker::Migration, Partition(7));
-        let none = workers.of(&env, Worker::Migration).unwrap();
-        assert_eq!((none.state, none.seconds_left), (WorkerState::Working, None));
+        let started = workers.of(&env, Worker::Migration).unwrap();
+        assert_eq!((started.state, started.seconds_left), (WorkerState::Working, None));
         workers.copied(Worker::Migration, Partition(7), Amount::block(3_000));
         simulation.sleep(Duration::from_secs(10)).await;
-        let amid = workers.of(&env, Worker::Migration).unwrap();
-        assert_eq!((amid.partitions[0].partition, amid.partitions[0].seconds), (7, 10));
-        assert_eq!((amid.bytes_per_s, amid.partitions[0].done.blocks), (300, 1));
+        let in_progress = workers.of(&env, Worker::Migration).unwrap();
+        assert_eq!(
+            (in_progress.partitions[0].partition, in_progress.partitions[0].seconds),
+            (7, 10)
+        );
+        assert_eq!(
+            (in_progress.bytes_per_s, in_progress.partitions[0].done.blocks),
+            (300, 1)
+        );
         workers.leave(Worker::Migration, Partition(7));
         workers.step(Worker::Migration);
         let later = workers.of(&env, Worker::Migration).unwrap();

@@ -1,6 +1,7 @@
 //! Tests of `peers::history`.
 
 use std::sync::Mutex;
+
 use trellis_cluster::peers::history::{FILE, save};
 use trellis_cluster::peers::logs::{PeerLogs, locked};
 use trellis_env::secret_file::SecretFileError;
@@ -8,8 +9,8 @@ use trellis_spec::incarnation::{History, Start};
 
 #[test]
 fn history_survives_a_failed_save_and_a_restart() {
-    let home = tempfile::tempdir().unwrap();
-    let (peers, obstacle) = (home.path().join("peers"), home.path().join("start-history.new"));
+    let temp_dir = tempfile::tempdir().unwrap();
+    let (peers, obstacle) = (temp_dir.path().join("peers"), temp_dir.path().join("start-history.new"));
     let logs = Mutex::new(PeerLogs::load(peers.clone()).unwrap());
     let start = Start {
         nonce: 0xab,
@@ -32,10 +33,10 @@ fn history_survives_a_failed_save_and_a_restart() {
 
 #[test]
 fn corrupt_history_is_an_error() {
-    let home = tempfile::tempdir().unwrap();
+    let temp_dir = tempfile::tempdir().unwrap();
     for text in [&b"000000ab 2 3"[..], b"rejected\n", b"\xff\n"] {
-        std::fs::write(home.path().join(FILE), text).unwrap();
-        let loaded = PeerLogs::load(home.path().join("peers"));
+        std::fs::write(temp_dir.path().join(FILE), text).unwrap();
+        let loaded = PeerLogs::load(temp_dir.path().join("peers"));
         assert!(matches!(loaded, Err(SecretFileError::Malformed { .. })));
     }
 }

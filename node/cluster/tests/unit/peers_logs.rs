@@ -1,8 +1,9 @@
 //! Tests of `peers::logs`.
 
-use proptest::prelude::{prop_assert_eq, proptest};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+
+use proptest::prelude::{prop_assert_eq, proptest};
 use trellis_cluster::peers::logs::{Greeting, PEERS_MAX, PeerLogs, parse_line};
 use trellis_env::secret_file;
 use trellis_env::secret_file::SecretFileError;
@@ -13,9 +14,9 @@ use trellis_strategies::any_value;
 proptest! {
     #[test]
     fn stored_peer_positions_round_trip(peers in any_value::<BTreeMap<PeerId, (u64, u64)>>()) {
-        let remembered = |(peer, (incarnation, commits))| (peer, Position { incarnation, commits });
+        let position = |(peer, (incarnation, commits))| (peer, Position { incarnation, commits });
         let mut logs = PeerLogs {
-            peers: peers.into_iter().map(remembered).collect(),
+            peers: peers.into_iter().map(position).collect(),
             file: Some(PathBuf::new()),
             changed: true,
             ..PeerLogs::default()
@@ -25,9 +26,9 @@ proptest! {
     }
 }
 
-fn greeting(life: u64, opened_at: u64, commits: u64) -> Greeting {
+fn greeting(incarnation: u64, opened_at: u64, commits: u64) -> Greeting {
     Greeting {
-        life,
+        life: incarnation,
         opened_at,
         commits,
     }
@@ -41,15 +42,15 @@ fn tracked_peers_are_bounded_except_for_needed_ones() {
         PeerId(key)
     };
     let mut logs = PeerLogs::default();
-    logs.need(BTreeSet::from([peer(0), peer(1)]));
-    let all = PEERS_MAX as u64 + 10;
-    for number in 0..all {
+    logs.set_needed(BTreeSet::from([peer(0), peer(1)]));
+    let peer_count = PEERS_MAX as u64 + 10;
+    for number in 0..peer_count {
         assert_eq!(logs.check_greeting(peer(number), &greeting(1, 5, 5)), None);
     }
     assert_eq!(logs.peers.len(), PEERS_MAX + 2);
     assert_eq!(logs.check_greeting(peer(1), &greeting(2, 4, 4)), Some(5));
     assert_eq!(
-        logs.check_greeting(peer(all - 1), &greeting(2, 4, 4)),
+        logs.check_greeting(peer(peer_count - 1), &greeting(2, 4, 4)),
         Some(5),
         "the newest peer is tracked"
     );
@@ -57,23 +58,23 @@ fn tracked_peers_are_bounded_except_for_needed_ones() {
 
 #[test]
 fn detected_duplicate_is_persisted() {
-    let home = tempfile::tempdir().unwrap();
-    let file = home.path().join("peers");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let file = temp_dir.path().join("peers");
     let mut logs = PeerLogs::load(file.clone()).unwrap();
-    assert_eq!(logs.copy(), None);
+    assert_eq!(logs.duplicate_commit(), None);
     logs.record_duplicate(20);
     logs.record_duplicate(15);
-    let (to, text) = logs.take_unsaved_copy().unwrap();
-    secret_file::write_public(&to, &text).unwrap();
-    assert_eq!(logs.take_unsaved_copy(), None, "nothing changed");
-    let again = PeerLogs::load(file).unwrap();
-    assert_eq!(again.copy(), Some(20));
+    let (path, text) = logs.take_unsaved_duplicate().unwrap();
+    secret_file::write_public(&path, &text).unwrap();
+    assert_eq!(logs.take_unsaved_duplicate(), None, "nothing changed");
+    let reloaded = PeerLogs::load(file).unwrap();
+    assert_eq!(reloaded.duplicate_commit(), Some(20));
 }
 
 #[test]
 fn incarnation_that_starts_before_the_recorded_position_is_rejected() {
-    let home = tempfile::tempdir().unwrap();
-    let file = home.path().join("peers");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let file = temp_dir.path().join("peers");
     let mut logs = PeerLogs::load(file.clone()).unwrap();
     let peer = PeerId([3; 32]);
     assert_eq!(logs.check_greeting(peer, &greeting(1, 1, 10)), None);
@@ -98,12 +99,12 @@ fn incarnation_that_starts_before_the_recorded_position_is_rejected() {
         Some(21),
         "a stale copy, regardless of its later commits"
     );
-    let (to, text) = logs.take_unsaved().unwrap();
-    secret_file::write_public(&to, &text).unwrap();
+    let (path, text) = logs.take_unsaved().unwrap();
+    secret_file::write_public(&path, &text).unwrap();
     assert_eq!(logs.take_unsaved(), None, "nothing changed");
-    let mut again = PeerLogs::load(file.clone()).unwrap();
-    assert_eq!(again.peers, logs.peers);
-    assert_eq!(again.check_greeting(peer, &greeting(4, 20, 20)), Some(21));
+    let mut reloaded = PeerLogs::load(file.clone()).unwrap();
+    assert_eq!(reloaded.peers, logs.peers);
+    assert_eq!(reloaded.check_greeting(peer, &greeting(4, 20, 20)), Some(21));
     std::fs::write(&file, "nonsense\n").unwrap();
     assert!(matches!(PeerLogs::load(file), Err(SecretFileError::Malformed { .. })));
 }

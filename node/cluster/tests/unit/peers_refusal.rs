@@ -1,8 +1,7 @@
 //! Tests of `peers::refusal`.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
-use std::sync::Arc;
 use trellis_cluster::peers::refusal::Refusal;
 use trellis_cluster::{IncarnationState, Limits, PeerLogs, PeerTrust};
 use trellis_env::simulation::Simulation;
@@ -13,11 +12,14 @@ const PEERS: [PeerId; 2] = [PeerId([1; 32]), PeerId([2; 32])];
 #[test]
 fn rejection_after_acceptance_indicates_a_duplicate() {
     let mut refusal = Refusal::default();
-    let message = refusal.note(PEERS[0], 20, 10, true).unwrap();
-    assert!(message.contains("duplicate node") && refusal.is_copied(), "{message}");
-    assert_eq!(refusal.why(), Some(message));
+    let message = refusal.record_rejection(PEERS[0], 20, 10, true).unwrap();
+    assert!(
+        message.contains("duplicate node") && refusal.is_duplicate(),
+        "{message}"
+    );
+    assert_eq!(refusal.explanation(), Some(message));
     assert_eq!(
-        refusal.note(PEERS[1], 21, 10, false),
+        refusal.record_rejection(PEERS[1], 21, 10, false),
         None,
         "the duplicate was already reported"
     );
@@ -26,16 +28,19 @@ fn rejection_after_acceptance_indicates_a_duplicate() {
 #[test]
 fn rejection_without_acceptance_indicates_a_stale_copy_unless_the_position_advances() {
     let mut refusal = Refusal::default();
-    let message = refusal.note(PEERS[0], 20, 10, false).unwrap();
-    assert!(message.contains("older copy") && !refusal.is_copied(), "{message}");
+    let message = refusal.record_rejection(PEERS[0], 20, 10, false).unwrap();
+    assert!(message.contains("older copy") && !refusal.is_duplicate(), "{message}");
     assert_eq!(
-        refusal.note(PEERS[1], 25, 10, false),
+        refusal.record_rejection(PEERS[1], 25, 10, false),
         None,
         "peers may have recorded different positions"
     );
-    assert_eq!(refusal.note(PEERS[0], 20, 10, false), None);
-    let message = refusal.note(PEERS[0], 21, 10, false).unwrap();
-    assert!(message.contains("duplicate node") && refusal.is_copied(), "{message}");
+    assert_eq!(refusal.record_rejection(PEERS[0], 20, 10, false), None);
+    let message = refusal.record_rejection(PEERS[0], 21, 10, false).unwrap();
+    assert!(
+        message.contains("duplicate node") && refusal.is_duplicate(),
+        "{message}"
+    );
 }
 
 #[test]
@@ -43,24 +48,27 @@ fn duplicated_node_stays_rejected_after_a_restart() {
     Simulation::run(1, |simulation| async move {
         let env = simulation.node("node").env();
         let peer_logs = Arc::new(Mutex::new(PeerLogs::default()));
-        let live = |opened_at| {
+        let start_node = |opened_at| {
             let (peers, peer_logs) = (PEERS.to_vec(), peer_logs.clone());
-            let life = IncarnationState {
+            let state = IncarnationState {
                 opened_at,
                 peers,
                 peer_logs,
             };
-            PeerTrust::new(env.clone(), life, &Limits::default())
+            PeerTrust::new(env.clone(), state, &Limits::default())
         };
-        let original = live(10);
+        let original = start_node(10);
         original.record_acceptance(PEERS[0]);
         original.refuse(PEERS[0], 20);
-        assert!(original.is_copied());
+        assert!(original.is_duplicate());
         // The original's log has grown, so no peer rejects it after the restart.
-        let restarted = live(25);
+        let restarted = start_node(25);
         restarted.record_acceptance(PEERS[0]);
-        let why = restarted.refused().unwrap();
-        assert!(restarted.is_copied() && why.contains("duplicate node"), "{why}");
+        let explanation = restarted.refusal_message().unwrap();
+        assert!(
+            restarted.is_duplicate() && explanation.contains("duplicate node"),
+            "{explanation}"
+        );
         assert!(!restarted.is_accepted_by(PEERS[0]).await && !restarted.is_accepted().await);
     });
 }

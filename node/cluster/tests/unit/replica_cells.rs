@@ -1,15 +1,14 @@
 //! Tests of `replica::cells`.
 
-use proptest::prelude::{any, prop_assert_eq, proptest};
 use std::sync::Arc;
+
+use proptest::prelude::{any, prop_assert_eq, proptest};
 use trellis_cluster::common::keyspace::{PREFIX_BYTES, PartitionEpoch, epoch_of, physical};
 use trellis_cluster::replica::cells::Cells;
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::HEADS;
-use trellis_spec::layout::LayoutVersion;
-use trellis_spec::layout::Partition;
-use trellis_spec::register::{Accepted, Content, OpId};
-use trellis_spec::register::{Cell, Fetch};
+use trellis_spec::layout::{LayoutVersion, Partition};
+use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId};
 use trellis_spec::row::RowKey;
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
@@ -22,9 +21,9 @@ proptest! {
             let (partition, entered) = (Partition(partition), LayoutVersion(entered));
             (PartitionEpoch { partition, entered }, key)
         });
-        let [one, other] = rows.each_ref().map(|(epoch, key)| physical(HEADS, *epoch, key));
-        prop_assert_eq!((epoch_of(&one), &one[PREFIX_BYTES..]), (Some(rows[0].0), &rows[0].1[..]));
-        prop_assert_eq!(one.cmp(&other), rows[0].cmp(&rows[1]));
+        let [first, second] = rows.each_ref().map(|(epoch, key)| physical(HEADS, *epoch, key));
+        prop_assert_eq!((epoch_of(&first), &first[PREFIX_BYTES..]), (Some(rows[0].0), &rows[0].1[..]));
+        prop_assert_eq!(first.cmp(&second), rows[0].cmp(&rows[1]));
     }
 }
 
@@ -46,32 +45,32 @@ fn crash_leaves_either_the_tombstone_or_its_purge_watermark() {
             }),
         };
         let keys: Vec<RowKey> = (0..4_u8).map(|number| vec![b'o', number]).collect();
-        for gone in 0..=keys.len() {
+        for purged in 0..=keys.len() {
             let disk = MemoryDisk::new();
             let open = || Arc::new(MemoryRows::open(&disk, env.clone(), Flush::ByHand).unwrap().0);
             let rows = open();
             let cells = Cells::new(rows.clone(), Periods::of_age(0));
             for (time, key) in (1..).zip(&keys) {
-                let none = Cell::default();
+                let empty = Cell::default();
                 let mut rows = cells.lock(epoch(3).partition);
-                rows.replace(epoch(3), key, &none, tombstone(time), SpaceClass::New)
+                rows.replace(epoch(3), key, &empty, tombstone(time), SpaceClass::New)
                     .unwrap();
             }
             rows.flush();
             for (time, key) in (1..).zip(&keys) {
                 let mut locked = cells.lock(epoch(3).partition);
                 locked.purge(epoch(3), &[key], Stamp::new(time, 1)).unwrap();
-                if time == gone as u64 {
+                if time == purged as u64 {
                     rows.flush();
                 }
             }
             disk.crash();
             let cells = Cells::new(open(), Periods::of_age(0));
             let floor = cells.floor(epoch(3)).unwrap().value.unwrap_or_default();
-            assert_eq!(floor.time, gone as u64);
+            assert_eq!(floor.time, purged as u64);
             for (number, key) in keys.iter().enumerate() {
                 let cell = cells.load(epoch(3), key, Fetch::Full).unwrap().value;
-                assert_eq!(cell.accepted.is_none(), number < gone, "{gone}");
+                assert_eq!(cell.accepted.is_none(), number < purged, "{purged}");
             }
             assert_eq!(
                 cells.floor(epoch(4)).unwrap().value,

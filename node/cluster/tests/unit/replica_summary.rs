@@ -1,12 +1,10 @@
 //! Tests of `replica::cells::summary`.
 
 use proptest::prelude::{any, prop_assert_eq, proptest};
-use trellis_cluster::replica::cells::summary::{Listable, replaced};
-use trellis_cluster::wire::DecodeError;
-use trellis_cluster::wire::encode;
+use trellis_cluster::replica::cells::summary::{Listable, map_accepted};
+use trellis_cluster::wire::{DecodeError, encode};
 use trellis_spec::register::{Accepted, Cell, Content};
-use trellis_spec::row::{AccessKey, Base, Extended, Object};
-use trellis_spec::row::{Row, Summary};
+use trellis_spec::row::{AccessKey, Base, Extended, Object, Row, Summary};
 use trellis_strategies::any_value;
 
 proptest! {
@@ -26,11 +24,11 @@ proptest! {
             })
         };
         let Cell { promised, accepted } = cell;
-        let cell = Cell { promised, accepted: accepted.and_then(|held| replaced(held, row)) };
-        let summary = Summary::read(&encode(&cell));
-        let accepted = cell.accepted.and_then(|held| replaced(held, Summary::of));
+        let cell = Cell { promised, accepted: accepted.and_then(|value| map_accepted(value, row)) };
+        let summary = Summary::decode_stored(&encode(&cell));
+        let accepted = cell.accepted.and_then(|value| map_accepted(value, Summary::of));
         prop_assert_eq!(summary, Ok(Cell { promised, accepted }));
         let accepted = Some(Accepted { ballot: promised, op: Default::default(), base: None, content: Content::Value(Row::AccessKey(key)) });
-        prop_assert_eq!(Summary::read(&encode(&Cell { promised, accepted })), Err(DecodeError::NoObject));
+        prop_assert_eq!(Summary::decode_stored(&encode(&Cell { promised, accepted })), Err(DecodeError::NoObject));
     }
 }

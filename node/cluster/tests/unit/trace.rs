@@ -10,12 +10,12 @@ fn framed(record: &Record) -> Vec<u8> {
 
 #[test]
 fn records_that_do_not_fit_are_counted_as_lost() {
-    let (each, fit) = (framed(&Record::Lost(1)).len(), 100);
-    let recorder = Recorder::new(NodeId(1), 7, fit * each, 100);
-    for _ in 0..=fit + 5 {
+    let (frame_bytes, capacity) = (framed(&Record::Lost(1)).len(), 100);
+    let recorder = Recorder::new(NodeId(1), 7, capacity * frame_bytes, 100);
+    for _ in 0..=capacity + 5 {
         recorder.record(&Record::Lost(1));
     }
-    let fitting = framed(&Record::Lost(1)).repeat(fit + 1);
+    let fitting = framed(&Record::Lost(1)).repeat(capacity + 1);
     assert_eq!(recorder.take(), [fitting, framed(&Record::Lost(5))].concat());
     recorder.close();
     recorder.record(&Record::Lost(1));
@@ -37,10 +37,12 @@ fn preamble_follows_a_gap() {
 
 #[test]
 fn share_of_traced_rows_matches_the_percentage() {
-    let wanted = |percent| {
+    let traced_count = |percent| {
         let recorder = Recorder::new(NodeId(1), 7, 0, percent);
-        (0..10_000_u32).filter(|key| recorder.wants(&key.to_be_bytes())).count()
+        (0..10_000_u32)
+            .filter(|key| recorder.is_traced(&key.to_be_bytes()))
+            .count()
     };
-    assert!((1_800..2_200).contains(&wanted(20)), "{}", wanted(20));
-    assert_eq!(wanted(100), 10_000);
+    assert!((1_800..2_200).contains(&traced_count(20)), "{}", traced_count(20));
+    assert_eq!(traced_count(100), 10_000);
 }

@@ -33,13 +33,13 @@ fn row_context() -> RowContext<'static> {
     let member = Member::storage([1; 32], [1; 16], "zone".to_owned(), 1 << 40);
     let (me, partition) = (member.id, Partition(0));
     let knowledge = Knowledge::of(initial(vec![member], 1, 2).unwrap());
-    let (footing, asked) = (knowledge.fencing_state(me, partition), knowledge.view(partition));
+    let (fencing_state, view) = (knowledge.fencing_state(me, partition), knowledge.view(partition));
     RowContext {
-        admitted: footing.admit::<Sound>(partition, asked).unwrap(),
+        admitted: fencing_state.admit::<Sound>(partition, view).unwrap(),
         shown: FencingInput {
             known_at: 0,
-            footing,
-            asked,
+            footing: fencing_state,
+            asked: view,
             newest: LayoutMark(9),
             opened: None,
         },
@@ -52,11 +52,11 @@ fn row_context() -> RowContext<'static> {
 
 /// A trace omits inline bodies, but records whether they were present.
 fn without_body(row: &Row) -> Option<Row> {
-    let mut kept = row.head();
-    if row.is_whole() && !kept.is_whole() {
-        kept.attach(Blob::from(&[][..]));
+    let mut head = row.head();
+    if row.is_whole() && !head.is_whole() {
+        head.attach(Blob::from(&[][..]));
     }
-    Some(kept)
+    Some(head)
 }
 
 proptest! {
@@ -83,20 +83,20 @@ proptest! {
         (reply, changed) in any_value::<(Reply<Row>, Option<Cell<Row>>)>(),
         floor in any_value::<Stamp>(),
     ) {
-        let (recorder, at) = (recorder(), row_context());
+        let (recorder, context) = (recorder(), row_context());
         let stored = StoredRow { cell, floor, gate: GateState::default() };
         let served = Served { reply, changed };
-        drop(recorder.start_step(at, &stored, &request, &served));
+        drop(recorder.start_step(context, &stored, &request, &served));
         let frames = recorder.take();
         let (frame, remaining) = split(&frames).unwrap();
         let (Record::Row(step), commit) = read::<Record>(frame) else {
             panic!("the record is not a step")
         };
-        let kept = served.changed.as_ref().map_or(Replacement::AsItWas, |_| Replacement::NotTaken);
-        prop_assert_eq!(read(commit), (RowCommit { kept, durable: 0 }, &[][..]));
+        let replacement = served.changed.as_ref().map_or(Replacement::AsItWas, |_| Replacement::NotTaken);
+        prop_assert_eq!(read(commit), (RowCommit { kept: replacement, durable: 0 }, &[][..]));
         prop_assert!(remaining.is_empty());
-        prop_assert_eq!((&step.key[..], step.shown, step.floor), (at.key, at.shown, floor));
-        let recorded = &mut |mention: &ValueRef| step.values.get(*mention);
+        prop_assert_eq!((&step.key[..], step.shown, step.floor), (context.key, context.shown, floor));
+        let recorded = &mut |reference: &ValueRef| step.values.get(*reference);
         let original = &mut without_body;
         prop_assert_eq!(trace::cell(&step.cell, recorded), trace::cell(&stored.cell, original));
         prop_assert_eq!(trace::request(&step.request, recorded), trace::request(&request, original));

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use blake2::{Blake2b, Digest, digest::consts::U32};
 use serde::{Deserialize, Serialize};
+
 use trellis_cluster::folder::NodeName;
 use trellis_link::PeerId;
 
@@ -23,18 +24,19 @@ use crate::address::{Hint, is_address};
 
 /// The maximum number of nodes in an address book.
 pub const CONTACTS_MAX: usize = 1_024;
-/// The maximum number of forgotten nodes that are tracked.
+/// The maximum number of tombstones, and of expired entries, that are tracked.
 const FORGOTTEN_MAX: usize = CONTACTS_MAX;
 /// The low bits of a tombstone's number. A node's own changes never reach this count.
 const TOMBSTONE_BITS: u64 = 0xffff_ffff;
-/// A node that no layout needs is forgotten after it has not been seen for this long. A restart resets the timer.
+/// The entry of a node that no layout needs expires after it has not been seen for this long. A restart resets the
+/// timer.
 const UNSEEN_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The maximum number of addresses of one node.
 const ADDRESSES_MAX: usize = 4;
 
 const HOST_MAX_BYTES: usize = 64;
-/// A node that has had to supersede its own entry this many times has a running duplicate. Entries from earlier
-/// incarnations account for only one time, or two if peers hold different ones.
+/// A node that has had to supersede its own entry this many times has a running duplicate. Entries from earlier runs of
+/// the node account for only one time, or two if peers hold different ones.
 const DUPLICATE_MIN_CONFLICTS: u32 = 3;
 
 /// A node's entry in the address book, written by the node itself.
@@ -54,7 +56,8 @@ pub struct Contact {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StoredContacts {
-    pub(super) mine: Option<Contact>,
+    #[serde(rename = "mine")]
+    pub(super) own_contact: Option<Contact>,
     pub(super) contacts: Vec<Contact>,
     pub(super) introduced: Vec<Hint>,
 }
@@ -62,18 +65,18 @@ pub struct StoredContacts {
 /// The addresses of all known nodes, including this one.
 #[derive(Debug)]
 pub struct AddressBook {
-    mine: Contact,
+    own_contact: Contact,
     /// The addresses of this node from its configuration, which come first in its entry.
-    own: Vec<String>,
+    own_addresses: Vec<String>,
     /// The addresses at which peers have observed this node.
     observed: Vec<SocketAddr>,
     contacts: BTreeMap<PeerId, Contact>,
     introduced: Vec<Hint>,
     configured: Vec<Hint>,
     /// The monotonic time of the last direct contact with each node or, failing that, at which it became known.
-    seen: BTreeMap<PeerId, Duration>,
+    last_seen: BTreeMap<PeerId, Duration>,
     /// The expired nodes and the numbers of their entries, oldest first. This keeps gossip from restoring them.
-    forgotten: VecDeque<(PeerId, u64)>,
+    expired: VecDeque<(PeerId, u64)>,
     /// Incremented with every change.
     revision: u64,
     /// The results of [`AddressBook::digest`] and [`AddressBook::peers`], cached until the next change.
@@ -81,10 +84,10 @@ pub struct AddressBook {
     peers: OnceLock<BTreeSet<PeerId>>,
     /// The number of times that a received entry conflicted with this node's own.
     conflicts: u32,
-    /// The latest conflicting entry, if it cannot be from an earlier incarnation of this node.
-    double: Option<Contact>,
+    /// The latest conflicting entry, if it cannot be from an earlier run of this node.
+    duplicate: Option<Contact>,
     /// Whether this node has received a tombstone for itself.
-    was_dismissed: bool,
+    has_own_tombstone: bool,
 }
 
 /// The reason why a node's address was not added. Nothing was changed.
@@ -113,63 +116,68 @@ impl AddressBook {
     /// Restores the address book when a node starts. `addresses` are the node's own, or empty if it does not know them.
     /// `configured` are the addresses from the configuration, which may include this node.
     pub fn open(
-        written: StoredContacts,
+        stored: StoredContacts,
         name: NodeName,
         addresses: Vec<String>,
         host: String,
         configured: Vec<Hint>,
     ) -> Self {
         let mut contacts: BTreeMap<PeerId, Contact> = BTreeMap::new();
-        let valid = written.contacts.into_iter().filter(Contact::is_valid);
+        let valid = stored.contacts.into_iter().filter(Contact::is_valid);
         contacts.extend(valid.map(|contact| (contact.name.key, contact)));
         contacts.remove(&name.key);
-        let (own, mut observed) = (addresses.clone(), Vec::new());
-        let mut mine = Contact {
+        let (own_addresses, mut observed) = (addresses.clone(), Vec::new());
+        let mut own_contact = Contact {
             name,
             number: 1,
             addresses,
             host,
         };
-        if let Some(before) = written.mine.filter(Contact::is_valid) {
-            mine.number = before.number;
-            if own.is_empty() {
-                observed.extend(before.addresses.iter().filter_map(|at| at.parse::<SocketAddr>().ok()));
-                mine.addresses.clone_from(&before.addresses);
+        if let Some(previous) = stored.own_contact.filter(Contact::is_valid) {
+            own_contact.number = previous.number;
+            if own_addresses.is_empty() {
+                observed.extend(
+                    previous
+                        .addresses
+                        .iter()
+                        .filter_map(|address| address.parse::<SocketAddr>().ok()),
+                );
+                own_contact.addresses.clone_from(&previous.addresses);
             }
-            if mine != before {
-                mine.number = mine.number.saturating_add(1);
+            if own_contact != previous {
+                own_contact.number = own_contact.number.saturating_add(1);
             }
         }
         AddressBook {
-            mine,
-            own,
+            own_contact,
+            own_addresses,
             observed,
             contacts,
-            introduced: written.introduced,
+            introduced: stored.introduced,
             configured,
-            seen: BTreeMap::new(),
-            forgotten: VecDeque::new(),
+            last_seen: BTreeMap::new(),
+            expired: VecDeque::new(),
             revision: 1,
             digest: OnceLock::new(),
             peers: OnceLock::new(),
             conflicts: 0,
-            double: None,
-            was_dismissed: false,
+            duplicate: None,
+            has_own_tombstone: false,
         }
     }
 
     /// The state to persist.
-    pub fn written(&self) -> StoredContacts {
+    pub fn to_stored(&self) -> StoredContacts {
         StoredContacts {
-            mine: Some(self.mine.clone()),
+            own_contact: Some(self.own_contact.clone()),
             contacts: self.contacts.values().cloned().collect(),
             introduced: self.introduced.clone(),
         }
     }
 
     /// This node's own entry.
-    pub fn mine(&self) -> &Contact {
-        &self.mine
+    pub fn own_contact(&self) -> &Contact {
+        &self.own_contact
     }
 
     /// A number that increases with every change.
@@ -177,20 +185,20 @@ impl AddressBook {
         self.revision
     }
 
-    fn changed(&mut self) {
+    fn record_change(&mut self) {
         self.revision += 1;
         (self.digest, self.peers) = Default::default();
     }
 
-    /// The keys of [`AddressBook::known`].
+    /// The keys of [`AddressBook::known_peers`].
     pub(super) fn peers(&self) -> &BTreeSet<PeerId> {
-        self.peers.get_or_init(|| self.known().into_keys().collect())
+        self.peers.get_or_init(|| self.known_peers().into_keys().collect())
     }
 
     /// All entries, this node's own included.
     pub fn contacts(&self) -> Vec<Contact> {
-        let mine = std::iter::once(&self.mine);
-        mine.chain(self.contacts.values()).cloned().collect()
+        let own_contact = std::iter::once(&self.own_contact);
+        own_contact.chain(self.contacts.values()).cloned().collect()
     }
 
     /// A digest of all entries. Two nodes with equal digests have the same entries.
@@ -199,10 +207,10 @@ impl AddressBook {
     }
 
     fn compute_digest(&self) -> [u8; 32] {
-        let mut all = self.contacts();
-        all.sort_by_key(|contact| contact.name);
+        let mut contacts = self.contacts();
+        contacts.sort_by_key(|contact| contact.name);
         let mut hash = Blake2b::<U32>::new();
-        for Contact { name, number, .. } in all {
+        for Contact { name, number, .. } in contacts {
             hash.update(name.key.0);
             hash.update(name.disk);
             hash.update(number.to_le_bytes());
@@ -211,59 +219,60 @@ impl AddressBook {
     }
 
     /// Records direct contact with a peer, such as a request or a reply.
-    pub fn see(&mut self, peer: PeerId, now: Duration) {
-        self.seen.insert(peer, now);
-        self.forgotten.retain(|(forgotten, _)| *forgotten != peer);
+    pub fn record_seen(&mut self, peer: PeerId, now: Duration) {
+        self.last_seen.insert(peer, now);
+        self.expired.retain(|(expired, _)| *expired != peer);
     }
 
     /// The time since a peer was last seen, or `None` if the peer is not tracked.
-    pub fn unseen(&self, peer: PeerId, now: Duration) -> Option<Duration> {
-        let seen = self.seen.get(&peer)?;
-        Some(now.saturating_sub(*seen))
+    pub fn time_since_seen(&self, peer: PeerId, now: Duration) -> Option<Duration> {
+        let last_seen = self.last_seen.get(&peer)?;
+        Some(now.saturating_sub(*last_seen))
     }
 
-    /// Forgets the nodes that are not needed and have not been seen for a long time. Configured addresses remain known.
-    pub fn forget_unseen(&mut self, is_needed: impl Fn(PeerId) -> bool, now: Duration) {
+    /// Removes the entries of the nodes that are not needed and have not been seen for a long time. Configured
+    /// addresses remain known.
+    pub fn expire_unseen(&mut self, is_needed: impl Fn(PeerId) -> bool, now: Duration) {
         let known = self.peers().clone();
-        self.seen.retain(|peer, _| known.contains(peer));
+        self.last_seen.retain(|peer, _| known.contains(peer));
         for peer in known {
-            let seen = *self.seen.entry(peer).or_insert(now);
+            let last_seen = *self.last_seen.entry(peer).or_insert(now);
             // The age is checked first, because `is_needed` visits every partition.
-            if now.saturating_sub(seen) >= UNSEEN_MAX && !is_needed(peer) {
-                self.forget(peer);
+            if now.saturating_sub(last_seen) >= UNSEEN_MAX && !is_needed(peer) {
+                self.expire(peer);
             }
         }
     }
 
     /// Writes a tombstone, which makes the whole cluster forget a node despite gossip about it. Returns `false` if the
     /// node was already forgotten.
-    pub fn dismiss(&mut self, name: NodeName) -> Result<bool, ForgetError> {
-        if self.is_dismissed(name.key) && !self.known().contains_key(&name.key) {
+    pub fn add_tombstone(&mut self, name: NodeName) -> Result<bool, ForgetError> {
+        if self.has_tombstone(name.key) && !self.known_peers().contains_key(&name.key) {
             return Ok(false);
         }
-        let before = self.contacts.get(&name.key);
-        let is_new = before.is_none_or(|before| !before.is_tombstone());
-        if is_new && self.dismissed().count() >= FORGOTTEN_MAX {
+        let previous = self.contacts.get(&name.key);
+        let is_new = previous.is_none_or(|previous| !previous.is_tombstone());
+        if is_new && self.tombstoned().count() >= FORGOTTEN_MAX {
             return Err(ForgetError::Full);
         }
         // The number must also exceed that of an earlier tombstone, so that all nodes accept the new one.
-        let number = before.map_or(0, |before| before.number.saturating_add(1));
-        self.take(Contact::tombstone(name, number));
+        let number = previous.map_or(0, |previous| previous.number.saturating_add(1));
+        self.store(Contact::tombstone(name, number));
         Ok(true)
     }
 
     /// The nodes that have a tombstone.
-    pub fn dismissed(&self) -> impl Iterator<Item = NodeName> {
-        let dismissed = self.contacts.values().filter(|contact| contact.is_tombstone());
-        dismissed.map(|contact| contact.name)
+    pub fn tombstoned(&self) -> impl Iterator<Item = NodeName> {
+        let tombstoned = self.contacts.values().filter(|contact| contact.is_tombstone());
+        tombstoned.map(|contact| contact.name)
     }
 
-    fn is_dismissed(&self, peer: PeerId) -> bool {
+    fn has_tombstone(&self, peer: PeerId) -> bool {
         self.contacts.get(&peer).is_some_and(Contact::is_tombstone)
     }
 
-    fn forget(&mut self, peer: PeerId) {
-        let contact = match self.is_dismissed(peer) {
+    fn expire(&mut self, peer: PeerId) {
+        let contact = match self.has_tombstone(peer) {
             true => None,
             false => self.contacts.remove(&peer),
         };
@@ -272,94 +281,99 @@ impl AddressBook {
         if contact.is_none() && introduced == self.introduced.len() {
             return;
         }
-        self.forgotten
+        self.expired
             .push_back((peer, contact.map_or(0, |contact| contact.number)));
-        if self.forgotten.len() > FORGOTTEN_MAX {
-            self.forgotten.pop_front();
+        if self.expired.len() > FORGOTTEN_MAX {
+            self.expired.pop_front();
         }
-        self.changed();
+        self.record_change();
     }
 
     /// Merges a received entry if it is newer than the stored one. A conflicting entry for this node is superseded
     /// instead.
-    pub fn hear(&mut self, contact: Contact) {
+    pub fn merge(&mut self, contact: Contact) {
         if !contact.is_valid() {
             return;
         }
         let key = contact.name.key;
-        if key == self.mine.name.key {
-            let is_ahead = contact.number > self.mine.number;
-            if is_ahead || contact.number == self.mine.number && contact != self.mine {
-                self.mine.number = contact.number + 1;
-                self.changed();
+        if key == self.own_contact.name.key {
+            let is_ahead = contact.number > self.own_contact.number;
+            if is_ahead || contact.number == self.own_contact.number && contact != self.own_contact {
+                self.own_contact.number = contact.number + 1;
+                self.record_change();
                 if contact.is_tombstone() {
-                    self.was_dismissed = true;
+                    self.has_own_tombstone = true;
                     return;
                 }
                 self.conflicts = self.conflicts.saturating_add(1);
-                self.double = Some(contact).filter(|_| self.conflicts >= DUPLICATE_MIN_CONFLICTS);
+                self.duplicate = Some(contact).filter(|_| self.conflicts >= DUPLICATE_MIN_CONFLICTS);
             }
             return;
         }
         let is_newer = match self.contacts.get(&key) {
-            Some(held) => contact.number > held.number,
-            None if contact.is_tombstone() => self.dismissed().count() < FORGOTTEN_MAX,
-            None => self.contacts.len() - self.dismissed().count() < CONTACTS_MAX && !self.is_forgotten(&contact),
+            Some(stored) => contact.number > stored.number,
+            None if contact.is_tombstone() => self.tombstoned().count() < FORGOTTEN_MAX,
+            None => self.contacts.len() - self.tombstoned().count() < CONTACTS_MAX && !self.has_expired(&contact),
         };
         if is_newer {
-            self.take(contact);
+            self.store(contact);
         }
     }
 
-    fn take(&mut self, contact: Contact) {
+    fn store(&mut self, contact: Contact) {
         if contact.is_tombstone() {
             self.introduced.retain(|hint| hint.name.key != contact.name.key);
         }
         self.contacts.insert(contact.name.key, contact);
-        self.changed();
+        self.record_change();
     }
 
     /// Whether this node has received a tombstone for itself since the last call.
-    pub fn take_dismissal(&mut self) -> bool {
-        std::mem::take(&mut self.was_dismissed)
+    pub fn take_own_tombstone(&mut self) -> bool {
+        std::mem::take(&mut self.has_own_tombstone)
     }
 
     /// The entry of another process with this node's key, if one was detected since the last call.
-    pub fn take_double(&mut self) -> Option<Contact> {
-        self.double.take()
+    pub fn take_duplicate(&mut self) -> Option<Contact> {
+        self.duplicate.take()
     }
 
     /// Whether this entry has already expired here. Peers that have not expired it yet may still send it.
-    fn is_forgotten(&self, contact: &Contact) -> bool {
+    fn has_expired(&self, contact: &Contact) -> bool {
         let is_match = |(peer, number): &(PeerId, u64)| *peer == contact.name.key && contact.number <= *number;
-        self.forgotten.iter().any(is_match)
+        self.expired.iter().any(is_match)
     }
 
     /// Publishes the address at which a peer observes this node, after its configured addresses. It replaces an earlier
-    /// observation of the same kind, such as the previous public IPv4 address. `port` applies if no address is configured.
-    pub fn seen_from(&mut self, observed: IpAddr, port: u16) {
-        if observed.is_unspecified() || observed.is_loopback() && !self.own.is_empty() {
+    /// observation of the same kind, such as the previous public IPv4 address. `port` applies if no address is
+    /// configured.
+    pub fn record_observed_address(&mut self, observed: IpAddr, port: u16) {
+        if observed.is_unspecified() || observed.is_loopback() && !self.own_addresses.is_empty() {
             return;
         }
-        let advertised = self.own.first().and_then(|own| own.rsplit_once(':')?.1.parse().ok());
+        let advertised = self
+            .own_addresses
+            .first()
+            .and_then(|own_addresses| own_addresses.rsplit_once(':')?.1.parse().ok());
         observed::update(
             &mut self.observed,
             SocketAddr::new(observed, advertised.unwrap_or(port)),
         );
         let others = self.observed.iter().map(SocketAddr::to_string);
-        let mut addresses = self.own.clone();
-        addresses.extend(others.filter(|address| !self.own.contains(address)));
+        let mut addresses = self.own_addresses.clone();
+        addresses.extend(others.filter(|address| !self.own_addresses.contains(address)));
         addresses.truncate(ADDRESSES_MAX);
-        if addresses != self.mine.addresses {
-            self.mine.addresses = addresses;
-            self.mine.number = self.mine.number.saturating_add(1);
-            self.changed();
+        if addresses != self.own_contact.addresses {
+            self.own_contact.addresses = addresses;
+            self.own_contact.number = self.own_contact.number.saturating_add(1);
+            self.record_change();
         }
     }
 
-    /// Whether the configuration gives no address of this node, so that it has to publish that of its network interface.
+    /// Whether the configuration gives no address of this node, so that it has to publish that of its network
+    /// interface.
     pub(super) fn needs_local_address(&self) -> bool {
-        self.own.is_empty()
+        self.own_addresses.is_empty()
     }
 
     /// Adds an address that an operator has specified.
@@ -367,21 +381,21 @@ impl AddressBook {
         if !is_address(&hint.address) {
             return Err(IntroduceError::Address);
         }
-        if hint.name.key == self.mine.name.key {
+        if hint.name.key == self.own_contact.name.key {
             return Err(IntroduceError::Self_);
         }
-        self.introduced.retain(|known| *known != hint);
+        self.introduced.retain(|existing| *existing != hint);
         if self.introduced.len() >= CONTACTS_MAX {
             return Err(IntroduceError::Full);
         }
         self.introduced.insert(0, hint);
-        self.changed();
+        self.record_change();
         Ok(())
     }
 
     /// All known peers with their candidate addresses: first the ones that they advertise, then the introduced and
     /// configured ones. A node with a tombstone is included only if an operator has introduced it again.
-    pub fn known(&self) -> BTreeMap<PeerId, (NodeName, Vec<String>)> {
+    pub fn known_peers(&self) -> BTreeMap<PeerId, (NodeName, Vec<String>)> {
         let mut known: BTreeMap<PeerId, (NodeName, Vec<String>)> = BTreeMap::new();
         let members = self.contacts.values().filter(|contact| !contact.is_tombstone());
         let advertised = members.flat_map(|contact| {
@@ -389,7 +403,7 @@ impl AddressBook {
             addresses.map(|address| (contact.name, address))
         });
         let configured = self.configured.iter();
-        let configured = configured.filter(|hint| !self.is_dismissed(hint.name.key));
+        let configured = configured.filter(|hint| !self.has_tombstone(hint.name.key));
         let hints = self.introduced.iter().chain(configured);
         for (name, address) in advertised.chain(hints.map(|hint| (hint.name, Some(&hint.address)))) {
             let (_, addresses) = known.entry(name.key).or_insert_with(|| (name, Vec::new()));
@@ -397,7 +411,7 @@ impl AddressBook {
                 addresses.push(address.clone());
             }
         }
-        known.remove(&self.mine.name.key);
+        known.remove(&self.own_contact.name.key);
         known
     }
 
@@ -436,9 +450,10 @@ impl Contact {
 /// This machine's host name, sanitised and truncated to fit into an entry.
 pub fn host() -> String {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let plain = host.chars().filter(|c| c.is_ascii_graphic());
-    plain.take(HOST_MAX_BYTES).collect()
+    let printable = host.chars().filter(|c| c.is_ascii_graphic());
+    printable.take(HOST_MAX_BYTES).collect()
 }
 
+mod former_names;
 #[cfg(test)]
 mod tests;

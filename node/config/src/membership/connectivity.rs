@@ -1,8 +1,9 @@
 //! Finds running nodes that cannot connect to each other, so that the status can name the missing connection.
 //!
-//! An unreachable peer may be stopped, or may be behind a router that accepts no connections. To tell these apart, a node
-//! periodically sends the list of its unreachable peers to some other peers. They reply with those from which they have
-//! received data since. Both ends then know of the missing connection. Nothing is sent while all peers are connected.
+//! An unreachable peer may be stopped, or may be behind a router that accepts no connections. To tell these apart, a
+//! node periodically sends the list of its unreachable peers to some other peers, the *witnesses*. They reply with
+//! those from which they have received data since. Both ends then know of the missing connection. Nothing is sent while
+//! all peers are connected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -11,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+
 use trellis_cluster::{decode, encode};
 use trellis_env::tags::message::CONNECTIVITY;
 use trellis_link::mesh::Directions;
@@ -36,7 +38,8 @@ const WITNESSES_MAX: usize = 10;
 pub enum MissingConnection {
     /// Neither node can dial the other.
     Between(PeerId, PeerId),
-    /// This node cannot dial the peer, whose version has no reversed connections.
+    /// This node cannot dial the peer, whose version has no reversed connections (those that a peer opens on request,
+    /// because it cannot be dialed).
     ToOlderPeer(PeerId),
     /// The peer cannot dial this node, and its version has no reversed connections.
     FromOlderPeer(PeerId),
@@ -98,14 +101,16 @@ impl PeerState {
 }
 
 impl Connectivity {
-    fn observe(&mut self, all: &[Directions], now: Duration) {
-        let before = std::mem::take(&mut self.peers);
-        for directions in all {
+    fn observe(&mut self, all_directions: &[Directions], now: Duration) {
+        let previous = std::mem::take(&mut self.peers);
+        for directions in all_directions {
             let state = State::of(directions);
-            let unchanged = before.get(&directions.peer).filter(|before| before.state == state);
+            let unchanged = previous
+                .get(&directions.peer)
+                .filter(|previous| previous.state == state);
             let current = PeerState {
                 state,
-                since: unchanged.map_or(now, |before| before.since),
+                since: unchanged.map_or(now, |previous| previous.since),
                 received_at: directions.silence.map(|silence| now.saturating_sub(silence)),
             };
             self.peers.insert(directions.peer, current);
@@ -117,10 +122,10 @@ impl Connectivity {
         let unreachable = self
             .peers
             .iter()
-            .filter(|(_, of)| of.has_stayed(State::Unreachable, now));
-        let unreachable = unreachable.map(|(peer, of)| UnreachablePeer {
+            .filter(|(_, peer_state)| peer_state.has_stayed(State::Unreachable, now));
+        let unreachable = unreachable.map(|(peer, peer_state)| UnreachablePeer {
             peer: *peer,
-            for_ms: u64::try_from(now.saturating_sub(of.since).as_millis()).unwrap_or(u64::MAX),
+            for_ms: u64::try_from(now.saturating_sub(peer_state.since).as_millis()).unwrap_or(u64::MAX),
         });
         unreachable.collect()
     }
@@ -129,8 +134,8 @@ impl Connectivity {
     fn confirm(&mut self, sender: PeerId, unreachable: &[UnreachablePeer], now: Duration) -> Vec<PeerId> {
         let is_running = |query: &&UnreachablePeer| {
             let lost_at = now.saturating_sub(Duration::from_millis(query.for_ms));
-            let known = self.peers.get(&query.peer);
-            known.is_some_and(|of| of.has_stayed(State::Connected, now) && of.was_running_after(lost_at))
+            let peer = self.peers.get(&query.peer);
+            peer.is_some_and(|peer| peer.has_stayed(State::Connected, now) && peer.was_running_after(lost_at))
         };
         let running: Vec<PeerId> = unreachable.iter().filter(is_running).map(|query| query.peer).collect();
         if self.peers.contains_key(&sender) {
@@ -141,21 +146,29 @@ impl Connectivity {
 
     fn missing(&self, me: PeerId, now: Duration) -> BTreeSet<MissingConnection> {
         let mut missing = BTreeSet::new();
-        for (peer, of) in self.peers.iter().filter(|(_, of)| of.was_running_after(of.since)) {
-            if of.has_stayed(State::IncomingOnly, now) {
+        for (peer, peer_state) in self
+            .peers
+            .iter()
+            .filter(|(_, peer_state)| peer_state.was_running_after(peer_state.since))
+        {
+            if peer_state.has_stayed(State::IncomingOnly, now) {
                 missing.insert(MissingConnection::ToOlderPeer(*peer));
-            } else if of.has_stayed(State::OutgoingOnly, now) {
+            } else if peer_state.has_stayed(State::OutgoingOnly, now) {
                 missing.insert(MissingConnection::FromOlderPeer(*peer));
             }
         }
         // A report counts only while it agrees with this node's own connections.
-        let is_in = |peer: &PeerId, state| self.peers.get(peer).is_some_and(|of| of.has_stayed(state, now));
+        let is_stable = |peer: &PeerId, state| {
+            self.peers
+                .get(peer)
+                .is_some_and(|peer_state| peer_state.has_stayed(state, now))
+        };
         for (sender, (peers, _)) in &self.reports {
-            let holds = |peer: &&PeerId| match *sender == me {
-                true => is_in(peer, State::Unreachable),
-                false => is_in(sender, State::Connected) && is_in(peer, State::Connected),
+            let is_consistent = |peer: &&PeerId| match *sender == me {
+                true => is_stable(peer, State::Unreachable),
+                false => is_stable(sender, State::Connected) && is_stable(peer, State::Connected),
             };
-            let pairs = peers.iter().filter(holds);
+            let pairs = peers.iter().filter(is_consistent);
             missing.extend(pairs.map(|peer| MissingConnection::Between(*sender.min(peer), *sender.max(peer))));
         }
         missing
@@ -166,14 +179,14 @@ impl Membership {
     /// The connections that are missing between running nodes.
     #[doc(hidden)]
     pub fn missing_connections(&self) -> BTreeSet<MissingConnection> {
-        let me = self.mine().name.key;
+        let me = self.own_contact().name.key;
         self.connectivity().missing(me, self.env.clock.monotonic())
     }
 
     /// Keeps [`Membership::missing_connections`] up to date.
     #[doc(hidden)]
     pub async fn watch_connections(self: Arc<Self>, mesh: Arc<Mesh>) {
-        let me = self.mine().name.key;
+        let me = self.own_contact().name.key;
         let (mut sent, mut sent_at) = (Vec::new(), Duration::ZERO);
         loop {
             let (directions, now) = (mesh.directions(), self.env.clock.monotonic());
@@ -224,8 +237,13 @@ impl Membership {
 
 /// The peers to query: those that follow this node in the order of keys, which spreads the load in a large cluster.
 fn witnesses(me: PeerId, directions: &[Directions]) -> Vec<PeerId> {
-    let is_suitable = |of: &&Directions| of.has_outgoing && of.version >= SINCE_REVERSED_CONNECTIONS;
-    let mut peers: Vec<PeerId> = directions.iter().filter(is_suitable).map(|of| of.peer).collect();
+    let is_suitable =
+        |direction: &&Directions| direction.has_outgoing && direction.version >= SINCE_REVERSED_CONNECTIONS;
+    let mut peers: Vec<PeerId> = directions
+        .iter()
+        .filter(is_suitable)
+        .map(|direction| direction.peer)
+        .collect();
     peers.sort_by_key(|peer| (*peer < me, *peer));
     peers.truncate(WITNESSES_MAX);
     peers

@@ -1,13 +1,14 @@
 //! The cluster's members and their addresses, including nodes that are in no layout.
 //!
 //! `trellis_link` admits any node that proves the cluster secret. Nodes periodically send each other a digest of their
-//! [`AddressBook`], and a peer whose digest differs replies with its entries. One address of one node is therefore enough to
-//! find all others, and a node that has moved is found again. Addresses from the configuration or from operators serve
-//! only as seeds.
+//! [`AddressBook`], and a peer whose digest differs replies with its entries. One address of one node is therefore
+//! enough to find all others, and a node that has moved is found again. Addresses from the configuration or from
+//! operators serve only as seeds.
 
 mod book;
 mod connectivity;
 pub mod discovery;
+mod former_names;
 pub mod joining;
 mod observed;
 mod recipients;
@@ -27,10 +28,6 @@ use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-pub use crate::address::{Hint, is_address};
-pub use book::{AddressBook, CONTACTS_MAX, Contact, ForgetError, IntroduceError, StoredContacts, host};
-pub use connectivity::MissingConnection;
-
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{decode, encode};
 use trellis_env::tags::message::CONTACTS;
@@ -38,7 +35,10 @@ use trellis_env::{Boxed, Env, secret_file};
 use trellis_link::fanout::{Round, Rounds};
 use trellis_link::{Lane, Mesh, Message, Network, PeerId, Service, fanout};
 
+pub use crate::address::{Hint, is_address};
+pub use book::{AddressBook, CONTACTS_MAX, Contact, ForgetError, IntroduceError, StoredContacts, host};
 use connectivity::Connectivity;
+pub use connectivity::MissingConnection;
 use recipients::Recipients;
 
 /// The time limit for a peer's reply.
@@ -49,7 +49,7 @@ const DUPLICATE_TTL: Duration = Duration::from_secs(60);
 /// The sender's own entry, and the digest of its address book.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct ContactsRequest {
-    mine: Contact,
+    own_contact: Contact,
     digest: [u8; 32],
 }
 
@@ -94,28 +94,28 @@ pub struct Membership {
     file: PathBuf,
     book: Mutex<AddressBook>,
     /// The entry of another process with this node's key, and the time at which it was last detected.
-    double: Mutex<Option<(Contact, Duration)>>,
+    duplicate: Mutex<Option<(Contact, Duration)>>,
     /// The address at which each peer last observed this node.
     observations: Mutex<BTreeMap<PeerId, IpAddr>>,
     connectivity: Mutex<Connectivity>,
     mesh: OnceLock<Weak<Mesh>>,
     changed: Notify,
     /// Set if a peer has sent another digest, so that this node may be missing entries.
-    differs: AtomicBool,
+    has_digest_mismatch: AtomicBool,
     /// Serialises writes to the file.
-    writing: tokio::sync::Mutex<()>,
+    write_lock: tokio::sync::Mutex<()>,
 }
 
 impl Membership {
     /// Loads the address book of a starting node from its file.
-    pub fn open(env: Env, start: MembershipConfig) -> Arc<Self> {
+    pub fn open(env: Env, config: MembershipConfig) -> Arc<Self> {
         let MembershipConfig {
             name,
             listen,
             advertise,
             configured,
             file,
-        } = start;
+        } = config;
         let addresses = own_addresses(name, listen, advertise, &configured);
         let book = AddressBook::open(read(&file), name, addresses, host(), configured);
         Arc::new(Membership {
@@ -123,19 +123,19 @@ impl Membership {
             listen,
             file,
             book: Mutex::new(book),
-            double: Mutex::default(),
+            duplicate: Mutex::default(),
             observations: Mutex::default(),
             connectivity: Mutex::default(),
             mesh: OnceLock::new(),
             changed: Notify::new(),
-            differs: AtomicBool::new(false),
-            writing: tokio::sync::Mutex::default(),
+            has_digest_mismatch: AtomicBool::new(false),
+            write_lock: tokio::sync::Mutex::default(),
         })
     }
 
     /// The peers to dial, with their candidate addresses.
     pub fn peers(&self) -> Vec<(PeerId, Vec<String>)> {
-        let known = self.book().known();
+        let known = self.book().known_peers();
         known
             .into_iter()
             .map(|(peer, (_, addresses))| (peer, addresses))
@@ -143,33 +143,36 @@ impl Membership {
     }
 
     /// All known peers.
-    pub fn known(&self) -> Vec<KnownPeer> {
+    pub fn known_peers(&self) -> Vec<KnownPeer> {
         let book = self.book();
-        let known = book.known().into_iter().map(|(peer, (name, addresses))| KnownPeer {
-            name,
-            addresses,
-            host: book.contact(peer).map(|contact| contact.host.clone()),
-        });
+        let known = book
+            .known_peers()
+            .into_iter()
+            .map(|(peer, (name, addresses))| KnownPeer {
+                name,
+                addresses,
+                host: book.contact(peer).map(|contact| contact.host.clone()),
+            });
         known.collect()
     }
 
     /// The time since a peer was last seen or, failing that, since this process learned of it. `None` if the peer is
     /// not tracked.
-    pub fn unheard(&self, peer: PeerId) -> Option<Duration> {
-        self.book().unseen(peer, self.env.clock.monotonic())
+    pub fn time_since_seen(&self, peer: PeerId) -> Option<Duration> {
+        self.book().time_since_seen(peer, self.env.clock.monotonic())
     }
 
     /// This node's own entry.
-    pub fn mine(&self) -> Contact {
-        self.book().mine().clone()
+    pub fn own_contact(&self) -> Contact {
+        self.book().own_contact().clone()
     }
 
     /// The entry of another process with this node's key, if one was detected recently.
-    pub fn double(&self) -> Option<Contact> {
-        let double = self.double.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let (double, detected_at) = double?;
+    pub fn duplicate(&self) -> Option<Contact> {
+        let duplicate = self.duplicate.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let (duplicate, detected_at) = duplicate?;
         let is_recent = self.env.clock.monotonic().saturating_sub(detected_at) < DUPLICATE_TTL;
-        is_recent.then_some(double)
+        is_recent.then_some(duplicate)
     }
 
     /// Adds an address that an operator has specified. It is persisted, and dialed immediately.
@@ -183,7 +186,7 @@ impl Membership {
     /// follow when they return. If the forgotten node is running, it soon rejoins. Returns `false` if it was already
     /// forgotten.
     pub async fn forget(&self, name: NodeName) -> Result<bool, ForgetError> {
-        let was_known = self.book().dismiss(name)?;
+        let was_known = self.book().add_tombstone(name)?;
         if was_known {
             self.persist().await;
             self.changed.notify_one();
@@ -193,41 +196,41 @@ impl Membership {
 
     /// The nodes that were forgotten and have not rejoined.
     pub fn forgotten(&self) -> Vec<NodeName> {
-        self.book().dismissed().collect()
+        self.book().tombstoned().collect()
     }
 
-    /// A service that handles address gossip, and passes all other requests to `rest`.
-    pub fn reception(self: &Arc<Self>, rest: Arc<dyn Service>) -> Arc<dyn Service> {
+    /// A service that handles address gossip, and passes all other requests to `inner`.
+    pub fn wrap_service(self: &Arc<Self>, inner: Arc<dyn Service>) -> Arc<dyn Service> {
         Arc::new(GossipService {
             membership: self.clone(),
-            rest,
+            inner,
         })
     }
 
-    /// Gossips with peers after every change, and at the interval `every`, which lengthens while nothing changes.
-    /// Whenever the address book has changed,
-    /// passes all known peers to `on_change`. Nodes that are not needed are forgotten after a long absence.
+    /// Gossips with peers after every change, and every `interval`, which lengthens while nothing changes. Whenever the
+    /// address book has changed, passes all known peers to `on_change`. Nodes that are not needed are forgotten after a
+    /// long absence.
     pub async fn run(
         self: Arc<Self>,
         mesh: Arc<Mesh>,
-        every: Duration,
+        interval: Duration,
         is_needed: impl Fn(PeerId) -> bool,
         on_change: impl Fn(&[NodeName]),
     ) {
         // A process has only one mesh.
         let _ = self.mesh.set(Arc::downgrade(&mesh));
-        let (mut applied, mut recipients) = (None, Recipients::default());
+        let (mut applied_revision, mut recipients) = (None, Recipients::default());
         let (mut rounds, mut connections) = (Rounds::default(), 0);
         loop {
             let peers: Vec<PeerId> = self.book().peers().iter().copied().collect();
-            let (is_large, number) = (fanout::is_large(peers.len()), self.mine().number);
+            let (is_large, number) = (fanout::is_large(peers.len()), self.own_contact().number);
             // A new connection may come from a new address.
-            let opened: u64 = mesh.status().iter().map(|peer| peer.control.connections).sum();
-            let has_reconnected = std::mem::replace(&mut connections, opened) != opened;
-            if self.differs.swap(false, Ordering::Relaxed) || has_reconnected {
+            let opened_connections: u64 = mesh.status().iter().map(|peer| peer.control.connections).sum();
+            let has_reconnected = std::mem::replace(&mut connections, opened_connections) != opened_connections;
+            if self.has_digest_mismatch.swap(false, Ordering::Relaxed) || has_reconnected {
                 rounds.changed();
             }
-            let connected = self.see_connected(&mesh, peers.clone(), is_large);
+            let connected = self.record_connected_as_seen(&mesh, peers.clone(), is_large);
             let selected = match rounds.advance() {
                 Round::Skipped => Vec::new(),
                 Round::Active | Round::Idle if is_large => recipients.select(&self.env, connected.clone(), number),
@@ -237,30 +240,30 @@ impl Membership {
             while let Some((peer, reply)) = requests.next().await {
                 match reply {
                     Some(reply) => {
-                        recipients.acknowledged(peer, number);
+                        recipients.record_acknowledgement(peer, number);
                         self.merge_reply(peer, reply);
                     }
                     None if connected.contains(&peer) => rounds.changed(),
                     None => {}
                 }
             }
-            self.book().forget_unseen(&is_needed, self.env.clock.monotonic());
+            self.book().expire_unseen(&is_needed, self.env.clock.monotonic());
             let revision = self.book().revision();
-            if applied != Some(revision) {
+            if applied_revision != Some(revision) {
                 mesh.set_peers(self.peers());
-                let names: Vec<NodeName> = self.known().into_iter().map(|known| known.name).collect();
+                let names: Vec<NodeName> = self.known_peers().into_iter().map(|known| known.name).collect();
                 on_change(&names);
                 self.persist().await;
-                applied = Some(revision);
+                applied_revision = Some(revision);
                 rounds.changed();
             }
-            let pause = self.env.clock.sleep(match is_large {
-                true => fanout::until_tick(self.env.clock.monotonic(), every),
-                false => every,
+            let sleep = self.env.clock.sleep(match is_large {
+                true => fanout::until_tick(self.env.clock.monotonic(), interval),
+                false => interval,
             });
             tokio::select! {
                 () = self.changed.notified() => rounds.changed(),
-                () = pause => {}
+                () = sleep => {}
             }
         }
     }
@@ -268,31 +271,31 @@ impl Membership {
     fn respond(&self, from: PeerId, request: ContactsRequest) -> ContactsReply {
         let mut book = self.book();
         let before = book.revision();
-        if request.mine.name.key == from {
-            book.see(from, self.env.clock.monotonic());
-            book.hear(request.mine);
+        if request.own_contact.name.key == from {
+            book.record_seen(from, self.env.clock.monotonic());
+            book.merge(request.own_contact);
         }
         if book.revision() != before {
             self.changed.notify_one();
         }
         let is_same = book.digest() == request.digest;
-        self.differs.fetch_or(!is_same, Ordering::Relaxed);
+        self.has_digest_mismatch.fetch_or(!is_same, Ordering::Relaxed);
         let mesh = self.mesh.get().and_then(Weak::upgrade);
         ContactsReply {
-            seen_at: mesh.and_then(|mesh| mesh.seen_at(from)),
+            seen_at: mesh.and_then(|mesh| mesh.source_address(from)),
             contacts: if is_same { Vec::new() } else { book.contacts() },
         }
     }
 
     fn merge_reply(&self, peer: PeerId, reply: ContactsReply) {
         let mut book = self.book();
-        book.see(peer, self.env.clock.monotonic());
-        reply.contacts.into_iter().for_each(|contact| book.hear(contact));
-        if let Some(double) = book.take_double() {
+        book.record_seen(peer, self.env.clock.monotonic());
+        reply.contacts.into_iter().for_each(|contact| book.merge(contact));
+        if let Some(duplicate) = book.take_duplicate() {
             let now = self.env.clock.monotonic();
-            *self.double.lock().unwrap_or_else(PoisonError::into_inner) = Some((double, now));
+            *self.duplicate.lock().unwrap_or_else(PoisonError::into_inner) = Some((duplicate, now));
         }
-        if book.take_dismissal() {
+        if book.take_own_tombstone() {
             tracing::warn!(
                 "this node was removed with `trellis node forget`, but has rejoined the cluster because it is \
                  running"
@@ -303,8 +306,8 @@ impl Membership {
         }
     }
 
-    /// Publishes the address at which a peer observes this node. Only a change in that peer's observation counts, so that
-    /// peers which observe different addresses do not make the entry alternate between them.
+    /// Publishes the address at which a peer observes this node. Only a change in that peer's observation counts, so
+    /// that peers which observe different addresses do not make the entry alternate between them.
     fn adopt_observation(&self, book: &mut AddressBook, peer: PeerId, seen_at: IpAddr) {
         let mut observations = self.observations.lock().unwrap_or_else(PoisonError::into_inner);
         if observations.insert(peer, seen_at) == Some(seen_at) || seen_at.is_ipv6() && self.listen.is_ipv4() {
@@ -317,22 +320,22 @@ impl Membership {
             && let Some(local) = joining::own_address().map(IpAddr::from)
             && !observed::is_public(local)
         {
-            book.seen_from(local, self.listen.port());
+            book.record_observed_address(local, self.listen.port());
         }
-        book.seen_from(seen_at, self.listen.port());
+        book.record_observed_address(seen_at, self.listen.port());
         if book.revision() != before {
             self.changed.notify_one();
         }
     }
 
-    /// Returns the peers that can be called. Most peers are not called for a long time, so a connection counts as having seen
-    /// them. In a large cluster, an incoming one does too.
-    fn see_connected(&self, mesh: &Mesh, mut peers: Vec<PeerId>, is_large: bool) -> Vec<PeerId> {
+    /// Returns the peers that can be called. Most peers are not called for a long time, so a connection counts as
+    /// having seen them. In a large cluster, an incoming one does too.
+    fn record_connected_as_seen(&self, mesh: &Mesh, mut peers: Vec<PeerId>, is_large: bool) -> Vec<PeerId> {
         let (mut book, now) = (self.book(), self.env.clock.monotonic());
         peers.retain(|peer| {
             let is_connected = mesh.round_trip(*peer).is_some();
-            if is_connected || (is_large && mesh.seen_at(*peer).is_some()) {
-                book.see(*peer, now);
+            if is_connected || (is_large && mesh.source_address(*peer).is_some()) {
+                book.record_seen(*peer, now);
             }
             is_connected
         });
@@ -347,7 +350,7 @@ impl Membership {
     ) -> FuturesUnordered<Boxed<'static, (PeerId, Option<ContactsReply>)>> {
         let book = self.book();
         let request = ContactsRequest {
-            mine: book.mine().clone(),
+            own_contact: book.own_contact().clone(),
             digest: book.digest(),
         };
         drop(book);
@@ -358,9 +361,9 @@ impl Membership {
             body: Bytes::new(),
         };
         let send = |peer| -> Boxed<'static, (PeerId, Option<ContactsReply>)> {
-            let (calling, env) = (mesh.call(peer, Lane::Control, message.clone()), self.env.clone());
+            let (call, env) = (mesh.call(peer, Lane::Control, message.clone()), self.env.clone());
             Box::pin(async move {
-                let reply = env.timeout(REPLY_TIMEOUT, calling).await.ok().and_then(Result::ok);
+                let reply = env.timeout(REPLY_TIMEOUT, call).await.ok().and_then(Result::ok);
                 (peer, reply.and_then(|reply| decode(&reply.head).ok()))
             })
         };
@@ -368,11 +371,11 @@ impl Membership {
     }
 
     async fn persist(&self) {
-        let _writing = self.writing.lock().await;
-        let (file, written) = (self.file.clone(), self.book().written());
+        let _guard = self.write_lock.lock().await;
+        let (file, stored) = (self.file.clone(), self.book().to_stored());
         let write = move || {
-            let text = serde_json::to_string_pretty(&written).map_err(std::io::Error::from);
-            text.map_err(secret_file::failed(&file))
+            let text = serde_json::to_string_pretty(&stored).map_err(std::io::Error::from);
+            text.map_err(secret_file::io_error(&file))
                 .and_then(|text| secret_file::write_public(&file, &text))
         };
         let saved = tokio::task::spawn_blocking(write).await;
@@ -417,7 +420,7 @@ fn read(file: &PathBuf) -> StoredContacts {
 /// Serves address gossip, and forwards all other requests.
 struct GossipService {
     membership: Arc<Membership>,
-    rest: Arc<dyn Service>,
+    inner: Arc<dyn Service>,
 }
 
 impl Service for GossipService {
@@ -441,7 +444,7 @@ impl Service for GossipService {
                     body: Bytes::new(),
                 }))
             }
-            None => self.rest.serve_versioned(from, version, message),
+            None => self.inner.serve_versioned(from, version, message),
         }
     }
 }

@@ -37,10 +37,10 @@ pub(super) fn is_public(ip: IpAddr) -> bool {
 
 /// Replaces the address of the same kind. A loopback address is kept only while there is no other.
 pub(super) fn update(observed: &mut Vec<SocketAddr>, new: SocketAddr) {
-    observed.retain(|at| at.port() == new.port() && Kind::of(at.ip()) != Kind::of(new.ip()));
+    observed.retain(|address| address.port() == new.port() && Kind::of(address.ip()) != Kind::of(new.ip()));
     observed.push(new);
-    observed.sort_by_key(|at| Kind::of(at.ip()));
+    observed.sort_by_key(|address| Kind::of(address.ip()));
     if observed.len() > 1 {
-        observed.retain(|at| !at.ip().is_loopback());
+        observed.retain(|address| !address.ip().is_loopback());
     }
 }

@@ -1,14 +1,14 @@
 //! The peers with which a node of a large cluster exchanges addresses in one round.
 //!
-//! The node sends its own entry to every peer once, so that a new or moved node is dialed without delay. All other entries spread
-//! through a few random peers per round.
+//! The node sends its own entry to every peer once, so that a new or moved node is dialed without delay. All other
+//! entries spread through a few random peers per round.
 
 use std::collections::BTreeMap;
 
 use trellis_env::Env;
 use trellis_link::{PeerId, fanout};
 
-/// The number of this node's entry that each peer has acknowledged.
+/// The version number of this node's entry that each peer has acknowledged.
 #[derive(Debug, Default)]
 pub(super) struct Recipients(BTreeMap<PeerId, u64>);
 
@@ -21,7 +21,7 @@ impl Recipients {
         selected
     }
 
-    pub(super) fn acknowledged(&mut self, peer: PeerId, number: u64) {
+    pub(super) fn record_acknowledgement(&mut self, peer: PeerId, number: u64) {
         self.0.insert(peer, number);
     }
 }
@@ -38,7 +38,9 @@ mod tests {
             let (env, mut recipients) = (simulation.node("node").env(), Recipients::default());
             let peers: Vec<PeerId> = (0..99).map(|number| PeerId([number; 32])).collect();
             assert_eq!(recipients.select(&env, peers.clone(), 1), peers);
-            peers[1..].iter().for_each(|peer| recipients.acknowledged(*peer, 1));
+            peers[1..]
+                .iter()
+                .for_each(|peer| recipients.record_acknowledgement(*peer, 1));
             let selected = recipients.select(&env, peers.clone(), 1);
             assert_eq!((selected.len(), selected[0]), (4, peers[0]));
             assert_eq!(recipients.select(&env, peers.clone(), 2), peers);

@@ -1,10 +1,11 @@
 //! Round trips of the gossip messages and of the persisted address book.
 
 use proptest::prelude::{any, proptest};
+
 use trellis_cluster::assert_encoding_round_trip;
 use trellis_cluster::folder::NodeName;
 use trellis_env::choices::Choices;
-use trellis_env::choices::is_kept_as_json;
+use trellis_env::choices::assert_json_round_trip;
 use trellis_strategies::from_choices;
 
 use super::connectivity::UnreachablePeer;
@@ -28,7 +29,7 @@ fn hint(choices: &mut Choices) -> Hint {
 
 fn request(choices: &mut Choices) -> ContactsRequest {
     ContactsRequest {
-        mine: contact(choices),
+        own_contact: contact(choices),
         digest: choices.any(),
     }
 }
@@ -36,7 +37,7 @@ fn request(choices: &mut Choices) -> ContactsRequest {
 fn reply(choices: &mut Choices) -> ContactsReply {
     ContactsReply {
         seen_at: choices.any(),
-        contacts: choices.some(contact),
+        contacts: choices.list_of(contact),
     }
 }
 
@@ -47,11 +48,11 @@ fn unreachable_peer(choices: &mut Choices) -> UnreachablePeer {
     }
 }
 
-fn written(choices: &mut Choices) -> StoredContacts {
+fn stored_contacts(choices: &mut Choices) -> StoredContacts {
     StoredContacts {
-        mine: choices.some(contact).pop(),
-        contacts: choices.some(contact),
-        introduced: choices.some(hint),
+        own_contact: choices.list_of(contact).pop(),
+        contacts: choices.list_of(contact),
+        introduced: choices.list_of(hint),
     }
 }
 
@@ -60,13 +61,13 @@ proptest! {
     fn messages_and_stored_contacts_round_trip(
         request in from_choices(request),
         reply in from_choices(reply),
-        written in from_choices(written),
+        stored in from_choices(stored_contacts),
         unreachable in from_choices(unreachable_peer),
         cut in any::<usize>(),
     ) {
         assert_encoding_round_trip(&request, cut);
         assert_encoding_round_trip(&reply, cut);
         assert_encoding_round_trip(&unreachable, cut);
-        is_kept_as_json(&written, cut);
+        assert_json_round_trip(&stored, cut);
     }
 }

@@ -1,7 +1,7 @@
 //! Configuration by environment variables: the key `listen` in `[s3]` is `TRELLIS_S3_LISTEN`.
 //!
-//! An unknown variable is only a warning, unlike an unknown key in a file, because container runtimes and other programs also
-//! define variables that start with `TRELLIS_`.
+//! An unknown variable is only a warning, unlike an unknown key in a file, because container runtimes and other
+//! programs also define variables that start with `TRELLIS_`.
 
 mod overlay;
 mod shape;
@@ -68,17 +68,17 @@ enum Step {
 }
 
 impl Variables {
-    pub fn of_process() -> Variables {
+    pub fn from_environment() -> Variables {
         Variables::new(std::env::vars_os())
     }
 
     pub fn new(all: impl IntoIterator<Item = (OsString, OsString)>) -> Variables {
-        let is_ours = |(name, value): &(String, OsString)| {
+        let is_relevant = |(name, value): &(String, OsString)| {
             let value = value.to_string_lossy();
             name.starts_with(PREFIX) && !value.trim().is_empty() && !is_service_link(name, &value)
         };
-        let named = |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value));
-        Variables(all.into_iter().filter_map(named).filter(is_ours).collect())
+        let with_utf8_name = |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value));
+        Variables(all.into_iter().filter_map(with_utf8_name).filter(is_relevant).collect())
     }
 
     /// Whether `name` or its `_FILE` form is set.
@@ -116,10 +116,10 @@ impl Variables {
     /// A warning for each variable that has no effect, and is probably misspelt.
     pub fn warnings(&self) -> Vec<String> {
         let keys = all_keys();
-        let of_tests = seeded::selected().map_or(&[][..], |defects| defects.variables);
+        let test_variables = seeded::selected().map_or(&[][..], |defects| defects.variables);
         let is_known = |name: &str| {
             OTHER_NAMES.contains(&name)
-                || of_tests.contains(&name)
+                || test_variables.contains(&name)
                 || is_other_value(name)
                 || find(&keys, name).is_some()
         };
@@ -157,7 +157,8 @@ fn is_other_value(name: &str) -> bool {
     OTHER_VALUES.contains(&name.strip_suffix(FILE_SUFFIX).unwrap_or(name))
 }
 
-/// Whether Kubernetes or Docker generated the variable for a service or a linked container whose name starts with `trellis`.
+/// Whether Kubernetes or Docker generated the variable for a service or a linked container whose name starts with
+/// `trellis`.
 fn is_service_link(name: &str, value: &str) -> bool {
     let mut after_port = name.split("_PORT_").skip(1);
     name.ends_with("_SERVICE_HOST")
@@ -171,7 +172,8 @@ fn is_service_link(name: &str, value: &str) -> bool {
 /// The key that a variable sets, and the name of the variable without a suffix that selects the `_FILE` form.
 fn find<'n>(keys: &[(&'static str, Shape)], name: &'n str) -> Option<(Key, &'n str)> {
     let exact = |name: &'n str| Some((find_in(keys, name.strip_prefix(PREFIX)?)?, name));
-    // A path has no `_FILE` form: TRELLIS_CERTIFICATE_KEY_FILE would use a private key as a path, and print it in the error.
+    // A path has no `_FILE` form: TRELLIS_CERTIFICATE_KEY_FILE would use a private key as a path, and print it in the
+    // error.
     let from_file = || exact(name.strip_suffix(FILE_SUFFIX)?).filter(|(key, _)| key.scalar != Scalar::Path);
     exact(name).or_else(from_file)
 }
@@ -179,8 +181,8 @@ fn find<'n>(keys: &[(&'static str, Shape)], name: &'n str) -> Option<(Key, &'n s
 fn find_in(keys: &[(&'static str, Shape)], name: &str) -> Option<Key> {
     let is_current = |key: &str| RENAMED.iter().all(|(_, former)| key != *former);
     keys.iter().filter(|(key, _)| is_current(key)).find_map(|(key, shape)| {
-        let found = find_below(shape, name.strip_prefix(&key.to_ascii_uppercase())?)?;
-        Some(found.below(Step::Name(key)))
+        let suffix_key = find_below(shape, name.strip_prefix(&key.to_ascii_uppercase())?)?;
+        Some(suffix_key.prefixed_with(Step::Name(key)))
     })
 }
 
@@ -203,7 +205,7 @@ fn find_below(shape: &Shape, rest: &str) -> Option<Key> {
                 let indexed = rest.split_once('_');
                 let indexed = indexed.and_then(|(index, rest)| Some((index.parse().ok()?, rest)));
                 let (index, rest) = indexed.unwrap_or((0, rest));
-                Some(find_in(keys, rest)?.below(Step::Index(index)))
+                Some(find_in(keys, rest)?.prefixed_with(Step::Index(index)))
             }
             Shape::List(_) => None,
         },
@@ -211,7 +213,7 @@ fn find_below(shape: &Shape, rest: &str) -> Option<Key> {
 }
 
 impl Key {
-    fn below(mut self, parent: Step) -> Key {
+    fn prefixed_with(mut self, parent: Step) -> Key {
         self.path.insert(0, parent);
         self
     }

@@ -10,7 +10,8 @@ use super::{Key, PREFIX, Step, Variables, all_keys, find, invalid, items};
 use crate::ConfigError;
 use crate::renamed::RENAMED;
 
-/// Values from variables get spans from here on, beyond the end of any file, so that the span of an error identifies them.
+/// Values from variables get spans from here on, beyond the end of any file, so that the span of an error identifies
+/// them.
 const FIRST_SPAN: usize = usize::MAX / 2;
 /// Each variable has one span for each level of its key.
 const DEPTH_MAX: usize = 16;
@@ -58,8 +59,8 @@ impl Overlay {
     pub(crate) fn apply<'t>(&'t self, root: &mut DeTable<'t>) -> Result<(), ConfigError> {
         let mut merged = DeValue::Table(std::mem::take(root));
         for (number, assignment) in self.0.iter().enumerate() {
-            let done = assignment.apply(&mut merged, FIRST_SPAN + number * DEPTH_MAX);
-            done.map_err(|problem| invalid(&assignment.variable, problem))?;
+            let result = assignment.apply(&mut merged, FIRST_SPAN + number * DEPTH_MAX);
+            result.map_err(|problem| invalid(&assignment.variable, problem))?;
         }
         if let DeValue::Table(merged) = merged {
             *root = merged;
@@ -96,8 +97,8 @@ impl Overlay {
             });
             names.eq(key.split('.'))
         };
-        let mut found = self.0.iter().filter(sets_key);
-        let first = found.next().filter(|_| found.next().is_none())?;
+        let mut matching = self.0.iter().filter(sets_key);
+        let first = matching.next().filter(|_| matching.next().is_none())?;
         Some(&first.variable)
     }
 }

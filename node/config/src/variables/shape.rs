@@ -1,5 +1,5 @@
-//! Discovers the keys of a configuration type and their types from its `Deserialize` implementation, so that a new key needs
-//! no separate declaration as a variable.
+//! Discovers the keys of a configuration type and their types from its `Deserialize` implementation, so that a new key
+//! needs no separate declaration as a variable.
 
 use std::iter::once;
 
@@ -37,11 +37,11 @@ pub(super) fn keys_of<T: DeserializeOwned>() -> Vec<(&'static str, Shape)> {
 const ELEMENT: &str = "";
 
 fn shape_at<T: DeserializeOwned>(path: &[&'static str]) -> Shape {
-    let below = |step| shape_at::<T>(&[path, &[step]].concat());
+    let child = |step| shape_at::<T>(&[path, &[step]].concat());
     match T::deserialize(Probe(path)).err() {
-        Some(Found::Table(keys)) => Shape::Table(keys.iter().map(|key| (*key, below(key))).collect()),
-        Some(Found::List) => Shape::List(Box::new(below(ELEMENT))),
-        Some(Found::Scalar(scalar)) => Shape::Scalar(scalar),
+        Some(RequestedType::Table(keys)) => Shape::Table(keys.iter().map(|key| (*key, child(key))).collect()),
+        Some(RequestedType::List) => Shape::List(Box::new(child(ELEMENT))),
+        Some(RequestedType::Scalar(scalar)) => Shape::Scalar(scalar),
         None => Shape::Scalar(Scalar::Any),
     }
 }
@@ -51,19 +51,19 @@ struct Probe<'p>(&'p [&'static str]);
 
 #[derive(Debug, thiserror::Error)]
 #[error("{self:?}")]
-enum Found {
+enum RequestedType {
     Table(&'static [&'static str]),
     List,
     Scalar(Scalar),
 }
 
-impl de::Error for Found {
+impl de::Error for RequestedType {
     fn custom<T>(_: T) -> Self {
-        Found::Scalar(Scalar::Any)
+        RequestedType::Scalar(Scalar::Any)
     }
 }
 
-impl IntoDeserializer<'_, Found> for Probe<'_> {
+impl IntoDeserializer<'_, RequestedType> for Probe<'_> {
     type Deserializer = Self;
 
     fn into_deserializer(self) -> Self {
@@ -73,14 +73,14 @@ impl IntoDeserializer<'_, Found> for Probe<'_> {
 
 macro_rules! scalars {
     ($scalar:ident: $($method:ident)*) => {$(
-        fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Found> {
-            Err(Found::Scalar(Scalar::$scalar))
+        fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value, RequestedType> {
+            Err(RequestedType::Scalar(Scalar::$scalar))
         }
     )*};
 }
 
 impl<'de> Deserializer<'de> for Probe<'_> {
-    type Error = Found;
+    type Error = RequestedType;
 
     scalars!(Any: deserialize_any);
     scalars!(Boolean: deserialize_bool);
@@ -88,22 +88,22 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     scalars!(Integer: deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64);
     scalars!(Integer: deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64);
 
-    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Found> {
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RequestedType> {
         // Only its description distinguishes the visitor of a `PathBuf` from that of a `String`.
         let is_path = (&visitor as &dyn Expected).to_string().contains("path");
-        Err(Found::Scalar(if is_path { Scalar::Path } else { Scalar::Text }))
+        Err(RequestedType::Scalar(if is_path { Scalar::Path } else { Scalar::Text }))
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Found> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RequestedType> {
         visitor.visit_some(self)
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value, Found> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value, RequestedType> {
         visitor.visit_newtype_struct(self)
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Found> {
-        let (_, rest) = self.0.split_first().ok_or(Found::List)?;
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RequestedType> {
+        let (_, rest) = self.0.split_first().ok_or(RequestedType::List)?;
         visitor.visit_seq(SeqDeserializer::new(once(Probe(rest))))
     }
 
@@ -112,8 +112,8 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         _: &str,
         keys: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Found> {
-        let (key, rest) = self.0.split_first().ok_or(Found::Table(keys))?;
+    ) -> Result<V::Value, RequestedType> {
+        let (key, rest) = self.0.split_first().ok_or(RequestedType::Table(keys))?;
         visitor.visit_map(MapDeserializer::new(once((*key, Probe(rest)))))
     }
 

@@ -1,3 +1,4 @@
+//! Tests of configuration by environment variables.
 use std::path::{Path, PathBuf};
 
 use super::{Variables, all_keys, find};
@@ -17,12 +18,14 @@ fn parse(text: Option<&str>, pairs: &[(&str, &str)]) -> Result<ConfigFile, Strin
 
 /// The variables for all values in a TOML document.
 fn flatten(name: &str, value: &toml::Value, into: &mut Vec<(String, String)>) {
-    let below = |key: &str| format!("{name}_{}", key.to_uppercase());
+    let child_name = |key: &str| format!("{name}_{}", key.to_uppercase());
     if let Some(table) = value.as_table() {
-        table.iter().for_each(|(key, value)| flatten(&below(key), value, into));
+        table
+            .iter()
+            .for_each(|(key, value)| flatten(&child_name(key), value, into));
     } else if let Some(list) = value.as_array() {
         for (index, value) in list.iter().enumerate() {
-            flatten(&below(&index.to_string()), value, into);
+            flatten(&child_name(&index.to_string()), value, into);
         }
     } else {
         let text = value.as_str().map(str::to_owned);

@@ -43,7 +43,7 @@ impl<'de> Deserializer<'de> for &mut Choices {
     }
 
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_byte_buf(self.some(Choices::byte))
+        visitor.visit_byte_buf(self.list_of(Choices::byte))
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -58,26 +58,35 @@ impl<'de> Deserializer<'de> for &mut Choices {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let left = self.length();
-        visitor.visit_seq(Parts { choices: self, left })
+        let remaining = self.length();
+        visitor.visit_seq(Elements {
+            choices: self,
+            remaining,
+        })
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let left = self.length();
-        visitor.visit_map(Parts { choices: self, left })
+        let remaining = self.length();
+        visitor.visit_map(Elements {
+            choices: self,
+            remaining,
+        })
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, left: usize, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(Parts { choices: self, left })
+    fn deserialize_tuple<V: Visitor<'de>>(self, remaining: usize, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_seq(Elements {
+            choices: self,
+            remaining,
+        })
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(
         self,
         _: &'static str,
-        left: usize,
+        remaining: usize,
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.deserialize_tuple(left, visitor)
+        self.deserialize_tuple(remaining, visitor)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -97,31 +106,31 @@ impl<'de> Deserializer<'de> for &mut Choices {
     ) -> Result<V::Value, Error> {
         let variant = self.below(variants.len());
         self.generated.entry(variants).or_default().insert(variant);
-        visitor.visit_enum(Chosen { choices: self, variant })
+        visitor.visit_enum(ChosenVariant { choices: self, variant })
     }
 
     forward_to_deserialize_any! { i8 i16 i32 i64 i128 u128 f32 f64 char str byte_buf unit unit_struct identifier ignored_any }
 }
 
 /// The remaining elements of a sequence or map.
-struct Parts<'c> {
+struct Elements<'c> {
     choices: &'c mut Choices,
-    left: usize,
+    remaining: usize,
 }
 
-impl<'de> SeqAccess<'de> for Parts<'_> {
+impl<'de> SeqAccess<'de> for Elements<'_> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        let Some(left) = self.left.checked_sub(1) else {
+        let Some(remaining) = self.remaining.checked_sub(1) else {
             return Ok(None);
         };
-        self.left = left;
+        self.remaining = remaining;
         seed.deserialize(&mut *self.choices).map(Some)
     }
 }
 
-impl<'de> MapAccess<'de> for Parts<'_> {
+impl<'de> MapAccess<'de> for Elements<'_> {
     type Error = Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
@@ -134,12 +143,12 @@ impl<'de> MapAccess<'de> for Parts<'_> {
 }
 
 /// The chosen variant of an enum.
-struct Chosen<'c> {
+struct ChosenVariant<'c> {
     choices: &'c mut Choices,
     variant: usize,
 }
 
-impl<'de, 'c> EnumAccess<'de> for Chosen<'c> {
+impl<'de, 'c> EnumAccess<'de> for ChosenVariant<'c> {
     type Error = Error;
     type Variant = &'c mut Choices;
 

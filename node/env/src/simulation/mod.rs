@@ -23,7 +23,7 @@ use tokio::time::Instant;
 pub use node::{Crashed, SimulatedNode};
 
 /// This many polls without an advance of time indicate a busy loop, which would stop virtual time forever.
-const POLLS_AT_ONE_TIME_MAX: u64 = 1_000_000;
+const POLLS_PER_INSTANT_MAX: u64 = 1_000_000;
 
 /// A bound on virtual time that no scenario needs. A deadlocked run reaches it immediately.
 const RUN_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -61,7 +61,7 @@ impl Simulation {
         Self::run_boxed(seed, Box::new(|simulation| Box::pin(scenario(simulation))))
     }
 
-    /// A separate function, so that the runtime is not compiled once per scenario.
+    /// The body of [`Self::run`]. It is a separate function, so that the runtime is not compiled once per scenario.
     fn run_boxed<T>(seed: u64, scenario: Scenario<'_, T>) -> T {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
@@ -69,7 +69,7 @@ impl Simulation {
             .build()
             .expect("a runtime without I/O needs no system resources");
         runtime.block_on(async {
-            let simulation = Self::begin(seed);
+            let simulation = Self::new(seed);
             tokio::select! {
                 biased;
                 () = simulation.world.panicked.notified() => panic!("a task of a node panicked under seed {seed}"),
@@ -83,7 +83,7 @@ impl Simulation {
         clippy::disallowed_methods,
         reason = "the paused clock returns virtual time, and only the simulation reads it"
     )]
-    fn begin(seed: u64) -> Self {
+    fn new(seed: u64) -> Self {
         let (rng, trace) = (fastrand::Rng::with_seed(seed), DefaultHasher::new());
         let state = Mutex::new(RunState {
             rng,
@@ -166,7 +166,7 @@ impl Simulation {
             state.polls_at_instant
         });
         assert!(
-            polls < POLLS_AT_ONE_TIME_MAX,
+            polls < POLLS_PER_INSTANT_MAX,
             "time stands still at {now:?}: {task} of {node}, seed {}",
             self.seed()
         );
@@ -206,12 +206,12 @@ mod tests {
     fn a_loop_in_which_no_time_passes_fails() {
         Simulation::run(3, |simulation| async move {
             let node = simulation.node("eager");
-            let eager = node.run(async {
+            let busy_loop = node.run(async {
                 loop {
                     tokio::task::yield_now().await;
                 }
             });
-            let _: Result<(), _> = eager.await;
+            let _: Result<(), _> = busy_loop.await;
         });
     }
 }

@@ -193,8 +193,8 @@ mod tests {
                     node.run(work).await
                 });
             }
-            while let Some(ran) = runs.join_next().await {
-                ran.unwrap().unwrap();
+            while let Some(result) = runs.join_next().await {
+                result.unwrap().unwrap();
             }
             let order = order.lock().unwrap().clone();
             (order, simulation.digest())
@@ -205,29 +205,29 @@ mod tests {
     fn the_same_seed_gives_the_same_run_and_another_seed_another() {
         assert_eq!(race(1), race(1));
         assert_eq!(race(2), race(2));
-        let (one, two) = (race(1), race(2));
-        assert_ne!(one.0, two.0);
-        assert_ne!(one.1, two.1);
+        let (first, second) = (race(1), race(2));
+        assert_ne!(first.0, second.0);
+        assert_ne!(first.1, second.1);
     }
 
     #[test]
     fn crash_cancels_running_and_later_tasks() {
         Simulation::run(3, |simulation| async move {
             let node = simulation.node("victim");
-            let beats = Arc::new(AtomicU64::new(0));
-            let (env, counted) = (node.env(), Arc::clone(&beats));
-            let heart = async move {
+            let ticks = Arc::new(AtomicU64::new(0));
+            let (env, counter) = (node.env(), Arc::clone(&ticks));
+            let ticker = async move {
                 loop {
                     env.clock.sleep(Duration::from_secs(1)).await;
-                    counted.fetch_add(1, Ordering::SeqCst);
+                    counter.fetch_add(1, Ordering::SeqCst);
                 }
             };
-            node.env().spawner.spawn("heart", Box::pin(heart));
+            node.env().spawner.spawn("heart", Box::pin(ticker));
             simulation.sleep(Duration::from_millis(3_500)).await;
-            assert_eq!(beats.load(Ordering::SeqCst), 3);
+            assert_eq!(ticks.load(Ordering::SeqCst), 3);
             node.crash();
             simulation.sleep(Duration::from_secs(10)).await;
-            assert_eq!(beats.load(Ordering::SeqCst), 3);
+            assert_eq!(ticks.load(Ordering::SeqCst), 3);
             assert_eq!(node.run(async { 1 }).await, Err(Crashed));
             assert_eq!(node.restart().run(async { 1 }).await, Ok(1));
         });
@@ -239,15 +239,15 @@ mod tests {
             Simulation::run(4, |simulation| async move {
                 let node = simulation.node("victim");
                 let steps = Arc::new(AtomicU64::new(0));
-                let counted = Arc::clone(&steps);
+                let counter = Arc::clone(&steps);
                 node.crash_after_polls(polls);
-                let ended = node.run(async move {
+                let result = node.run(async move {
                     for _ in 0..5 {
-                        counted.fetch_add(1, Ordering::SeqCst);
+                        counter.fetch_add(1, Ordering::SeqCst);
                         tokio::task::yield_now().await;
                     }
                 });
-                let crashed = ended.await.is_err();
+                let crashed = result.await.is_err();
                 assert_eq!(crashed, !node.is_up());
                 (steps.load(Ordering::SeqCst), crashed)
             })
@@ -262,18 +262,18 @@ mod tests {
     fn wall_clocks_jump_and_drift_while_monotonic_time_does_not() {
         Simulation::run(5, |simulation| async move {
             let (steady, skewed) = (simulation.node("steady"), simulation.node("skewed"));
-            let off = || {
+            let offset_us = || {
                 let (good, bad) = (steady.env().clock.wall_us(), skewed.env().clock.wall_us());
                 i64::try_from(bad).unwrap() - i64::try_from(good).unwrap()
             };
-            assert_eq!(off(), 0);
+            assert_eq!(offset_us(), 0);
             skewed.jump_clock(-5_000_000);
             skewed.set_clock_drift(100);
             simulation.sleep(Duration::from_secs(10)).await;
-            assert_eq!(off(), -4_999_000);
+            assert_eq!(offset_us(), -4_999_000);
             skewed.set_clock_drift(0);
             simulation.sleep(Duration::from_secs(10)).await;
-            assert_eq!(off(), -4_999_000);
+            assert_eq!(offset_us(), -4_999_000);
             assert_eq!(steady.env().clock.monotonic(), skewed.restart().env().clock.monotonic());
         });
     }

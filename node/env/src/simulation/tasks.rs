@@ -92,13 +92,13 @@ impl Tasks {
 
 impl Spawn for Tasks {
     fn spawn(&self, name: &'static str, task: Boxed<'static, ()>) {
-        let task = Shuffled {
+        let task = ShuffledTask {
             name,
             tasks: self.clone(),
             yields_left: None,
             work: task,
         };
-        let rejection = self.incarnation(|incarnation| match incarnation {
+        let rejected_task = self.incarnation(|incarnation| match incarnation {
             Incarnation::Up { running, .. } => {
                 while running.try_join_next().is_some() {}
                 running.spawn(task);
@@ -106,19 +106,19 @@ impl Spawn for Tasks {
             }
             Incarnation::Down => Some(task),
         });
-        drop(rejection);
+        drop(rejected_task);
     }
 }
 
 /// A task that yields a random number of times before each poll.
-struct Shuffled {
+struct ShuffledTask {
     name: &'static str,
     tasks: Tasks,
     yields_left: Option<u64>,
     work: Boxed<'static, ()>,
 }
 
-impl Future for Shuffled {
+impl Future for ShuffledTask {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
@@ -126,8 +126,8 @@ impl Future for Shuffled {
             .yields_left
             .take()
             .unwrap_or_else(|| self.tasks.simulation.draw(YIELDS_MAX));
-        if let Some(fewer) = yields.checked_sub(1) {
-            self.yields_left = Some(fewer);
+        if let Some(remaining) = yields.checked_sub(1) {
+            self.yields_left = Some(remaining);
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -140,7 +140,7 @@ impl Future for Shuffled {
     }
 }
 
-impl Drop for Shuffled {
+impl Drop for ShuffledTask {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.tasks.simulation.record_panic();

@@ -1,7 +1,7 @@
 //! Measures the rate at which a peer receives blocks.
 //!
-//! A write completes as soon as a buffer has room, which says little about the link. Each batch with block data is
-//! therefore followed by a ping, and counts as delivered when the pong arrives.
+//! A write completes as soon as a buffer has free space, which reveals little about the network. Each batch with block
+//! data is therefore followed by a ping, and counts as delivered when the pong arrives.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,10 +14,11 @@ const UNCONFIRMED_MAX: usize = 4096;
 /// The batches that have been written, but whose pong has not arrived.
 #[derive(Default)]
 pub(super) struct Deliveries {
-    unconfirmed: VecDeque<Written>,
+    unconfirmed: VecDeque<WrittenBatch>,
 }
 
-pub(super) struct Written {
+/// A batch that has been written to the socket.
+pub(super) struct WrittenBatch {
     pub(super) bytes: usize,
     pub(super) started_at: Duration,
     /// The number of the ping that follows the batch.
@@ -25,18 +26,18 @@ pub(super) struct Written {
 }
 
 impl Deliveries {
-    pub(super) fn push(&mut self, written: Written) {
+    pub(super) fn push(&mut self, batch: WrittenBatch) {
         if self.unconfirmed.len() < UNCONFIRMED_MAX {
-            self.unconfirmed.push_back(written);
+            self.unconfirmed.push_back(batch);
         }
     }
 
     /// Records all batches that were written before the ping with this number.
     pub(super) fn confirm(&mut self, pong: u64, now: Duration, rate: &mut RateEstimate) {
-        let confirmed = self.unconfirmed.partition_point(|written| written.ping <= pong);
+        let confirmed = self.unconfirmed.partition_point(|batch| batch.ping <= pong);
         let mut confirmed = self.unconfirmed.drain(..confirmed);
         if let Some(first) = confirmed.next() {
-            let bytes = first.bytes + confirmed.map(|written| written.bytes).sum::<usize>();
+            let bytes = first.bytes + confirmed.map(|batch| batch.bytes).sum::<usize>();
             rate.record(bytes, first.started_at, now);
         }
     }

@@ -3,10 +3,10 @@
 //! Both sides send a ping in every heartbeat interval (a *beat*), regardless of other traffic. Silence then means that
 //! the path is broken or the peer is stuck, even while a block saturates one direction.
 //!
-//! A connection without calls is pinged only every [`IDLE_INTERVAL`]. A call that is still open at the next beat restores
-//! the normal rate, so a silent peer delays a call by at most one more beat. The two sides need not agree on the rate: a
-//! side counts silence only after its own pings, to which the other side always replies. A ping can be stuck behind a
-//! large frame, but then the other side has an open call or a partial frame, and sends pings as well.
+//! A connection without calls is pinged only every [`IDLE_INTERVAL`]. A call that is still open at the next beat
+//! restores the normal rate, so a silent peer delays a call by at most one more beat. The two sides need not agree on
+//! the rate: a side counts silence only after its own pings, to which the other side always replies. A ping can be
+//! stuck behind a large frame, but then the other side has an open call or a partial frame, and sends pings as well.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -21,8 +21,8 @@ use crate::fanout::until_tick;
 /// The mean interval between two pings on an idle connection.
 pub(crate) const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// A new connection is pinged for this many beats even if it is idle, because one sample of the round-trip time may have
-/// been delayed.
+/// A new connection is pinged for this many beats even if it is idle, because one sample of the round-trip time may
+/// have been delayed.
 const WARM_UP_BEATS: u32 = 3;
 
 /// A connection may be silent for this many peer timeouts if the peer is still sending on its other connections. On a
@@ -55,8 +55,9 @@ impl Idling {
 }
 
 impl Connection {
-    /// Pings until the peer is silent. It counts beats, not time, so that a stall of this node is not blamed on the peer.
-    pub(super) async fn watch(&self) -> CloseReason {
+    /// Pings until the peer is silent. It counts beats, not time, so that a stall of this node is not blamed on the
+    /// peer.
+    pub(super) async fn run_heartbeat(&self) -> CloseReason {
         let (mut silent_beats, mut peer_silent_beats) = (0, 0);
         let mut warm_up_beats = WARM_UP_BEATS;
         loop {
@@ -171,7 +172,7 @@ mod tests {
     async fn while_open<T>(connection: &Connection, peer: impl Future<Output = T>) -> T {
         tokio::select! {
             biased;
-            close_reason = connection.watch() => panic!("{close_reason}"),
+            close_reason = connection.run_heartbeat() => panic!("{close_reason}"),
             result = peer => result,
         }
     }
@@ -225,7 +226,7 @@ mod tests {
                 };
                 tokio::select! {
                     biased;
-                    close_reason = connection.watch() => assert!(matches!(close_reason, CloseReason::Silent(_))),
+                    close_reason = connection.run_heartbeat() => assert!(matches!(close_reason, CloseReason::Silent(_))),
                     () = silent_peer => panic!("the {side:?} is still connected after {within_s} s"),
                 }
             }

@@ -1,8 +1,8 @@
-//! Tests of hellos and their proofs.
+//! Tests of the [hello](super) with which each side of a connection proves the cluster secret.
 
-use super::*;
 use proptest::prelude::{Just, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
 
+use super::*;
 use crate::identity::Identity;
 use crate::tls::{decode_key, encode_key};
 
@@ -28,20 +28,20 @@ proptest! {
     fn claims_round_trip(
         cluster in any::<[u8; 32]>(),
         lane in prop_oneof![Just(Lane::Control), Just(Lane::Bulk)],
-        cut in 0..HELLO_BYTES - PROOF_BYTES,
+        prefix_len in 0..HELLO_BYTES - PROOF_BYTES,
     ) {
         let encoded = encode_claims(lane, &cluster);
-        let read = decode_claims(&encoded).unwrap();
-        prop_assert_eq!((read.magic, read.version, read.cluster), (MAGIC, PROTOCOL_VERSION, cluster));
-        prop_assert_eq!(decode_lane(read.lane), Some(lane));
-        prop_assert!(decode_claims(&encoded[..cut]).is_none());
+        let decoded = decode_claims(&encoded).unwrap();
+        prop_assert_eq!((decoded.magic, decoded.version, decoded.cluster), (MAGIC, PROTOCOL_VERSION, cluster));
+        prop_assert_eq!(decode_lane(decoded.lane), Some(lane));
+        prop_assert!(decode_claims(&encoded[..prefix_len]).is_none());
     }
 
     #[test]
-    fn public_key_round_trips(key in any::<[u8; 32]>(), cut in 0..44_usize) {
-        let shown = encode_key(PeerId(key));
-        prop_assert_eq!(decode_key(&shown), Some(PeerId(key)));
-        prop_assert_eq!(decode_key(&shown[..cut]), None);
+    fn public_key_round_trips(key in any::<[u8; 32]>(), prefix_len in 0..44_usize) {
+        let encoded = encode_key(PeerId(key));
+        prop_assert_eq!(decode_key(&encoded), Some(PeerId(key)));
+        prop_assert_eq!(decode_key(&encoded[..prefix_len]), None);
     }
 }
 
@@ -60,11 +60,11 @@ fn proof_is_bound_to_secret_session_and_role() {
             "our own proof sent back",
         ),
     ];
-    for (hello, what) in rejected {
+    for (hello, case) in rejected {
         assert_eq!(
             ours.verify_hello(&hello, Role::Dials, &BINDING),
             Err(HandshakeError::SecretDiffers),
-            "{what}"
+            "{case}"
         );
     }
 }
@@ -84,12 +84,12 @@ fn hello_with_any_modified_byte_is_rejected() {
 
 #[test]
 fn only_certificate_alerts_count_as_key_rejection() {
-    let encoded = |alert| HandshakeError::from(io::Error::other(rustls::Error::AlertReceived(alert)));
+    let from_alert = |alert| HandshakeError::from(io::Error::other(rustls::Error::AlertReceived(alert)));
     for error in [CertificateError::ApplicationVerificationFailure, other_key()] {
-        assert!(matches!(encoded(error.into()), HandshakeError::Refused(_)));
+        assert!(matches!(from_alert(error.into()), HandshakeError::Refused(_)));
     }
     for alert in [AlertDescription::ProtocolVersion, AlertDescription::HandshakeFailure] {
-        assert!(matches!(encoded(alert), HandshakeError::Tls(_)));
+        assert!(matches!(from_alert(alert), HandshakeError::Tls(_)));
     }
 }
 
@@ -101,16 +101,16 @@ fn other_key() -> CertificateError {
 fn cluster_and_version_mismatches_report_both_values() {
     let ours = handshaker(1, 1);
     let other_cluster = hello(&handshaker(1, 2), Role::Dials, &BINDING);
-    let differs = HandshakeError::ClusterDiffers {
+    let mismatch = HandshakeError::ClusterDiffers {
         ours: "01010101".into(),
         theirs: "02020202".into(),
     };
-    assert_eq!(ours.verify_hello(&other_cluster, Role::Dials, &BINDING), Err(differs));
+    assert_eq!(ours.verify_hello(&other_cluster, Role::Dials, &BINDING), Err(mismatch));
     let mut other_version = hello(&handshaker(1, 1), Role::Dials, &BINDING);
     other_version[MAGIC.len()] = 9;
-    let differs = HandshakeError::VersionDiffers {
+    let mismatch = HandshakeError::VersionDiffers {
         ours: PROTOCOL_VERSION,
         theirs: 9,
     };
-    assert_eq!(ours.verify_hello(&other_version, Role::Dials, &BINDING), Err(differs));
+    assert_eq!(ours.verify_hello(&other_version, Role::Dials, &BINDING), Err(mismatch));
 }

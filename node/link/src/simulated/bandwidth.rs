@@ -48,7 +48,8 @@ impl Bandwidth {
         self.uplinks.get_mut(site)
     }
 
-    /// Reserves the uplink for the next fragment of a message. Returns its size, and the time at which it has left.
+    /// Reserves the uplink for the next fragment of a message. Returns its size, and the time at which it has been
+    /// sent.
     fn reserve(&mut self, path: Path, remaining: usize, now: Duration) -> (usize, Duration) {
         let Some(uplink) = self.uplink(path) else {
             return (remaining, now);
@@ -62,7 +63,8 @@ impl Bandwidth {
 }
 
 impl SimulatedNetwork {
-    /// Makes the nodes a site that shares one uplink. Messages within a site are not limited. Healing keeps the limit.
+    /// Makes the nodes a site that shares one uplink. Messages within a site are not limited. [`Self::heal`] keeps the
+    /// limit.
     pub fn set_uplink(&self, site: &[PeerId], bytes_per_second: u64) {
         let Some(&first) = site.first() else { return };
         let uplink = Uplink {
@@ -106,7 +108,7 @@ impl SimulatedNetwork {
         }
         let is_long = leg.lane.is_long(bytes);
         let queue = self.state(|state| Arc::clone(state.bandwidth.queues.entry((leg, is_long)).or_default()));
-        let turn = queue.lock().await;
+        let queue_guard = queue.lock().await;
         let mut remaining = bytes;
         while remaining > 0 {
             if is_abandoned() || !self.is_connected(leg.path.0, leg.path.1) {
@@ -125,7 +127,7 @@ impl SimulatedNetwork {
                 self.meters((to, from)).received.rate().record(fragment, start, end);
             }
         }
-        drop(turn);
+        drop(queue_guard);
         self.travel(leg.path).await
     }
 

@@ -1,4 +1,5 @@
-//! A deterministic in-process network with delays, limited bandwidth, losses, duplicates, cuts and crashes.
+//! A deterministic in-process network with delays, limited bandwidth, losses, duplicates, crashes and *cuts*, which
+//! drop all messages in one direction.
 //!
 //! Callers observe the same errors as with a mesh: a call to a peer that is known to be unreachable fails immediately,
 //! and a lost message causes [`LinkError::Lost`] only after the peer timeout. The network gives fewer guarantees than
@@ -55,7 +56,7 @@ impl Faults {
     }
 
     /// Heavy faults: 2% of messages are lost, 2% of requests are duplicated, and 1% of messages are up to 5 s late.
-    pub fn many() -> Self {
+    pub fn heavy() -> Self {
         Self {
             jitter_max: Duration::from_millis(20),
             stragglers_per_million: 10_000,
@@ -64,6 +65,11 @@ impl Faults {
             duplicates_per_million: 20_000,
             ..Self::none()
         }
+    }
+
+    #[doc(hidden)]
+    pub fn many() -> Self {
+        Self::heavy()
     }
 }
 
@@ -78,7 +84,7 @@ pub struct SimulatedNetwork {
 
 struct State {
     faults: Faults,
-    nodes: BTreeMap<PeerId, Attached>,
+    nodes: BTreeMap<PeerId, AttachedNode>,
     distances: BTreeMap<Path, Duration>,
     /// The additional delay of each direction.
     lags: BTreeMap<Path, Duration>,
@@ -93,7 +99,7 @@ struct State {
 type Path = (PeerId, PeerId);
 
 #[derive(Clone)]
-struct Attached {
+struct AttachedNode {
     node: SimulatedNode,
     service: Arc<dyn Service>,
 }
@@ -119,7 +125,7 @@ impl SimulatedNetwork {
 
     /// Attaches the current incarnation of a node. Requests to `me` go to `service` until the node crashes.
     pub fn attach(&self, node: &SimulatedNode, me: PeerId, service: Arc<dyn Service>) -> Arc<dyn Network> {
-        let attached = Attached {
+        let attached = AttachedNode {
             node: node.clone(),
             service,
         };
@@ -137,18 +143,18 @@ impl SimulatedNetwork {
     }
 
     /// Sets the minimum one-way delay between two nodes, in both directions.
-    pub fn set_distance(&self, one: PeerId, other: PeerId, delay_min: Duration) {
+    pub fn set_distance(&self, first: PeerId, second: PeerId, delay_min: Duration) {
         self.state(|state| {
             state
                 .distances
-                .extend([((one, other), delay_min), ((other, one), delay_min)])
+                .extend([((first, second), delay_min), ((second, first), delay_min)])
         });
     }
 
     /// Delays messages in one direction. Unlike a distance, a lag is not included in the round-trip time that nodes
     /// see.
-    pub fn lag(&self, from: PeerId, to: PeerId, by: Duration) {
-        self.state(|state| state.lags.insert((from, to), by));
+    pub fn lag(&self, from: PeerId, to: PeerId, delay: Duration) {
+        self.state(|state| state.lags.insert((from, to), delay));
     }
 
     /// Makes the other nodes treat a node as one with an older link version.
@@ -163,8 +169,13 @@ impl SimulatedNetwork {
     }
 
     /// Removes the cut of one direction.
-    pub fn mend(&self, from: PeerId, to: PeerId) {
+    pub fn remove_cut(&self, from: PeerId, to: PeerId) {
         self.state(|state| state.cuts.remove(&(from, to)));
+    }
+
+    #[doc(hidden)]
+    pub fn mend(&self, from: PeerId, to: PeerId) {
+        self.remove_cut(from, to);
     }
 
     /// Removes all cuts, lags and faults.
@@ -190,7 +201,7 @@ impl SimulatedNetwork {
     }
 
     /// The running incarnation of `id`, if any.
-    fn attached(&self, id: PeerId) -> Option<Attached> {
+    fn attached(&self, id: PeerId) -> Option<AttachedNode> {
         self.state(|state| state.nodes.get(&id).cloned())
             .filter(|attached| attached.node.is_up())
     }
@@ -242,7 +253,7 @@ impl SimulatedNetwork {
         self.transmit(leg((from, to), false), message.size_bytes(), is_abandoned)
             .await?;
         let reply = match self.attached(to) {
-            Some(Attached { node, service }) => {
+            Some(AttachedNode { node, service }) => {
                 self.simulation
                     .record(("deliver", from, to, lane, message.head.as_ref(), message.body.len()));
                 let version = self.version_of(from);
@@ -265,7 +276,7 @@ impl SimulatedNetwork {
 struct Endpoint {
     network: SimulatedNetwork,
     me: PeerId,
-    attached: Attached,
+    attached: AttachedNode,
 }
 
 impl Network for Endpoint {
@@ -274,7 +285,7 @@ impl Network for Endpoint {
         Box::pin(async move {
             check_size(lane, &message)?;
             if to == me {
-                let Attached { node, service } = attached;
+                let AttachedNode { node, service } = attached;
                 let served = node.run(async move { service.serve(me, message).await }).await;
                 return served.map_err(|_| LinkError::Lost);
             }

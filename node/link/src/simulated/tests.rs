@@ -1,3 +1,5 @@
+//! Tests of the simulated network: its determinism, and each kind of fault.
+
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
@@ -59,7 +61,7 @@ fn pair(simulation: &Simulation, faults: Faults) -> Pair {
 /// digest and the numbers of successful and failed calls.
 fn faulty_run(seed: u64) -> (u64, u64, u64) {
     Simulation::run(seed, |simulation| async move {
-        let network = SimulatedNetwork::new(&simulation, Faults::many());
+        let network = SimulatedNetwork::new(&simulation, Faults::heavy());
         let succeeded = Arc::new(AtomicU64::new(0));
         let failed = Arc::new(AtomicU64::new(0));
         let start = |node: SimulatedNode, me| {
@@ -87,7 +89,7 @@ fn faulty_run(seed: u64) -> (u64, u64, u64) {
             network.cut(A, B);
             simulation.sleep(simulation.draw_duration(Duration::from_secs(5))).await;
             nodes[victim].0 = start(node.restart(), me);
-            network.mend(A, B);
+            network.remove_cut(A, B);
             simulation.sleep(simulation.draw_duration(Duration::from_secs(5))).await;
         }
         (
@@ -200,7 +202,7 @@ fn cut_drops_only_one_direction() {
         assert_eq!(a.call(B, Lane::Control, request(1)).await, Err(LinkError::Lost));
         assert_eq!(log.served(), [1], "the request was delivered, but its reply was lost");
         assert_eq!(a.call(B, Lane::Control, request(2)).await, Err(LinkError::NotConnected));
-        network.mend(B, A);
+        network.remove_cut(B, A);
         assert_eq!(a.call(B, Lane::Control, request(3)).await, Ok(request(3)));
         network.cut(A, B);
         assert_eq!(a.call(B, Lane::Control, request(4)).await, Err(LinkError::Lost));
@@ -234,8 +236,8 @@ fn distance_determines_the_round_trip_time() {
         assert_eq!(a.round_trip(B), Some(Duration::from_millis(100)));
         let before = simulation.now();
         a.call(B, Lane::Control, request(1)).await.unwrap();
-        let took = simulation.now() - before;
-        assert!((100..110).contains(&took.as_millis()), "{took:?}");
+        let elapsed = simulation.now() - before;
+        assert!((100..110).contains(&elapsed.as_millis()), "{elapsed:?}");
         b.crash();
         assert_eq!(a.round_trip(B), None);
     });
@@ -247,7 +249,7 @@ fn lag_delays_one_direction_without_changing_the_estimate() {
         let Pair { network, a, .. } = pair(&simulation, Faults::none());
         network.lag(A, B, Duration::from_millis(50));
         assert_eq!(a.round_trip(B), Some(Duration::from_millis(2)));
-        let took = |number| {
+        let elapsed = |number| {
             let (simulation, call) = (simulation.clone(), a.call(B, Lane::Control, request(number)));
             async move {
                 let before = simulation.now();
@@ -255,8 +257,8 @@ fn lag_delays_one_direction_without_changing_the_estimate() {
                 (simulation.now() - before).as_millis()
             }
         };
-        assert!((50..60).contains(&took(1).await));
+        assert!((50..60).contains(&elapsed(1).await));
         network.heal();
-        assert!(took(2).await < 10);
+        assert!(elapsed(2).await < 10);
     });
 }

@@ -1,4 +1,4 @@
-//! Batching of outgoing frames.
+//! Tests of how the [send queue](crate::queue) batches outgoing frames.
 
 use std::sync::Arc;
 

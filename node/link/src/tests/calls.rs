@@ -1,4 +1,4 @@
-//! Calls over a healthy network.
+//! Tests of calls between two [meshes](Mesh) over a healthy network.
 
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
@@ -80,17 +80,17 @@ async fn thousands_of_calls_share_a_connection_and_complete_in_any_order() {
 #[tokio::test]
 async fn block_in_transit_does_not_delay_a_row() {
     with_timeout(async {
-        let ((one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
-        let proxy = Proxy::before(&two.address).await;
-        let first = one.start(one_listener, vec![(two.id(), proxy.address.clone())], echo());
-        let _second = two.start(two_listener, vec![one.id_and_address()], echo());
+        let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let proxy = Proxy::in_front_of(&node2.address).await;
+        let first = node1.start(listener1, vec![(node2.id(), proxy.address.clone())], echo());
+        let _second = node2.start(listener2, vec![node1.id_and_address()], echo());
         connected(&first).await;
         proxy.flow.send_replace(Flow::First(100_000));
-        let mut block = first.call(two.id(), Lane::Bulk, message("", vec![0; 4 << 20]));
+        let mut block = first.call(node2.id(), Lane::Bulk, message("", vec![0; 4 << 20]));
         tokio::select! {
             biased;
             reply = &mut block => panic!("the block passed a proxy that stalled: {:?}", reply.map(|reply| reply.body.len())),
-            reply = first.call(two.id(), Lane::Control, message("row", "")) => assert!(reply.is_ok()),
+            reply = first.call(node2.id(), Lane::Control, message("row", "")) => assert!(reply.is_ok()),
         }
         proxy.flow.send_replace(Flow::Everything);
         assert_eq!(block.await.unwrap().body.len(), 4 << 20);
@@ -103,9 +103,9 @@ async fn peer_serves_a_bounded_number_of_requests_concurrently() {
     const CALLS: usize = 200;
     with_timeout(async {
         let (started, gate) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
-        let held = (Arc::clone(&started), Arc::clone(&gate));
+        let semaphores = (Arc::clone(&started), Arc::clone(&gate));
         let service = move |_, message: Message| {
-            let (started, gate) = held.clone();
+            let (started, gate) = semaphores.clone();
             async move {
                 if message.head.is_empty() {
                     started.add_permits(1);
@@ -157,15 +157,15 @@ async fn only_oversized_requests_and_replies_are_rejected() {
 #[tokio::test]
 async fn abandoned_call_is_served_to_completion() {
     with_timeout(async {
-        let (started, ended) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
+        let (started, finished) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
         let gate = Arc::new(Semaphore::new(0));
-        let held = (Arc::clone(&started), Arc::clone(&gate), Arc::clone(&ended));
+        let semaphores = (Arc::clone(&started), Arc::clone(&gate), Arc::clone(&finished));
         let service = move |_, message| {
-            let (started, gate, ended) = held.clone();
+            let (started, gate, finished) = semaphores.clone();
             async move {
                 started.add_permits(1);
                 gate.acquire().await.unwrap().forget();
-                ended.add_permits(1);
+                finished.add_permits(1);
                 message
             }
         };
@@ -178,7 +178,7 @@ async fn abandoned_call_is_served_to_completion() {
                 permit = started.acquire() => permit.unwrap().forget(),
             }
             gate.add_permits(1);
-            ended.acquire().await.unwrap().forget();
+            finished.acquire().await.unwrap().forget();
         }
     })
     .await;
@@ -188,14 +188,14 @@ async fn abandoned_call_is_served_to_completion() {
 #[tokio::test]
 async fn abandoned_request_is_withdrawn_between_fragments() {
     with_timeout(async {
-        let ((one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
-        let proxy = Proxy::before(&two.address).await;
-        let first = one.start(one_listener, vec![(two.id(), proxy.address.clone())], echo());
-        let _second = two.start(two_listener, vec![one.id_and_address()], echo());
+        let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let proxy = Proxy::in_front_of(&node2.address).await;
+        let first = node1.start(listener1, vec![(node2.id(), proxy.address.clone())], echo());
+        let _second = node2.start(listener2, vec![node1.id_and_address()], echo());
         connected(&first).await;
         proxy.flow.send_replace(Flow::First(100_000));
-        let sent = || first.progress(two.id(), Lane::Bulk).sent_bytes;
-        let calls = [(); 4].map(|()| first.call(two.id(), Lane::Bulk, message("", vec![0; 7 << 20])));
+        let sent = || first.progress(node2.id(), Lane::Bulk).sent_bytes;
+        let calls = [(); 4].map(|()| first.call(node2.id(), Lane::Bulk, message("", vec![0; 7 << 20])));
         let started = async {
             while sent() < 100_000 {
                 tokio::task::yield_now().await;
@@ -209,9 +209,9 @@ async fn abandoned_request_is_withdrawn_between_fragments() {
         }
         proxy.flow.send_replace(Flow::Everything);
         let block = message("next", vec![1; 1 << 20]);
-        assert!(first.call(two.id(), Lane::Bulk, block.clone()).await == Ok(block));
+        assert!(first.call(node2.id(), Lane::Bulk, block.clone()).await == Ok(block));
         assert!(sent() < 7 << 20, "{}", sent());
-        assert!(first.progress(two.id(), Lane::Bulk).received_bytes >= 1 << 20);
+        assert!(first.progress(node2.id(), Lane::Bulk).received_bytes >= 1 << 20);
         assert_eq!(first.status()[0].bulk.connections, 1);
     })
     .await;
@@ -221,9 +221,9 @@ async fn abandoned_request_is_withdrawn_between_fragments() {
 async fn reply_to_an_abandoned_call_is_not_sent() {
     with_timeout(async {
         let (started, gate) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
-        let held = (Arc::clone(&started), Arc::clone(&gate));
+        let semaphores = (Arc::clone(&started), Arc::clone(&gate));
         let service = move |_, request: Message| {
-            let (started, gate) = held.clone();
+            let (started, gate) = semaphores.clone();
             async move {
                 if request.head != "fetch" {
                     return request;
@@ -275,9 +275,9 @@ async fn close_waits_for_pending_replies() {
         let (started, start_signal) = oneshot::channel();
         let started = std::sync::Mutex::new(Some(started));
         let gate = Arc::new(Semaphore::new(0));
-        let opens = Arc::clone(&gate);
+        let service_gate = Arc::clone(&gate);
         let service = move |_, message| {
-            let gate = Arc::clone(&opens);
+            let gate = Arc::clone(&service_gate);
             if let Some(started) = started.lock().unwrap().take() {
                 started.send(()).unwrap();
             }
@@ -286,12 +286,12 @@ async fn close_waits_for_pending_replies() {
                 message
             }
         };
-        let ((one, one_listener), (mut two, two_listener)) = (Node::new().await, Node::new().await);
-        two.timing.close_grace_ms = TEST_TIMEOUT.as_millis() as u64;
-        let first = one.start(one_listener, vec![two.id_and_address()], echo());
-        let second = two.start(two_listener, vec![one.id_and_address()], Arc::new(FnService(service)));
+        let ((node1, listener1), (mut node2, listener2)) = (Node::new().await, Node::new().await);
+        node2.timing.close_grace_ms = TEST_TIMEOUT.as_millis() as u64;
+        let first = node1.start(listener1, vec![node2.id_and_address()], echo());
+        let second = node2.start(listener2, vec![node1.id_and_address()], Arc::new(FnService(service)));
         connected(&first).await;
-        let mut call = first.call(two.id(), Lane::Bulk, message("", vec![5; 1 << 20]));
+        let mut call = first.call(node2.id(), Lane::Bulk, message("", vec![5; 1 << 20]));
         tokio::select! {
             biased;
             _ = &mut call => panic!("the gate is closed"),

@@ -1,4 +1,4 @@
-//! Peers that stop, restart or become silent.
+//! Tests of a [`Mesh`] whose peers stop, restart or become silent.
 
 use tokio::sync::Semaphore;
 
@@ -8,17 +8,17 @@ use super::*;
 #[tokio::test]
 async fn restarted_peer_is_reconnected() {
     with_timeout(async {
-        let ((one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
-        let first = one.start(one_listener, vec![two.id_and_address()], echo());
+        let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let first = node1.start(listener1, vec![node2.id_and_address()], echo());
         let arrived = Arc::new(Semaphore::new(0));
-        let arrives = Arc::clone(&arrived);
-        let never = FnService(move |_, _| {
-            arrives.add_permits(1);
+        let arrival_counter = Arc::clone(&arrived);
+        let unresponsive = FnService(move |_, _| {
+            arrival_counter.add_permits(1);
             std::future::pending()
         });
-        let second = two.start(two_listener, vec![one.id_and_address()], Arc::new(never));
+        let second = node2.start(listener2, vec![node1.id_and_address()], Arc::new(unresponsive));
         connected(&first).await;
-        let mut call = first.call(two.id(), Lane::Control, message("x", ""));
+        let mut call = first.call(node2.id(), Lane::Control, message("x", ""));
         tokio::select! {
             biased;
             _ = &mut call => panic!("the service never replies"),
@@ -27,13 +27,13 @@ async fn restarted_peer_is_reconnected() {
         drop(second);
         assert_eq!(call.await, Err(LinkError::Lost));
         assert_eq!(
-            first.call(two.id(), Lane::Control, message("x", "")).await,
+            first.call(node2.id(), Lane::Control, message("x", "")).await,
             Err(LinkError::NotConnected)
         );
-        let _second = two.start(two.listen_again().await, vec![one.id_and_address()], echo());
+        let _second = node2.start(node2.listen_again().await, vec![node1.id_and_address()], echo());
         connected(&first).await;
         assert_eq!(
-            first.call(two.id(), Lane::Control, message("x", "")).await,
+            first.call(node2.id(), Lane::Control, message("x", "")).await,
             Ok(message("x", ""))
         );
         assert_eq!(first.status()[0].control.connections, 2);
@@ -45,15 +45,15 @@ async fn restarted_peer_is_reconnected() {
 #[tokio::test]
 async fn incoming_connection_interrupts_the_backoff() {
     with_timeout(async {
-        let ((mut one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
-        drop(two_listener);
+        let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        drop(listener2);
         let endless = u64::from(u32::MAX);
-        one.timing = Timing {
+        node1.timing = Timing {
             reconnect_min_ms: endless,
             reconnect_max_ms: endless,
-            ..one.timing
+            ..node1.timing
         };
-        let first = one.start(one_listener, vec![two.id_and_address()], echo());
+        let first = node1.start(listener1, vec![node2.id_and_address()], echo());
         first
             .until(|peers| {
                 [&peers[0].control, &peers[0].bulk]
@@ -61,7 +61,7 @@ async fn incoming_connection_interrupts_the_backoff() {
                     .all(|lane| matches!(lane.state, LaneState::Failing(_)))
             })
             .await;
-        let _second = two.start(two.listen_again().await, vec![one.id_and_address()], echo());
+        let _second = node2.start(node2.listen_again().await, vec![node1.id_and_address()], echo());
         connected(&first).await;
     })
     .await;
@@ -70,20 +70,20 @@ async fn incoming_connection_interrupts_the_backoff() {
 #[tokio::test]
 async fn silent_peer_is_detected_and_reconnected_when_it_recovers() {
     with_timeout(async {
-        let ((mut one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
-        one.timing = Timing {
+        let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        node1.timing = Timing {
             peer_silence_ms: 200,
             beat_interval_ms: 20,
             handshake_timeout_ms: 200,
-            ..one.timing
+            ..node1.timing
         };
-        let proxy = Proxy::before(&two.address).await;
-        let first = one.start(one_listener, vec![(two.id(), proxy.address.clone())], echo());
+        let proxy = Proxy::in_front_of(&node2.address).await;
+        let first = node1.start(listener1, vec![(node2.id(), proxy.address.clone())], echo());
         // The second node has no peers, so it opens no connection around the proxy.
-        let _second = two.start(two_listener, Vec::new(), echo());
+        let _second = node2.start(listener2, Vec::new(), echo());
         connected(&first).await;
         proxy.flow.send_replace(Flow::Nothing);
-        let calls = [Lane::Control, Lane::Bulk].map(|lane| first.call(two.id(), lane, message("x", "")));
+        let calls = [Lane::Control, Lane::Bulk].map(|lane| first.call(node2.id(), lane, message("x", "")));
         let [control, bulk] = calls;
         assert_eq!(
             tokio::join!(control, bulk),
@@ -93,12 +93,12 @@ async fn silent_peer_is_detected_and_reconnected_when_it_recovers() {
             .until(|peers| matches!(peers[0].control.state, LaneState::Failing(HandshakeError::TimedOut)))
             .await;
         assert_eq!(
-            first.call(two.id(), Lane::Control, message("x", "")).await,
+            first.call(node2.id(), Lane::Control, message("x", "")).await,
             Err(LinkError::NotConnected)
         );
         proxy.flow.send_replace(Flow::Everything);
         connected(&first).await;
-        assert!(first.call(two.id(), Lane::Bulk, message("x", "")).await.is_ok());
+        assert!(first.call(node2.id(), Lane::Bulk, message("x", "")).await.is_ok());
     })
     .await;
 }
@@ -107,22 +107,22 @@ async fn silent_peer_is_detected_and_reconnected_when_it_recovers() {
 #[tokio::test]
 async fn slow_reply_does_not_trigger_the_peer_timeout() {
     with_timeout(async {
-        let ((mut one, one_listener), (mut two, two_listener)) = (Node::new().await, Node::new().await);
+        let ((mut node1, listener1), (mut node2, listener2)) = (Node::new().await, Node::new().await);
         let timing = Timing {
             peer_silence_ms: 400,
             beat_interval_ms: 20,
-            ..one.timing
+            ..node1.timing
         };
-        (one.timing, two.timing) = (timing, timing);
-        let first = one.start(one_listener, vec![two.id_and_address()], echo());
+        (node1.timing, node2.timing) = (timing, timing);
+        let first = node1.start(listener1, vec![node2.id_and_address()], echo());
         let slow = FnService(|_, message| async {
             tokio::time::sleep(Duration::from_millis(2_300)).await;
             message
         });
-        let _second = two.start(two_listener, vec![one.id_and_address()], Arc::new(slow));
+        let _second = node2.start(listener2, vec![node1.id_and_address()], Arc::new(slow));
         connected(&first).await;
         let block = message("", vec![1; 1 << 20]);
-        assert_eq!(first.call(two.id(), Lane::Bulk, block.clone()).await, Ok(block));
+        assert_eq!(first.call(node2.id(), Lane::Bulk, block.clone()).await, Ok(block));
         assert_eq!(first.status()[0].bulk.connections, 1);
     })
     .await;
@@ -131,14 +131,14 @@ async fn slow_reply_does_not_trigger_the_peer_timeout() {
 #[tokio::test]
 async fn round_trip_time_is_measured() {
     with_timeout(async {
-        let ((mut one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
-        one.timing.beat_interval_ms = 1;
-        let first = one.start(one_listener, vec![two.id_and_address()], echo());
-        let _second = two.start(two_listener, vec![one.id_and_address()], echo());
+        let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        node1.timing.beat_interval_ms = 1;
+        let first = node1.start(listener1, vec![node2.id_and_address()], echo());
+        let _second = node2.start(listener2, vec![node1.id_and_address()], echo());
         connected(&first).await;
         while first.status()[0].round_trip.is_none() {
             // Each call waits for one round trip, which gives the pong time to arrive.
-            first.call(two.id(), Lane::Control, Message::default()).await.unwrap();
+            first.call(node2.id(), Lane::Control, Message::default()).await.unwrap();
         }
         assert_eq!(
             first.call(PeerId([0; 32]), Lane::Control, Message::default()).await,
@@ -152,25 +152,25 @@ async fn round_trip_time_is_measured() {
 #[tokio::test]
 async fn call_on_an_idle_connection_of_a_large_cluster_detects_a_silent_peer() {
     with_timeout(async {
-        let ((mut one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
-        one.timing = Timing {
+        let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        node1.timing = Timing {
             peer_silence_ms: 400,
             beat_interval_ms: 20,
-            ..one.timing
+            ..node1.timing
         };
-        let proxy = Proxy::before(&two.address).await;
-        let first = one.start(one_listener, Vec::new(), echo());
+        let proxy = Proxy::in_front_of(&node2.address).await;
+        let first = node1.start(listener1, Vec::new(), echo());
         let without_address = (0..20).map(|number| (PeerId([number; 32]), Vec::new()));
-        let second = (two.id(), vec![proxy.address.clone()]);
+        let second = (node2.id(), vec![proxy.address.clone()]);
         first.set_peers(without_address.chain([second]).collect());
-        let _second = two.start(two_listener, vec![one.id_and_address()], echo());
-        first.until(|_| first.is_connected(two.id())).await;
-        let call = || first.call(two.id(), Lane::Control, message("x", ""));
+        let _second = node2.start(listener2, vec![node1.id_and_address()], echo());
+        first.until(|_| first.is_connected(node2.id())).await;
+        let call = || first.call(node2.id(), Lane::Control, message("x", ""));
         assert_eq!(call().await, Ok(message("x", "")));
         proxy.flow.send_replace(Flow::Nothing);
         assert_eq!(call().await, Err(LinkError::Lost));
         proxy.flow.send_replace(Flow::Everything);
-        first.until(|_| first.is_connected(two.id())).await;
+        first.until(|_| first.is_connected(node2.id())).await;
         assert_eq!(call().await, Ok(message("x", "")));
     })
     .await;

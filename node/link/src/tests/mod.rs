@@ -1,4 +1,4 @@
-//! Meshes on loopback, with real sockets.
+//! Fixtures for the tests of [`Mesh`], which use real sockets on loopback.
 
 mod batches;
 mod calls;
@@ -121,9 +121,9 @@ impl Node {
 
 /// Starts two connected nodes. The second one runs `service`.
 async fn pair(service: Arc<dyn Service>) -> (Arc<Mesh>, Arc<Mesh>) {
-    let ((one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
-    let first = one.start(one_listener, vec![two.id_and_address()], echo());
-    let second = two.start(two_listener, vec![one.id_and_address()], service);
+    let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+    let first = node1.start(listener1, vec![node2.id_and_address()], echo());
+    let second = node2.start(listener2, vec![node1.id_and_address()], service);
     connected(&first).await;
     connected(&second).await;
     (first, second)

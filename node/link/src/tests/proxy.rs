@@ -24,7 +24,7 @@ pub(super) struct Proxy {
 }
 
 impl Proxy {
-    pub(super) async fn before(target: &str) -> Self {
+    pub(super) async fn in_front_of(target: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let flow = watch::Sender::new(Flow::Everything);
@@ -40,31 +40,31 @@ impl Proxy {
 
 async fn accept(listener: TcpListener, target: Arc<str>, flow: watch::Sender<Flow>) {
     let mut pumps = JoinSet::new();
-    while let Ok((near, _)) = listener.accept().await {
-        let Ok(far) = TcpStream::connect(&*target).await else {
+    while let Ok((client, _)) = listener.accept().await {
+        let Ok(server) = TcpStream::connect(&*target).await else {
             continue;
         };
-        let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-        pumps.spawn(pump(near_in, far_out, flow.subscribe()));
-        pumps.spawn(pump(far_in, near_out, flow.subscribe()));
+        let ((client_in, client_out), (server_in, server_out)) = (client.into_split(), server.into_split());
+        pumps.spawn(pump(client_in, server_out, flow.subscribe()));
+        pumps.spawn(pump(server_in, client_out, flow.subscribe()));
     }
 }
 
 async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut flow: watch::Receiver<Flow>) {
     let mut buffer = vec![0; 16 * 1024];
-    let mut passed = 0;
+    let mut forwarded_bytes = 0;
     loop {
         let Ok(read @ 1..) = from.read(&mut buffer).await else {
             return;
         };
-        let open = |flow: &Flow| match flow {
+        let is_open = |flow: &Flow| match flow {
             Flow::Everything => true,
             Flow::Nothing => false,
-            Flow::First(bytes) => passed < *bytes,
+            Flow::First(bytes) => forwarded_bytes < *bytes,
         };
-        if flow.wait_for(open).await.is_err() || to.write_all(&buffer[..read]).await.is_err() {
+        if flow.wait_for(is_open).await.is_err() || to.write_all(&buffer[..read]).await.is_err() {
             return;
         }
-        passed += read;
+        forwarded_bytes += read;
     }
 }

@@ -1,4 +1,4 @@
-//! Authentication and addressing of peers, and hostile input, which must close only its own connection.
+//! Tests of the authentication and addressing of peers, and of hostile input, which must close only its own connection.
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,13 +15,13 @@ use crate::tls::Credentials;
 /// Starts two nodes after applying `change` to the second, and returns the error with which each fails to reach the
 /// other.
 async fn rejections(change: impl FnOnce(&mut Node)) -> (HandshakeError, HandshakeError) {
-    let ((one, one_listener), (mut two, two_listener)) = (Node::new().await, Node::new().await);
-    let known = (two.id_and_address(), one.id_and_address());
-    change(&mut two);
-    let first = one.start(one_listener, vec![known.0], echo());
-    let second = two.start(two_listener, vec![known.1], echo());
+    let ((node1, listener1), (mut node2, listener2)) = (Node::new().await, Node::new().await);
+    let addresses = (node2.id_and_address(), node1.id_and_address());
+    change(&mut node2);
+    let first = node1.start(listener1, vec![addresses.0], echo());
+    let second = node2.start(listener2, vec![addresses.1], echo());
     let failures = (failure(&first).await, failure(&second).await);
-    for (mesh, peer) in [(&first, first.status()[0].peer), (&second, one.id())] {
+    for (mesh, peer) in [(&first, first.status()[0].peer), (&second, node1.id())] {
         assert_eq!(
             mesh.call(peer, Lane::Control, message("x", "")).await,
             Err(LinkError::NotConnected)
@@ -58,14 +58,14 @@ async fn different_cluster_is_rejected_on_both_sides_with_its_hash() {
 #[tokio::test]
 async fn different_key_at_the_address_of_a_peer_is_rejected() {
     with_timeout(async {
-        let ((one, one_listener), (mut two, two_listener)) = (Node::new().await, Node::new().await);
-        let expected = two.id_and_address();
-        two.identity = Identity::generate();
-        let first = one.start(one_listener, vec![expected.clone()], echo());
-        let _second = two.start(two_listener, vec![one.id_and_address()], echo());
-        assert_eq!(failure(&first).await, HandshakeError::WrongKey(Some(two.id())));
-        let taken = first.status()[0].taken.clone().unwrap();
-        assert_eq!((taken.by, taken.address), (two.id(), two.address.clone()));
+        let ((node1, listener1), (mut node2, listener2)) = (Node::new().await, Node::new().await);
+        let expected = node2.id_and_address();
+        node2.identity = Identity::generate();
+        let first = node1.start(listener1, vec![expected.clone()], echo());
+        let _second = node2.start(listener2, vec![node1.id_and_address()], echo());
+        assert_eq!(failure(&first).await, HandshakeError::WrongKey(Some(node2.id())));
+        let conflict = first.status()[0].taken.clone().unwrap();
+        assert_eq!((conflict.by, conflict.address), (node2.id(), node2.address.clone()));
         let call = first.call(expected.0, Lane::Control, message("x", "")).await;
         assert_eq!(call, Err(LinkError::NotConnected));
     })
@@ -76,20 +76,20 @@ async fn different_key_at_the_address_of_a_peer_is_rejected() {
 #[tokio::test]
 async fn dialing_backs_off_when_a_different_node_responds() {
     with_timeout(async {
-        let ((mut one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
-        one.timing.reconnect_max_ms = 300;
-        let (gone, clock) = (Identity::generate().peer_id(), Env::real().clock);
+        let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        node1.timing.reconnect_max_ms = 300;
+        let (absent_peer, clock) = (Identity::generate().peer_id(), Env::real().clock);
         let started_at = clock.monotonic();
-        let _first = one.start(one_listener, vec![(gone, two.address.clone())], echo());
+        let _first = node1.start(listener1, vec![(absent_peer, node2.address.clone())], echo());
         // At least three of the six dials belong to the same lane.
         let mut dials = 0;
         while dials < 6 {
-            let (socket, _) = two_listener.accept().await.unwrap();
+            let (socket, _) = listener2.accept().await.unwrap();
             // A connection that only proves the secret succeeds.
-            dials += usize::from(handshaker(&two).respond(socket).await.is_err());
+            dials += usize::from(handshaker(&node2).respond(socket).await.is_err());
         }
-        let paused = Duration::from_millis((2 + 4) * one.timing.reconnect_max_ms);
-        assert!(clock.monotonic() - started_at >= paused);
+        let total_backoff = Duration::from_millis((2 + 4) * node1.timing.reconnect_max_ms);
+        assert!(clock.monotonic() - started_at >= total_backoff);
     })
     .await;
 }
@@ -97,20 +97,20 @@ async fn dialing_backs_off_when_a_different_node_responds() {
 #[tokio::test]
 async fn unknown_node_that_proves_the_secret_is_served() {
     with_timeout(async {
-        let ((one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
-        let first = one.start(one_listener, vec![two.id_and_address()], echo());
-        let second = two.start(two_listener, vec![], echo());
+        let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let first = node1.start(listener1, vec![node2.id_and_address()], echo());
+        let second = node2.start(listener2, vec![], echo());
         connected(&first).await;
-        let send = || first.call(two.id(), Lane::Control, message("x", ""));
+        let send = || first.call(node2.id(), Lane::Control, message("x", ""));
         assert_eq!(send().await, Ok(message("x", "")));
-        assert_eq!(second.seen_at(one.id()), Some(Ipv4Addr::LOCALHOST.into()));
-        let back = || second.call(one.id(), Lane::Control, Message::default());
-        assert_eq!(back().await, Err(LinkError::NotConnected));
-        second.set_peers(vec![(one.id(), vec![one.address.clone()]), (two.id(), vec![])]);
+        assert_eq!(second.source_address(node1.id()), Some(Ipv4Addr::LOCALHOST.into()));
+        let call_back = || second.call(node1.id(), Lane::Control, Message::default());
+        assert_eq!(call_back().await, Err(LinkError::NotConnected));
+        second.set_peers(vec![(node1.id(), vec![node1.address.clone()]), (node2.id(), vec![])]);
         connected(&second).await;
-        assert!(back().await.is_ok());
+        assert!(call_back().await.is_ok());
         second.set_peers(vec![]);
-        assert_eq!(back().await, Err(LinkError::NotConnected));
+        assert_eq!(call_back().await, Err(LinkError::NotConnected));
         assert_eq!(second.status(), vec![]);
         assert_eq!(send().await, Ok(message("x", "")));
     })
@@ -121,16 +121,16 @@ async fn unknown_node_that_proves_the_secret_is_served() {
 #[tokio::test]
 async fn all_addresses_are_tried_and_changing_them_keeps_the_connection() {
     with_timeout(async {
-        let ((one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
+        let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
         let (unused, _) = Node::new().await;
-        let first = one.start(one_listener, vec![], echo());
-        let _second = two.start(two_listener, vec![], echo());
-        let addresses = [&one, &unused, &two].map(|node| node.address.clone());
-        first.set_peers(vec![(two.id(), addresses.to_vec())]);
+        let first = node1.start(listener1, vec![], echo());
+        let _second = node2.start(listener2, vec![], echo());
+        let addresses = [&node1, &unused, &node2].map(|node| node.address.clone());
+        first.set_peers(vec![(node2.id(), addresses.to_vec())]);
         connected(&first).await;
-        assert_eq!(first.status()[0].address.as_ref(), Some(&two.address));
-        first.set_peers(vec![(two.id(), vec![unused.address.clone()])]);
-        assert!(first.call(two.id(), Lane::Control, Message::default()).await.is_ok());
+        assert_eq!(first.status()[0].address.as_ref(), Some(&node2.address));
+        first.set_peers(vec![(node2.id(), vec![unused.address.clone()])]);
+        assert!(first.call(node2.id(), Lane::Control, Message::default()).await.is_ok());
         assert_eq!(first.status()[0].control.connections, 1);
     })
     .await;
@@ -139,10 +139,10 @@ async fn all_addresses_are_tried_and_changing_them_keeps_the_connection() {
 #[tokio::test]
 async fn peer_is_not_dialed_until_it_has_an_address() {
     with_timeout(async {
-        let ((one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
-        let first = one.start(one_listener, vec![], echo());
-        let _second = two.start(two_listener, vec![], echo());
-        first.set_peers(vec![(two.id(), vec![])]);
+        let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let first = node1.start(listener1, vec![], echo());
+        let _second = node2.start(listener2, vec![], echo());
+        first.set_peers(vec![(node2.id(), vec![])]);
         let is_unknown = |peer: &PeerStatus| {
             [&peer.control, &peer.bulk]
                 .iter()
@@ -150,24 +150,24 @@ async fn peer_is_not_dialed_until_it_has_an_address() {
         };
         first.until(|peers| peers.iter().all(is_unknown)).await;
         assert_eq!(first.status()[0].address, None);
-        first.set_peers(vec![(two.id(), vec![two.address.clone()])]);
+        first.set_peers(vec![(node2.id(), vec![node2.address.clone()])]);
         connected(&first).await;
     })
     .await;
 }
 
 /// Starts a node that counts requests. Returns that node, a member to impersonate, the mesh and the counter.
-async fn victim(timing: Timing) -> (Node, Node, Arc<Mesh>, Arc<AtomicUsize>) {
-    let ((mut one, one_listener), (two, _)) = (Node::new().await, Node::new().await);
-    one.timing = timing;
+async fn start_counting_node(timing: Timing) -> (Node, Node, Arc<Mesh>, Arc<AtomicUsize>) {
+    let ((mut node1, listener1), (node2, _)) = (Node::new().await, Node::new().await);
+    node1.timing = timing;
     let served = Arc::new(AtomicUsize::new(0));
-    let counted = Arc::clone(&served);
+    let counter = Arc::clone(&served);
     let service = FnService(move |_, message| {
-        counted.fetch_add(1, Ordering::SeqCst);
+        counter.fetch_add(1, Ordering::SeqCst);
         async { message }
     });
-    let mesh = one.start(one_listener, vec![two.id_and_address()], Arc::new(service));
-    (one, two, mesh, served)
+    let mesh = node1.start(listener1, vec![node2.id_and_address()], Arc::new(service));
+    (node1, node2, mesh, served)
 }
 
 fn handshaker(node: &Node) -> Handshaker {
@@ -178,12 +178,12 @@ fn handshaker(node: &Node) -> Handshaker {
     }
 }
 
-/// Connects to `one` as the member `two`. A busy machine may need more than one attempt.
-async fn member(one: &Node, two: &Node) -> Stream {
+/// Connects to `node1` as the member `node2`. A busy machine may need more than one attempt.
+async fn connect_as_member(node1: &Node, node2: &Node) -> Stream {
     loop {
-        let socket = TcpStream::connect(&one.address).await.unwrap();
-        if let Ok(stream) = handshaker(two)
-            .dial(Direction::Forward, socket, one.id(), Lane::Control)
+        let socket = TcpStream::connect(&node1.address).await.unwrap();
+        if let Ok(stream) = handshaker(node2)
+            .dial(Direction::Forward, socket, node1.id(), Lane::Control)
             .await
         {
             return stream;
@@ -218,7 +218,7 @@ async fn garbage_or_silence_before_the_handshake_closes_the_connection() {
             handshake_timeout_ms: 300,
             ..Timing::default()
         };
-        let (one, two, _mesh, served) = victim(timing).await;
+        let (node1, node2, _mesh, served) = start_counting_node(timing).await;
         let http = b"GET / HTTP/1.1\r\nHost: trellis\r\n\r\n".to_vec();
         let endless_record = [&[0x16, 3, 1, 0xff, 0xff][..], &[0; 70_000]].concat();
         for bytes in [
@@ -228,12 +228,12 @@ async fn garbage_or_silence_before_the_handshake_closes_the_connection() {
             endless_record,
             vec![0x16, 3, 1, 0, 100, 1],
         ] {
-            let mut socket = TcpStream::connect(&one.address).await.unwrap();
+            let mut socket = TcpStream::connect(&node1.address).await.unwrap();
             let _ = socket.write_all(&bytes).await;
             let response = read_to_end(&mut socket).await;
             assert!(response.len() < 100, "an alert at most, not {} bytes", response.len());
         }
-        let mut stream = member(&one, &two).await;
+        let mut stream = connect_as_member(&node1, &node2).await;
         stream.write_all(&header(1, 0, 0, 0)).await.unwrap();
         stream.read_exact(&mut [0; HEADER_BYTES]).await.unwrap();
         assert!(served.load(Ordering::SeqCst) <= 1);
@@ -245,11 +245,11 @@ async fn garbage_or_silence_before_the_handshake_closes_the_connection() {
 #[tokio::test]
 async fn a_member_that_cannot_prove_the_secret_gets_a_hello_and_no_service() {
     with_timeout(async {
-        let (one, two, _mesh, served) = victim(Timing::default()).await;
+        let (node1, node2, _mesh, served) = start_counting_node(Timing::default()).await;
         for hello in [vec![0; 75], vec![b'x'; 10_000], header(1, 0, 0, 0).repeat(10)] {
-            let config = Credentials::new(&two.identity).dial(one.id());
+            let config = Credentials::new(&node2.identity).dial(node1.id());
             let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
-            let socket = TcpStream::connect(&one.address).await.unwrap();
+            let socket = TcpStream::connect(&node1.address).await.unwrap();
             let name = ServerName::try_from("trellis").unwrap();
             let mut stream = connector.connect(name, socket).await.unwrap();
             stream.write_all(&hello).await.unwrap();
@@ -263,7 +263,7 @@ async fn a_member_that_cannot_prove_the_secret_gets_a_hello_and_no_service() {
 #[tokio::test]
 async fn a_member_that_breaks_the_protocol_loses_its_connection() {
     with_timeout(async {
-        let (one, two, _mesh, served) = victim(Timing::default()).await;
+        let (node1, node2, _mesh, served) = start_counting_node(Timing::default()).await;
         let cases = [
             ("an unknown kind", header(0, 0, 0, 0)),
             ("another unknown kind", header(200, 0, 0, 0)),
@@ -272,14 +272,14 @@ async fn a_member_that_breaks_the_protocol_loses_its_connection() {
             ("a reply in the direction of requests", header(2, 0, 0, 0)),
             ("a ping with a body", [header(5, 0, 0, 1), vec![0]].concat()),
         ];
-        for (what, bytes) in cases {
-            let mut stream = member(&one, &two).await;
+        for (case, bytes) in cases {
+            let mut stream = connect_as_member(&node1, &node2).await;
             stream.write_all(&bytes).await.unwrap();
             let sent = read_to_end(&mut stream).await;
-            assert_eq!(sent.len() % HEADER_BYTES, 0, "{what}: only pings and pongs");
+            assert_eq!(sent.len() % HEADER_BYTES, 0, "{case}: only pings and pongs");
         }
         assert_eq!(served.load(Ordering::SeqCst), 0);
-        let mut stream = member(&one, &two).await;
+        let mut stream = connect_as_member(&node1, &node2).await;
         stream.write_all(&header(1, 7, 0, 0)).await.unwrap();
         let mut response = [0; HEADER_BYTES];
         while response[0] != 2 {
@@ -294,11 +294,11 @@ async fn a_member_that_breaks_the_protocol_loses_its_connection() {
 #[tokio::test]
 async fn a_member_that_floods_loses_its_connection() {
     with_timeout(async {
-        let (one, one_listener) = Node::new().await;
-        let (two, _) = Node::new().await;
+        let (node1, listener1) = Node::new().await;
+        let (node2, _) = Node::new().await;
         let service = FnService(|_, _| std::future::pending());
-        let _mesh = one.start(one_listener, vec![two.id_and_address()], Arc::new(service));
-        let mut stream = member(&one, &two).await;
+        let _mesh = node1.start(listener1, vec![node2.id_and_address()], Arc::new(service));
+        let mut stream = connect_as_member(&node1, &node2).await;
         let flood = header(1, 0, 0, 0).repeat(5_000);
         let _ = stream.write_all(&flood).await;
         read_to_end(&mut stream).await;

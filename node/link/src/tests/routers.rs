@@ -1,4 +1,6 @@
-//! Peers behind home routers: unreachable ports, outdated addresses and silently dropped connections.
+//! Tests of peers behind home routers: unreachable ports, outdated addresses and silently dropped connections.
+//!
+//! A [reversed](crate::reversal) connection is one that a peer opens because it cannot be dialed.
 
 use tokio::net::TcpSocket;
 
@@ -37,14 +39,14 @@ async fn assert_calls_succeed(from: &Mesh, to: PeerId) {
 #[tokio::test]
 async fn silent_address_does_not_block_the_next_one() {
     with_timeout(async {
-        let ((mut one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
-        one.timing.handshake_timeout_ms = u64::from(u32::MAX);
+        let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        node1.timing.handshake_timeout_ms = u64::from(u32::MAX);
         let silent = SilentAddress::new().await;
-        let first = one.start(one_listener, vec![], echo());
-        let _second = two.start(two_listener, vec![], echo());
-        first.set_peers(vec![(two.id(), vec![silent.address.clone(), two.address.clone()])]);
+        let first = node1.start(listener1, vec![], echo());
+        let _second = node2.start(listener2, vec![], echo());
+        first.set_peers(vec![(node2.id(), vec![silent.address.clone(), node2.address.clone()])]);
         connected(&first).await;
-        assert_eq!(first.status()[0].address.as_ref(), Some(&two.address));
+        assert_eq!(first.status()[0].address.as_ref(), Some(&node2.address));
     })
     .await;
 }
@@ -52,13 +54,13 @@ async fn silent_address_does_not_block_the_next_one() {
 #[tokio::test]
 async fn address_that_stalls_the_handshake_is_skipped() {
     with_timeout(async {
-        let ((mut one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
-        one.timing.handshake_timeout_ms = 300;
-        let proxy = Proxy::before(&two.address).await;
+        let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        node1.timing.handshake_timeout_ms = 300;
+        let proxy = Proxy::in_front_of(&node2.address).await;
         proxy.flow.send_replace(Flow::Nothing);
-        let first = one.start(one_listener, vec![], echo());
-        let _second = two.start(two_listener, vec![], echo());
-        first.set_peers(vec![(two.id(), vec![proxy.address.clone(), two.address.clone()])]);
+        let first = node1.start(listener1, vec![], echo());
+        let _second = node2.start(listener2, vec![], echo());
+        first.set_peers(vec![(node2.id(), vec![proxy.address.clone(), node2.address.clone()])]);
         connected(&first).await;
     })
     .await;
@@ -68,16 +70,16 @@ async fn address_that_stalls_the_handshake_is_skipped() {
 #[tokio::test]
 async fn renumbered_peer_is_dialed_at_the_source_address_of_its_connection() {
     with_timeout(async {
-        let ((one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
-        let first = one.start(one_listener, vec![], echo());
-        let second = two.start(two_listener, vec![one.id_and_address()], echo());
+        let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let first = node1.start(listener1, vec![], echo());
+        let second = node2.start(listener2, vec![node1.id_and_address()], echo());
         connected(&second).await;
-        assert_calls_succeed(&second, one.id()).await;
-        second.set_peers(vec![(one.id(), vec![])]);
-        let outdated = two.address.replace("127.0.0.1", "127.0.0.2");
-        first.set_peers(vec![(two.id(), vec![outdated])]);
+        assert_calls_succeed(&second, node1.id()).await;
+        second.set_peers(vec![(node1.id(), vec![])]);
+        let outdated = node2.address.replace("127.0.0.1", "127.0.0.2");
+        first.set_peers(vec![(node2.id(), vec![outdated])]);
         connected(&first).await;
-        assert_eq!(first.status()[0].address.as_ref(), Some(&two.address));
+        assert_eq!(first.status()[0].address.as_ref(), Some(&node2.address));
     })
     .await;
 }
@@ -85,28 +87,28 @@ async fn renumbered_peer_is_dialed_at_the_source_address_of_its_connection() {
 #[tokio::test]
 async fn peer_that_only_dials_out_is_called_through_reversed_connections_also_after_its_router_restarts() {
     with_timeout(async {
-        let ((mut one, one_listener), (mut two, two_listener)) = (Node::new().await, Node::new().await);
+        let ((mut node1, listener1), (mut node2, listener2)) = (Node::new().await, Node::new().await);
         let timing = Timing {
             peer_silence_ms: 1_000,
             beat_interval_ms: 50,
-            ..one.timing
+            ..node1.timing
         };
-        (one.timing, two.timing) = (timing, timing);
-        let (router, silent) = (Proxy::before(&one.address).await, SilentAddress::new().await);
-        let first = one.start(one_listener, vec![(two.id(), silent.address.clone())], echo());
-        let second = two.start(two_listener, vec![(one.id(), router.address.clone())], echo());
+        (node1.timing, node2.timing) = (timing, timing);
+        let (router, silent) = (Proxy::in_front_of(&node1.address).await, SilentAddress::new().await);
+        let first = node1.start(listener1, vec![(node2.id(), silent.address.clone())], echo());
+        let second = node2.start(listener2, vec![(node1.id(), router.address.clone())], echo());
         connected(&first).await;
         connected(&second).await;
-        assert_calls_succeed(&first, two.id()).await;
-        assert_calls_succeed(&second, one.id()).await;
+        assert_calls_succeed(&first, node2.id()).await;
+        assert_calls_succeed(&second, node1.id()).await;
 
         router.flow.send_replace(Flow::Nothing);
-        assert!(first.call(two.id(), Lane::Control, message("x", "")).await.is_err());
+        assert!(first.call(node2.id(), Lane::Control, message("x", "")).await.is_err());
         let is_closed = |peer: &PeerStatus| !matches!(peer.bulk.state, LaneState::Connected { .. });
         first.until(|peers| peers.iter().all(is_closed)).await;
         router.flow.send_replace(Flow::Everything);
         connected(&first).await;
-        assert_calls_succeed(&first, two.id()).await;
+        assert_calls_succeed(&first, node2.id()).await;
     })
     .await;
 }
@@ -114,13 +116,13 @@ async fn peer_that_only_dials_out_is_called_through_reversed_connections_also_af
 #[tokio::test]
 async fn new_peer_without_an_address_is_called_through_reversed_connections() {
     with_timeout(async {
-        let ((one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
-        let first = one.start(one_listener, vec![], echo());
-        let second = two.start(two_listener, vec![one.id_and_address()], echo());
+        let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let first = node1.start(listener1, vec![], echo());
+        let second = node2.start(listener2, vec![node1.id_and_address()], echo());
         connected(&second).await;
-        first.set_peers(vec![(two.id(), vec![])]);
+        first.set_peers(vec![(node2.id(), vec![])]);
         connected(&first).await;
-        assert_calls_succeed(&first, two.id()).await;
+        assert_calls_succeed(&first, node2.id()).await;
         let directions = second.directions()[0];
         assert!(directions.has_outgoing && directions.has_incoming);
     })

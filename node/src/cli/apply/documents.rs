@@ -11,7 +11,7 @@ use trellis_s3api::portal::BODY_MAX_BYTES;
 use trellis_s3api::settings::exposure::{PublicThrough, public_through};
 use trellis_s3api::settings::{Settings, SettingsChange};
 
-use super::file::{WantedBucket, WantedState};
+use super::file::{DeclaredBucket, DeclaredState};
 use super::inputs::DeclaredDocuments;
 use super::plan::CurrentState;
 
@@ -23,42 +23,42 @@ pub(super) struct DocumentPlan {
 }
 
 pub(super) fn plan(
-    bucket: &WantedBucket,
-    declared: &DeclaredDocuments,
-    wanted: &WantedState,
-    present: &CurrentState,
+    bucket: &DeclaredBucket,
+    declared_documents: &DeclaredDocuments,
+    declared: &DeclaredState,
+    current: &CurrentState,
 ) -> Result<DocumentPlan, String> {
-    let now = present.documents.get(&bucket.name).cloned().unwrap_or_default();
-    let mut changed = declared.clone();
-    if let Some(Some(policy)) = declared.get(&Kind::Policy) {
-        check_source_buckets(policy, wanted, present)?;
-        let keys = principals(policy, bucket, wanted, present)?;
-        if is_same_policy(policy, &keys, &now) {
+    let stored_documents = current.documents.get(&bucket.name).cloned().unwrap_or_default();
+    let mut changed = declared_documents.clone();
+    if let Some(Some(policy)) = declared_documents.get(&Kind::Policy) {
+        check_source_buckets(policy, declared, current)?;
+        let keys = principals(policy, bucket, declared, current)?;
+        if is_same_policy(policy, &keys, &stored_documents) {
             changed.remove(&Kind::Policy);
         }
     }
-    let stored = now.documents.present();
+    let stored = stored_documents.documents.present();
     let stored = |kind: Kind| stored.iter().find(|(other, _)| *other == kind).map(|(_, text)| *text);
     let text = |document: &Option<Document>| document.as_ref().map(|document| document.text.clone());
     // Writing paused lifecycle rules again resumes them.
     let must_write = |kind: Kind, document: &Option<Document>| {
-        document.is_some() && (kind == Kind::Policy || (kind == Kind::Lifecycle && now.lifecycle_paused))
+        document.is_some() && (kind == Kind::Policy || (kind == Kind::Lifecycle && stored_documents.lifecycle_paused))
     };
     changed.retain(|kind, document| must_write(*kind, document) || text(document).as_deref() != stored(*kind));
 
-    let after = |kind: Kind| {
-        declared
+    let text_after_change = |kind: Kind| {
+        declared_documents
             .get(&kind)
             .map_or_else(|| stored(kind).map(str::to_owned), text)
     };
     let public_through = exposure(
         &bucket.name,
         [Kind::Policy, Kind::Website]
-            .map(|kind| (kind.setting(), after(kind)))
+            .map(|kind| (kind.setting(), text_after_change(kind)))
             .into(),
     )?;
     let sets_public_policy = changed.contains_key(&Kind::Policy) && public_through.contains(&PublicThrough::Policy);
-    if sets_public_policy && now.rejects_public_policies {
+    if sets_public_policy && stored_documents.rejects_public_policies {
         return Err(
             "the policy is public, but the bucket blocks public policies; remove the block with \
                     `aws s3api delete-public-access-block`"
@@ -78,21 +78,22 @@ pub(super) fn plan(
 }
 
 /// A policy is bound to the keys that had its names when it was set, so it is set again if a name now refers to another key.
-fn is_same_policy(policy: &Document, keys: &BTreeSet<String>, now: &BucketDocuments) -> bool {
+fn is_same_policy(policy: &Document, keys: &BTreeSet<String>, stored_documents: &BucketDocuments) -> bool {
     let json = |text: &str| serde_json::from_str::<Value>(text).ok();
-    now.documents.policy.as_deref().and_then(json) == json(&policy.text) && now.policy_keys.iter().eq(keys)
+    stored_documents.documents.policy.as_deref().and_then(json) == json(&policy.text)
+        && stored_documents.policy_keys.iter().eq(keys)
 }
 
 /// The IDs of the keys in a policy, resolved as PutBucketPolicy does. A key that does not exist yet appears as it is written.
 fn principals(
     policy: &Document,
-    bucket: &WantedBucket,
-    wanted: &WantedState,
-    present: &CurrentState,
+    bucket: &DeclaredBucket,
+    declared: &DeclaredState,
+    current: &CurrentState,
 ) -> Result<BTreeSet<String>, String> {
-    let existing = present.buckets.iter().find(|found| found.name == bucket.name);
+    let existing = current.buckets.iter().find(|found| found.name == bucket.name);
     let resolve = |name: &String| {
-        let keys = || present.keys.iter();
+        let keys = || current.keys.iter();
         let by_id: Vec<_> = keys().filter(|key| key.id == *name).collect();
         let local = keys().filter(|key| existing.is_some_and(|bucket| key.has_name_in(&bucket.id, name)));
         let global = keys().filter(|key| key.has_global_name(name));
@@ -102,7 +103,7 @@ fn principals(
             Some(_) => Err(format!(
                 "the policy names {name}, but several access keys have that name; use an ID from `trellis key list`"
             )),
-            None if wanted.find_key(name).is_some() => Ok(name.clone()),
+            None if declared.find_key(name).is_some() => Ok(name.clone()),
             None => Err(format!(
                 "the policy names the access key {name}, which does not exist; add a [[key]] for it, or correct the name"
             )),
@@ -111,13 +112,13 @@ fn principals(
     policy.principals.iter().map(resolve).collect()
 }
 
-fn check_source_buckets(policy: &Document, wanted: &WantedState, present: &CurrentState) -> Result<(), String> {
-    let declared = wanted.bucket.iter().flat_map(|bucket| &bucket.aliases);
-    let mut aliases = present
+fn check_source_buckets(policy: &Document, declared: &DeclaredState, current: &CurrentState) -> Result<(), String> {
+    let declared_aliases = declared.bucket.iter().flat_map(|bucket| &bucket.aliases);
+    let mut aliases = current
         .buckets
         .iter()
         .flat_map(|bucket| &bucket.aliases)
-        .chain(declared);
+        .chain(declared_aliases);
     match aliases.find(|alias| policy.source_buckets.contains(*alias)) {
         Some(alias) => Err(format!(
             "the policy uses the alias {alias} in s3:x-amz-copy-source; use the name that the bucket was created with"

@@ -15,18 +15,18 @@ use crate::cli::bucket::consistency;
 /// The desired state of a cluster. Anything that the file omits stays unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct WantedState {
-    pub(super) key: Vec<WantedKey>,
-    pub(super) bucket: Vec<WantedBucket>,
-    pub(super) layout: WantedLayout,
-    pub(super) node: Vec<WantedNode>,
+pub(super) struct DeclaredState {
+    pub(super) key: Vec<DeclaredKey>,
+    pub(super) bucket: Vec<DeclaredBucket>,
+    pub(super) layout: DeclaredLayout,
+    pub(super) node: Vec<DeclaredNode>,
 }
 
-impl WantedState {
+impl DeclaredState {
     /// Parses a file with the same tolerance for encodings, and the same hints, as the configuration of a node.
-    pub(super) fn parse(bytes: &[u8]) -> Result<WantedState, String> {
+    pub(super) fn parse(bytes: &[u8]) -> Result<DeclaredState, String> {
         let text = text::decode(bytes)?;
-        let wanted = toml::from_str(&text).map_err(|error| match error.message() {
+        let declared = toml::from_str(&text).map_err(|error| match error.message() {
             // The usual message quotes the line, which would put the secret in a log.
             message if message.starts_with("unknown field `secret") => {
                 "a secret cannot be part of this file; name a file that contains it with `secret_file`".to_owned()
@@ -34,20 +34,20 @@ impl WantedState {
             _ => text::toml_problem(&text, &error),
         })?;
         literals::check(&text)?;
-        Ok(wanted)
+        Ok(declared)
     }
 
     /// The declared key with this ID or, failing that, this name.
-    pub(super) fn find_key(&self, called: &str) -> Option<&WantedKey> {
-        let by_id = self.key.iter().find(|key| key.id.as_deref() == Some(called));
-        by_id.or_else(|| self.key.iter().find(|key| key.name == called))
+    pub(super) fn find_key(&self, id_or_name: &str) -> Option<&DeclaredKey> {
+        let by_id = self.key.iter().find(|key| key.id.as_deref() == Some(id_or_name));
+        by_id.or_else(|| self.key.iter().find(|key| key.name == id_or_name))
     }
 }
 
 /// An access key, identified by its name.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct WantedKey {
+pub(super) struct DeclaredKey {
     pub(super) name: String,
     pub(super) id: Option<String>,
     pub(super) secret_file: Option<PathBuf>,
@@ -58,7 +58,7 @@ pub(super) struct WantedKey {
 /// A bucket and its permissions. Access keys are given by name or ID.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct WantedBucket {
+pub(super) struct DeclaredBucket {
     pub(super) name: String,
     pub(super) owner: String,
     /// The complete list of keys with read permission, if specified.
@@ -68,17 +68,17 @@ pub(super) struct WantedBucket {
     /// Whether anonymous users can read the objects.
     pub(super) public: Option<bool>,
     /// The complete quota, if specified. An empty table removes the quota.
-    pub(super) quota: Option<WantedQuota>,
+    pub(super) quota: Option<DeclaredQuota>,
     /// Aliases to add. Existing aliases are never removed.
     #[serde(default)]
     pub(super) aliases: Vec<String>,
     /// Whether versioning is enabled. False suspends it in a bucket that has it.
     pub(super) versioning: Option<bool>,
     pub(super) object_lock: Option<bool>,
-    pub(super) default_retention: Option<WantedRetention>,
+    pub(super) default_retention: Option<DeclaredRetention>,
     pub(super) content_addressed: Option<bool>,
     pub(super) allow_delete: Option<bool>,
-    pub(super) consistency: Option<WantedConsistency>,
+    pub(super) consistency: Option<DeclaredConsistency>,
     pub(super) policy: Option<DocumentSource>,
     pub(super) cors: Option<DocumentSource>,
     pub(super) lifecycle: Option<DocumentSource>,
@@ -95,8 +95,8 @@ pub(super) enum DocumentSource {
 }
 
 impl<'de> Deserialize<'de> for DocumentSource {
-    fn deserialize<D: Deserializer<'de>>(written: D) -> Result<Self, D::Error> {
-        let value = toml::Value::deserialize(written)?;
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let value = toml::Value::deserialize(deserializer)?;
         let text = value.as_str().map(|text| DocumentSource::Text(text.to_owned()));
         let source = text.or_else(|| value.as_table().cloned().map(DocumentSource::Inline));
         source.ok_or_else(|| de::Error::custom("expected a file name or a table; `{}` removes the document"))
@@ -106,7 +106,7 @@ impl<'de> Deserialize<'de> for DocumentSource {
 /// The default retention of Object Lock. An empty table removes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct WantedRetention {
+pub(super) struct DeclaredRetention {
     pub(super) mode: Option<RetentionMode>,
     pub(super) days: Option<u32>,
     pub(super) years: Option<u32>,
@@ -115,39 +115,39 @@ pub(super) struct WantedRetention {
 /// The read modes of a bucket. An empty table restores those of a new bucket.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct WantedConsistency {
+pub(super) struct DeclaredConsistency {
     pub(super) mode: Option<ReadMode>,
     pub(super) per_request: bool,
-    /// In seconds.
+    /// The staleness bound of local reads, in seconds.
     #[serde(deserialize_with = "max_stale")]
     pub(super) max_stale: Option<u32>,
-    /// In seconds.
+    /// How long beyond that bound a site without a quorum keeps serving, in seconds.
     #[serde(deserialize_with = "offline")]
     pub(super) offline: Option<u32>,
     pub(super) offline_signed: bool,
 }
 
-fn max_stale<'de, D: Deserializer<'de>>(written: D) -> Result<Option<u32>, D::Error> {
-    duration(written, consistency::max_stale)
+fn max_stale<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
+    duration(deserializer, consistency::max_stale)
 }
 
-fn offline<'de, D: Deserializer<'de>>(written: D) -> Result<Option<u32>, D::Error> {
-    duration(written, consistency::offline)
+fn offline<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
+    duration(deserializer, consistency::offline)
 }
 
 fn duration<'de, D: Deserializer<'de>>(
-    written: D,
+    deserializer: D,
     parse: fn(&str) -> Result<u32, String>,
 ) -> Result<Option<u32>, D::Error> {
     let expected = "a duration is a number and a unit in quotes, such as \"90s\" or \"7d\"";
-    let text = String::deserialize(written).map_err(|_| de::Error::custom(expected))?;
+    let text = String::deserialize(deserializer).map_err(|_| de::Error::custom(expected))?;
     parse(&text).map(Some).map_err(de::Error::custom)
 }
 
 /// The quota of a bucket.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct WantedQuota {
+pub(super) struct DeclaredQuota {
     pub(super) objects: Option<u64>,
     #[serde(deserialize_with = "size")]
     pub(super) bytes: Option<u64>,
@@ -156,7 +156,7 @@ pub(super) struct WantedQuota {
 /// The replication settings of the layout.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct WantedLayout {
+pub(super) struct DeclaredLayout {
     pub(super) replication_factor: Option<u8>,
     pub(super) zone_redundancy: Option<Redundancy>,
 }
@@ -164,7 +164,7 @@ pub(super) struct WantedLayout {
 /// The role of a node in the layout.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct WantedNode {
+pub(super) struct DeclaredNode {
     /// A prefix of the node's ID, its zone, a tag, or its host name.
     pub(super) name: String,
     pub(super) zone: Option<String>,
@@ -186,8 +186,8 @@ enum Size {
     Text(String),
 }
 
-fn size<'de, D: Deserializer<'de>>(written: D) -> Result<Option<u64>, D::Error> {
-    let text = match Size::deserialize(written)? {
+fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    let text = match Size::deserialize(deserializer)? {
         Size::Bytes(bytes) => bytes.to_string(),
         Size::Text(text) => text,
     };

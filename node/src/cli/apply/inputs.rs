@@ -1,4 +1,5 @@
-//! Reads and validates the secrets and documents that a description contains or refers to.
+//! Reads and validates the secrets and documents that the file of `trellis apply` contains or refers to. The
+//! *documents* of a bucket are its policy and its CORS, lifecycle and website configurations.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,38 +11,42 @@ use trellis_s3api::bucket::{AccessKey, Secret};
 use trellis_s3api::front::document::{Document, Kind};
 use trellis_store::NewKey;
 
-use super::file::{DocumentSource, WantedBucket, WantedKey, WantedState};
+use super::file::{DeclaredBucket, DeclaredKey, DeclaredState, DocumentSource};
 
 /// The declared documents of a bucket. `None` removes one.
 pub(super) type DeclaredDocuments = BTreeMap<Kind, Option<Document>>;
 
+/// The secrets and documents that the file declares, read and validated.
 #[derive(Debug, Default)]
 pub(super) struct Inputs {
-    /// By the name of the key.
+    /// The declared ID and secret of each key that has them, by the name of the key.
     pub(super) credentials: BTreeMap<String, NewKey>,
-    /// By the name of the bucket, if it declares any.
+    /// The documents of each bucket that declares any, by the name of the bucket.
     pub(super) documents: BTreeMap<String, DeclaredDocuments>,
 }
 
 impl Inputs {
-    /// Relative paths are resolved against `directory`.
-    pub(super) fn read(wanted: &WantedState, directory: &Path) -> Result<Inputs, String> {
+    /// Reads all inputs. Relative paths are resolved against `directory`.
+    pub(super) fn read(declared: &DeclaredState, directory: &Path) -> Result<Inputs, String> {
         let mut inputs = Inputs::default();
-        for key in &wanted.key {
-            let read = credentials(key, directory).map_err(|problem| format!("key {}: {problem}", key.name))?;
-            inputs.credentials.extend(read.map(|read| (key.name.clone(), read)));
+        for key in &declared.key {
+            let new_key = credentials(key, directory).map_err(|problem| format!("key {}: {problem}", key.name))?;
+            inputs
+                .credentials
+                .extend(new_key.map(|new_key| (key.name.clone(), new_key)));
         }
-        for bucket in &wanted.bucket {
-            let read = documents(bucket, directory).map_err(|problem| format!("bucket {}: {problem}", bucket.name))?;
-            if !read.is_empty() {
-                inputs.documents.insert(bucket.name.clone(), read);
+        for bucket in &declared.bucket {
+            let parsed =
+                documents(bucket, directory).map_err(|problem| format!("bucket {}: {problem}", bucket.name))?;
+            if !parsed.is_empty() {
+                inputs.documents.insert(bucket.name.clone(), parsed);
             }
         }
         Ok(inputs)
     }
 }
 
-fn credentials(key: &WantedKey, directory: &Path) -> Result<Option<NewKey>, String> {
+fn credentials(key: &DeclaredKey, directory: &Path) -> Result<Option<NewKey>, String> {
     let (id, file) = match (&key.id, &key.secret_file) {
         (None, None) => return Ok(None),
         (Some(id), Some(file)) => (id, directory.join(file)),
@@ -56,20 +61,20 @@ fn credentials(key: &WantedKey, directory: &Path) -> Result<Option<NewKey>, Stri
     }))
 }
 
-fn documents(bucket: &WantedBucket, directory: &Path) -> Result<DeclaredDocuments, String> {
+fn documents(bucket: &DeclaredBucket, directory: &Path) -> Result<DeclaredDocuments, String> {
     let sources = [
         (Kind::Policy, &bucket.policy),
         (Kind::Cors, &bucket.cors),
         (Kind::Lifecycle, &bucket.lifecycle),
         (Kind::Website, &bucket.website),
     ];
-    let mut declared = DeclaredDocuments::new();
+    let mut parsed_documents = DeclaredDocuments::new();
     for (kind, source) in sources {
         let setting = kind.setting().name();
         let (origin, text) = match source {
             None => continue,
             Some(DocumentSource::Inline(table)) if table.is_empty() => {
-                declared.insert(kind, None);
+                parsed_documents.insert(kind, None);
                 continue;
             }
             Some(DocumentSource::Inline(table)) => (setting.to_owned(), Ok(json_object(table).to_string())),
@@ -92,9 +97,9 @@ fn documents(bucket: &WantedBucket, directory: &Path) -> Result<DeclaredDocument
                 .map_err(|error| error.message)
         };
         let document = text.and_then(parse).map_err(|problem| format!("{origin}: {problem}"))?;
-        declared.insert(kind, Some(document));
+        parsed_documents.insert(kind, Some(document));
     }
-    Ok(declared)
+    Ok(parsed_documents)
 }
 
 fn json_object(table: &toml::Table) -> Value {

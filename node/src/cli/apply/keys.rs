@@ -3,53 +3,56 @@
 use trellis_admin::{ImportState, NewKeyName, NewKeyRights, check_key_name};
 use trellis_store::{KeySummary, NewKey};
 
-use super::file::WantedKey;
+use super::file::DeclaredKey;
 use super::plan::{CurrentState, Edit, PlanError, rejected};
 
-/// `credentials` are the declared ID and secret, if there are any.
+/// Returns the edits that make a key match its declaration. `credentials` are the declared ID and secret, if there are
+/// any.
 pub(super) fn plan(
-    wanted: &WantedKey,
+    declared: &DeclaredKey,
     credentials: Option<&NewKey>,
-    present: &CurrentState,
+    current: &CurrentState,
 ) -> Result<Vec<Edit>, PlanError> {
     let is_invalid = |c: char| c.is_control() || c == '[' || c == ']';
-    if wanted.name.trim().is_empty() || wanted.name.chars().any(is_invalid) {
+    if declared.name.trim().is_empty() || declared.name.chars().any(is_invalid) {
         return Err(PlanError::KeyName);
     }
-    check_key_name(&wanted.name).map_err(rejected)?;
-    let Some(key) = existing(wanted, &present.keys)? else {
-        let new = NewKeyName {
-            name: wanted.name.clone(),
-            creates_buckets: wanted.create_buckets.unwrap_or(true),
-            operator: wanted.operator.unwrap_or(false),
+    check_key_name(&declared.name).map_err(rejected)?;
+    let Some(key) = find_existing(declared, &current.keys)? else {
+        let request = NewKeyName {
+            name: declared.name.clone(),
+            creates_buckets: declared.create_buckets.unwrap_or(true),
+            operator: declared.operator.unwrap_or(false),
         };
         return Ok(vec![match credentials.cloned() {
-            Some(NewKey { id, secret }) => Edit::ImportKey(id.0, secret, new),
-            None => Edit::CreateKey(new),
+            Some(NewKey { id, secret }) => Edit::ImportKey(id.0, secret, request),
+            None => Edit::CreateKey(request),
         }]);
     };
-    let rights = NewKeyRights {
-        creates_buckets: wanted.create_buckets.filter(|wanted| *wanted != key.creates_buckets),
-        operator: wanted.operator.filter(|wanted| *wanted != key.operator),
+    let permissions = NewKeyRights {
+        creates_buckets: declared
+            .create_buckets
+            .filter(|declared| *declared != key.creates_buckets),
+        operator: declared.operator.filter(|declared| *declared != key.operator),
     };
-    let changes_rights = rights.creates_buckets.is_some() || rights.operator.is_some();
-    let rights = changes_rights.then(|| Edit::ChangeKey(key.id.clone(), rights));
-    let new_secret = credentials.filter(|_| present.imports.get(&key.id) == Some(&ImportState::OtherSecret));
+    let changes_permissions = permissions.creates_buckets.is_some() || permissions.operator.is_some();
+    let permissions = changes_permissions.then(|| Edit::ChangeKey(key.id.clone(), permissions));
+    let new_secret = credentials.filter(|_| current.imports.get(&key.id) == Some(&ImportState::OtherSecret));
     let secret = new_secret.map(|new| Edit::ImportSecret(key.id.clone(), new.secret.clone()));
-    Ok(rights.into_iter().chain(secret).collect())
+    Ok(permissions.into_iter().chain(secret).collect())
 }
 
 /// The existing key that a `[[key]]` describes.
-fn existing<'k>(wanted: &WantedKey, keys: &'k [KeySummary]) -> Result<Option<&'k KeySummary>, PlanError> {
-    let name = &wanted.name;
-    let named: Vec<&KeySummary> = keys.iter().filter(|key| key.has_global_name(name)).collect();
-    let Some(id) = &wanted.id else {
-        return match named.as_slice() {
-            [] | [_] => Ok(named.first().copied()),
+fn find_existing<'k>(declared: &DeclaredKey, keys: &'k [KeySummary]) -> Result<Option<&'k KeySummary>, PlanError> {
+    let name = &declared.name;
+    let same_name: Vec<&KeySummary> = keys.iter().filter(|key| key.has_global_name(name)).collect();
+    let Some(id) = &declared.id else {
+        return match same_name.as_slice() {
+            [] | [_] => Ok(same_name.first().copied()),
             _ => Err(PlanError::SeveralKeys(name.clone())),
         };
     };
-    match (keys.iter().find(|key| key.id == *id), named.first()) {
+    match (keys.iter().find(|key| key.id == *id), same_name.first()) {
         (Some(key), _) if key.has_global_name(name) => Ok(Some(key)),
         (Some(key), _) => Err(rejected(format!(
             "key {name}: the ID {id} belongs to the access key {:?}; use that name, or choose another ID",

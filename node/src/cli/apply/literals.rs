@@ -7,7 +7,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use trellis_s3api::front::document::Kind;
 
-/// Serde also reads a struct from a list, so `quota = []` would remove a quota.
+/// The settings that must be tables. Serde also reads a struct from a list, so `quota = []` would remove a quota.
 const TABLES: [&[&str]; 4] = [
     &["layout"],
     &["bucket", "quota"],
@@ -30,9 +30,10 @@ fn check_table<'t>(text: &str, path: &mut Vec<&'t str>, table: &'t DeTable<'_>) 
 }
 
 fn check_value<'t>(text: &str, path: &mut Vec<&'t str>, value: &'t Spanned<DeValue<'_>>) -> Result<(), String> {
-    let written = text.get(value.span()).unwrap_or_default();
-    let misread = |read: String| {
-        (read != written).then(|| format!("= {written} would be read as {read}; if it is text, write \"{written}\""))
+    let literal = text.get(value.span()).unwrap_or_default();
+    let misread_error = |parsed: String| {
+        (parsed != literal)
+            .then(|| format!("= {literal} would be read as {parsed}; if it is text, write \"{literal}\""))
     };
     let problem = match value.get_ref() {
         DeValue::Table(table) => return check_table(text, path, table),
@@ -40,13 +41,13 @@ fn check_value<'t>(text: &str, path: &mut Vec<&'t str>, value: &'t Spanned<DeVal
         DeValue::Array(items) => return items.iter().try_for_each(|item| check_value(text, path, item)),
         DeValue::String(_) | DeValue::Boolean(_) => None,
         // Also in a numeric field, where `1.000` may mean a thousand.
-        DeValue::Float(number) => misread(serde_json::json!(number.as_str().parse::<f64>().ok()).to_string()),
+        DeValue::Float(number) => misread_error(serde_json::json!(number.as_str().parse::<f64>().ok()).to_string()),
         DeValue::Integer(_) | DeValue::Datetime(_) if !is_text(path) => None,
         DeValue::Integer(number) => {
-            let read = i64::from_str_radix(number.as_str(), number.radix());
-            misread(read.map_err(|error| error.to_string())?.to_string())
+            let parsed = i64::from_str_radix(number.as_str(), number.radix());
+            misread_error(parsed.map_err(|error| error.to_string())?.to_string())
         }
-        DeValue::Datetime(time) => misread(time.to_string()),
+        DeValue::Datetime(time) => misread_error(time.to_string()),
     };
     problem.map_or(Ok(()), |problem| {
         let line = text
@@ -72,13 +73,16 @@ fn is_text(path: &[&str]) -> bool {
 mod tests {
     use std::path::Path;
 
-    use super::super::file::WantedState;
+    use super::super::file::DeclaredState;
     use super::super::inputs::Inputs;
 
     /// The stored text of the bucket's documents.
     fn stored(settings: &str) -> Result<String, String> {
-        let wanted = WantedState::parse(format!("[[bucket]]\nname = 'logs'\nowner = 'a'\n{settings}").as_bytes())?;
-        let documents = Inputs::read(&wanted, Path::new(""))?.documents.into_values().flatten();
+        let declared = DeclaredState::parse(format!("[[bucket]]\nname = 'logs'\nowner = 'a'\n{settings}").as_bytes())?;
+        let documents = Inputs::read(&declared, Path::new(""))?
+            .documents
+            .into_values()
+            .flatten();
         Ok(documents.filter_map(|(_, document)| Some(document?.text)).collect())
     }
 
@@ -90,11 +94,11 @@ mod tests {
 
     #[test]
     fn unquoted_text_is_stored_as_written_or_rejected() {
-        for written in ["2024", "-1", "true", "2024-10-01", "2024-10-01T10:00:00Z"] {
-            let text = rule(&format!("Prefix = {written}"), "Days = 1").unwrap();
-            assert!(text.contains(&format!("<Prefix>{written}</Prefix>")), "{text}");
+        for literal in ["2024", "-1", "true", "2024-10-01", "2024-10-01T10:00:00Z"] {
+            let text = rule(&format!("Prefix = {literal}"), "Days = 1").unwrap();
+            assert!(text.contains(&format!("<Prefix>{literal}</Prefix>")), "{text}");
         }
-        for written in [
+        for literal in [
             "2024.10",
             "2024_10",
             "0x10",
@@ -105,9 +109,9 @@ mod tests {
             "inf",
             "2024-10-01 10:00:00",
         ] {
-            let error = rule(&format!("Prefix = {written}"), "Days = 1").unwrap_err();
-            let place = format!("line 6: bucket.lifecycle.Rules.Filter.Prefix = {written} would be read as");
-            assert!(error.contains(&place), "{error}");
+            let error = rule(&format!("Prefix = {literal}"), "Days = 1").unwrap_err();
+            let location = format!("line 6: bucket.lifecycle.Rules.Filter.Prefix = {literal} would be read as");
+            assert!(error.contains(&location), "{error}");
         }
     }
 

@@ -3,6 +3,7 @@
 //! The command reads the current state, plans and validates all edits, and only then executes them.
 
 mod consistency;
+mod diff;
 mod documents;
 mod file;
 mod inputs;
@@ -31,7 +32,7 @@ use super::CliResult;
 use super::bucket::versioning::{set_lock, set_versioning};
 use super::terminal::admin::AdminArgs;
 use super::terminal::output::{Exit, print_line, quoted};
-use file::WantedState;
+use file::DeclaredState;
 use inputs::Inputs;
 use plan::{CurrentState, Edit, plan};
 use versioning::VersioningEdit;
@@ -71,29 +72,32 @@ impl Apply {
             secrets,
             admin,
         } = self;
-        let wanted = read(&file)?;
-        let inputs = Inputs::read(&wanted, file.parent().unwrap_or(Path::new("")))?;
+        let declared = read_file(&file)?;
+        let inputs = Inputs::read(&declared, file.parent().unwrap_or(Path::new("")))?;
         let secrets = secrets.unwrap_or_else(|| file.with_extension("credentials"));
         admin.with_node(async |mut node| {
-            let present = present(&mut node, &wanted, &inputs).await?;
-            let steps = plan(&wanted, &inputs, &present)?;
-            check(&mut node, &steps, &present, &secrets).await?;
-            warnings::print(&mut node, &wanted, &inputs, &present).await?;
+            let current = read_current_state(&mut node, &declared, &inputs).await?;
+            let steps = plan(&declared, &inputs, &current)?;
+            check(&mut node, &steps, &current, &secrets).await?;
+            warnings::print(&mut node, &declared, &inputs, &current).await?;
             if diff {
                 print_steps(&admin, &steps, json!({}))?;
                 return if steps.is_empty() { Ok(()) } else { Err(Exit(2).into()) };
             }
-            let stages = steps.iter().any(|step| matches!(step, Edit::Stage(_)));
-            let mut work = Executor {
+            let changes_layout = steps.iter().any(|step| matches!(step, Edit::Stage(_)));
+            let mut executor = Executor {
                 node: &mut node,
                 secrets: &secrets,
                 new_keys: Vec::new(),
             };
             for step in &steps {
-                work.execute(step).await.map_err(|error| format!("{step}: {error}"))?;
+                executor
+                    .execute(step)
+                    .await
+                    .map_err(|error| format!("{step}: {error}"))?;
             }
-            let new_keys = work.new_keys;
-            let layout = if stages {
+            let new_keys = executor.new_keys;
+            let layout = if changes_layout {
                 Some(apply_layout(&mut node).await?)
             } else {
                 None
@@ -108,14 +112,18 @@ impl Apply {
     }
 }
 
-fn read(path: &Path) -> Result<WantedState, String> {
+fn read_file(path: &Path) -> Result<DeclaredState, String> {
     let bytes = std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    WantedState::parse(&bytes).map_err(|problem| format!("{}: {problem}", path.display()))
+    DeclaredState::parse(&bytes).map_err(|problem| format!("{}: {problem}", path.display()))
 }
 
 /// Reads the parts of the cluster's state that the plan depends on.
-async fn present(node: &mut Client, wanted: &WantedState, inputs: &Inputs) -> Result<CurrentState, ClientError> {
-    let mut present = CurrentState {
+async fn read_current_state(
+    node: &mut Client,
+    declared: &DeclaredState,
+    inputs: &Inputs,
+) -> Result<CurrentState, ClientError> {
+    let mut current = CurrentState {
         keys: node.get("/v1/keys").await?,
         buckets: node.get("/v1/buckets").await?,
         layout: node.get("/v1/layout").await?,
@@ -127,28 +135,28 @@ async fn present(node: &mut Client, wanted: &WantedState, inputs: &Inputs) -> Re
     for key in inputs.credentials.values() {
         let (id, secret) = (key.id.0.clone(), key.secret.0.clone());
         let state = node.post("/v1/keys/import/check", &ImportCheck { id, secret }).await?;
-        present.imports.insert(key.id.0.clone(), state);
+        current.imports.insert(key.id.0.clone(), state);
     }
-    let exists = |name: &String| present.buckets.iter().any(|existing| existing.name == *name);
-    for bucket in wanted.bucket.iter().filter(|bucket| exists(&bucket.name)) {
+    let exists = |name: &String| current.buckets.iter().any(|existing| existing.name == *name);
+    for bucket in declared.bucket.iter().filter(|bucket| exists(&bucket.name)) {
         if bucket.versioning.or(bucket.object_lock).is_some() || bucket.default_retention.is_some() {
             let state = node.get(&format!("/v1/buckets/{}", bucket.name)).await?;
-            present.versioning.insert(bucket.name.clone(), state);
+            current.versioning.insert(bucket.name.clone(), state);
         }
         if inputs.documents.contains_key(&bucket.name) {
             let documents = node.get(&format!("/v1/buckets/{}/documents", bucket.name)).await?;
-            present.documents.insert(bucket.name.clone(), documents);
+            current.documents.insert(bucket.name.clone(), documents);
         }
         if bucket.public == Some(false) {
             let exposure = node.get(&format!("/v1/buckets/{}/exposure", bucket.name)).await?;
-            present.exposure.insert(bucket.name.clone(), exposure);
+            current.exposure.insert(bucket.name.clone(), exposure);
         }
     }
-    Ok(present)
+    Ok(current)
 }
 
 /// The checks that need the node or the file system. They run before the first change, and also for `--diff`.
-async fn check(node: &mut Client, steps: &[Edit], present: &CurrentState, secrets: &Path) -> CliResult {
+async fn check(node: &mut Client, steps: &[Edit], current: &CurrentState, secrets: &Path) -> CliResult {
     if steps.iter().any(|step| matches!(step, Edit::CreateKey(_))) {
         check_writable(secrets).map_err(secrets_error(secrets))?;
     }
@@ -156,7 +164,7 @@ async fn check(node: &mut Client, steps: &[Edit], present: &CurrentState, secret
     if changes.is_empty() {
         return Ok(());
     }
-    if present.layout.staged != StagedReport::default() {
+    if current.layout.staged != StagedReport::default() {
         let message = "this node already has staged layout changes; review them with `trellis layout preview`, then apply or \
                        revert them";
         return Err(message.into());
@@ -185,13 +193,13 @@ struct Executor<'w> {
 
 impl Executor<'_> {
     async fn execute(&mut self, step: &Edit) -> CliResult {
-        let url_encode = |part: &str| utf8_percent_encode(part, NON_ALPHANUMERIC).to_string();
+        let url_encode = |segment: &str| utf8_percent_encode(segment, NON_ALPHANUMERIC).to_string();
         let node = &mut *self.node;
         match step {
-            Edit::CreateKey(new) => {
+            Edit::CreateKey(request) => {
                 // Check the file first, because a key whose secret cannot be saved is unusable.
                 append(self.secrets, "").map_err(secrets_error(self.secrets))?;
-                let key: KeySecret = node.post("/v1/keys", new).await?;
+                let key: KeySecret = node.post("/v1/keys", request).await?;
                 let profile = format!(
                     "[{}]\naws_access_key_id = {}\naws_secret_access_key = {}\n\n",
                     key.name, key.id, key.secret
@@ -212,16 +220,16 @@ impl Executor<'_> {
             Edit::SetDocuments(bucket, documents) => {
                 let _: Value = node.post(&format!("/v1/buckets/{bucket}/documents"), documents).await?;
             }
-            Edit::ChangeKey(id, rights) => {
+            Edit::ChangeKey(id, permissions) => {
                 let _: Value = node
-                    .post(&format!("/v1/keys/{}/rights", url_encode(id)), rights)
+                    .post(&format!("/v1/keys/{}/rights", url_encode(id)), permissions)
                     .await?;
             }
-            Edit::CreateBucket(new) => {
-                let _: Value = node.post("/v1/buckets", new).await?;
+            Edit::CreateBucket(request) => {
+                let _: Value = node.post("/v1/buckets", request).await?;
             }
-            Edit::ChangeRight(bucket, right) => {
-                let _: Value = node.post(&format!("/v1/buckets/{bucket}/rights"), right).await?;
+            Edit::ChangePermission(bucket, permission) => {
+                let _: Value = node.post(&format!("/v1/buckets/{bucket}/rights"), permission).await?;
             }
             Edit::SetQuota(bucket, quota) => {
                 let _: Value = node.post(&format!("/v1/buckets/{bucket}/quota"), quota).await?;
@@ -255,11 +263,11 @@ async fn apply_layout(node: &mut Client) -> Result<u64, ClientError> {
         Ok(preview) => preview,
         Err(error) => return Err(revert(node, error).await),
     };
-    let exactly = layout::Apply {
+    let preconditions = layout::Apply {
         version: Some(preview.version),
         hash: Some(preview.hash),
     };
-    let applied: Result<Applied, ClientError> = node.post("/v1/layout/apply", &exactly).await;
+    let applied: Result<Applied, ClientError> = node.post("/v1/layout/apply", &preconditions).await;
     match applied {
         Ok(applied) => Ok(applied.version),
         Err(error) => Err(revert(node, error).await),
@@ -294,22 +302,22 @@ fn secrets_error(path: &Path) -> impl FnOnce(io::Error) -> String {
     }
 }
 
-fn print_steps(admin: &AdminArgs, steps: &[Edit], more: Value) -> CliResult {
+fn print_steps(admin: &AdminArgs, steps: &[Edit], extra_fields: Value) -> CliResult {
     let changes: Vec<String> = steps.iter().map(ToString::to_string).collect();
     if admin.is_json() {
-        let mut all = more;
-        all["changes"] = json!(changes);
-        return admin.print(&all, |_| String::new());
+        let mut output = extra_fields;
+        output["changes"] = json!(changes);
+        return admin.print(&output, |_| String::new());
     }
     if changes.is_empty() {
         print_line("No changes: the cluster matches the file.");
         return Ok(());
     }
     print_line(changes.join("\n"));
-    if let Some(path) = more["secrets"].as_str() {
+    if let Some(path) = extra_fields["secrets"].as_str() {
         print_line(format!("\nThe secrets of new keys are in {}.", quoted(Path::new(path))));
     }
-    if let Some(version) = more["layout"].as_u64() {
+    if let Some(version) = extra_fields["layout"].as_u64() {
         print_line(format!(
             "\nLayout {version} is applied. Follow the data migration with `trellis layout show`."
         ));

@@ -1,27 +1,23 @@
 //! Plans the edits that take a cluster from its current state to the desired one.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use trellis_admin::layout::{Change, LayoutReport, Role};
 use trellis_admin::{
     BucketDocuments, BucketSummary, BucketVersioning, Documents, Exposure, ImportState, NewAlias, NewBucket,
-    NewKeyName, NewKeyRights, NewRight, RightSummary, bucket_name, find_nodes, matching, public_access_blocked_message,
+    NewKeyName, NewKeyRights, NewRight, RightSummary, bucket_name, find_nodes, matching_keys,
+    public_access_blocked_message,
 };
 use trellis_s3api::bucket::{EVERYONE, Secret};
-use trellis_s3api::settings::consistency::{Consistency, ContentAddressing};
+use trellis_s3api::settings::consistency::Consistency;
 use trellis_s3api::settings::exposure::PublicThrough;
 use trellis_s3api::settings::quota::Quota;
 use trellis_store::{KeySummary, RightChange};
 
-use super::file::{WantedBucket, WantedNode, WantedState};
+use super::file::{DeclaredBucket, DeclaredNode, DeclaredState};
 use super::inputs::Inputs;
 use super::versioning::{self, VersioningEdit};
 use super::{consistency, documents, keys};
-use crate::cli::bucket::consistency::summary;
-use crate::cli::bucket::create::content_addressing;
-use crate::cli::bucket::quota::shown;
-use crate::cli::bucket::versioning::retention;
 
 /// The current state of a cluster.
 #[derive(Debug, Clone)]
@@ -29,13 +25,13 @@ pub(super) struct CurrentState {
     pub(super) keys: Vec<KeySummary>,
     pub(super) buckets: Vec<BucketSummary>,
     pub(super) layout: LayoutReport,
-    /// For each existing bucket that is to be private, by name.
+    /// The causes of public access in each existing bucket that is to be private, by name.
     pub(super) exposure: BTreeMap<String, Exposure>,
-    /// For each existing bucket whose versioning or Object Lock the file specifies, by name.
+    /// The state of each existing bucket whose versioning or Object Lock the file specifies, by name.
     pub(super) versioning: BTreeMap<String, BucketVersioning>,
-    /// For each existing bucket for which the file declares a document, by name.
+    /// The stored documents of each existing bucket for which the file declares one, by name.
     pub(super) documents: BTreeMap<String, BucketDocuments>,
-    /// For each key with a declared secret, by ID.
+    /// Whether each key with a declared secret exists and has that secret, by ID.
     pub(super) imports: BTreeMap<String, ImportState>,
 }
 
@@ -47,7 +43,7 @@ pub(super) enum Edit {
     ImportSecret(String, Secret),
     ChangeKey(String, NewKeyRights),
     CreateBucket(NewBucket),
-    ChangeRight(String, NewRight),
+    ChangePermission(String, NewRight),
     SetQuota(String, Quota),
     SetConsistency(String, Consistency),
     AddAlias(String, NewAlias),
@@ -66,7 +62,7 @@ pub(super) enum PlanError {
     #[error("several access keys are named {0}; use an ID from `trellis key list`")]
     SeveralKeys(String),
     #[error("{0} appears twice in the file")]
-    Twice(String),
+    Duplicate(String),
     #[error("the name of a key must not be empty, or contain brackets or control characters")]
     KeyName,
     #[error("no node matches {0:?}; run `trellis node list` to see the known nodes")]
@@ -87,22 +83,25 @@ pub(super) enum PlanError {
 }
 
 /// Returns the edits in the order in which they must be executed.
-pub(super) fn plan(wanted: &WantedState, inputs: &Inputs, present: &CurrentState) -> Result<Vec<Edit>, PlanError> {
+pub(super) fn plan(declared: &DeclaredState, inputs: &Inputs, current: &CurrentState) -> Result<Vec<Edit>, PlanError> {
     let mut steps = Vec::new();
-    check_unique("key", wanted.key.iter().map(|key| &key.name))?;
-    check_unique("the access key ID", wanted.key.iter().filter_map(|key| key.id.as_ref()))?;
-    check_unique("bucket", wanted.bucket.iter().map(|bucket| &bucket.name))?;
-    check_bucket_names(&wanted.bucket, &present.buckets)?;
-    for key in &wanted.key {
-        steps.extend(keys::plan(key, inputs.credentials.get(&key.name), present)?);
+    check_unique("key", declared.key.iter().map(|key| &key.name))?;
+    check_unique(
+        "the access key ID",
+        declared.key.iter().filter_map(|key| key.id.as_ref()),
+    )?;
+    check_unique("bucket", declared.bucket.iter().map(|bucket| &bucket.name))?;
+    check_bucket_names(&declared.bucket, &current.buckets)?;
+    for key in &declared.key {
+        steps.extend(keys::plan(key, inputs.credentials.get(&key.name), current)?);
     }
-    for bucket in &wanted.bucket {
-        plan_bucket(bucket, wanted, inputs, present, &mut steps)?;
+    for bucket in &declared.bucket {
+        plan_bucket(bucket, declared, inputs, current, &mut steps)?;
     }
-    let layout = &present.layout;
-    let factor = wanted.layout.replication_factor;
+    let layout = &current.layout;
+    let factor = declared.layout.replication_factor;
     let factor = factor.filter(|factor| *factor != layout.replication_factor);
-    let redundancy = wanted.layout.zone_redundancy;
+    let redundancy = declared.layout.zone_redundancy;
     let redundancy = redundancy.filter(|redundancy| *redundancy != layout.zone_redundancy);
     if factor.is_some() || redundancy.is_some() {
         steps.push(Edit::Stage(Change::Config {
@@ -111,20 +110,20 @@ pub(super) fn plan(wanted: &WantedState, inputs: &Inputs, present: &CurrentState
             away: None,
         }));
     }
-    let nodes = wanted
+    let nodes = declared
         .node
         .iter()
         .flat_map(|node| find_nodes(&layout.nodes, &node.name));
     let nodes: Vec<&String> = nodes.map(|node| &node.id).collect();
-    for node in &wanted.node {
+    for node in &declared.node {
         steps.extend(node_step(node, layout)?);
     }
     check_unique("node", nodes.into_iter())?;
     Ok(steps)
 }
 
-/// Each bucket name and alias must be valid, and must refer to only one bucket.
-fn check_bucket_names(wanted: &[WantedBucket], existing: &[BucketSummary]) -> Result<(), PlanError> {
+/// Checks that each bucket name and alias is valid, and refers to only one bucket.
+fn check_bucket_names(declared: &[DeclaredBucket], existing: &[BucketSummary]) -> Result<(), PlanError> {
     let mut buckets: BTreeMap<&String, &String> = BTreeMap::new();
     for bucket in existing {
         buckets.extend(
@@ -135,7 +134,7 @@ fn check_bucket_names(wanted: &[WantedBucket], existing: &[BucketSummary]) -> Re
                 .map(|name| (name, &bucket.name)),
         );
     }
-    for bucket in wanted {
+    for bucket in declared {
         let names = || [&bucket.name].into_iter().chain(&bucket.aliases);
         check_unique("the bucket name", names())?;
         for name in names() {
@@ -156,41 +155,41 @@ pub(super) fn rejected(error: impl ToString) -> PlanError {
     PlanError::Rejected(error.to_string())
 }
 
-fn check_unique<'n>(what: &str, names: impl Iterator<Item = &'n String>) -> Result<(), PlanError> {
+fn check_unique<'n>(kind: &str, names: impl Iterator<Item = &'n String>) -> Result<(), PlanError> {
     let mut names: Vec<&String> = names.collect();
     names.sort();
     let duplicate = names.windows(2).find(|pair| pair[0] == pair[1]);
-    duplicate.map_or(Ok(()), |pair| Err(PlanError::Twice(format!("{what} {}", pair[0]))))
+    duplicate.map_or(Ok(()), |pair| Err(PlanError::Duplicate(format!("{kind} {}", pair[0]))))
 }
 
 /// Resolves a bucket's reference to a key: to the ID of an existing key, or to the declared ID or name of a new one.
 ///
-/// `home` is the ID of the bucket, if the key may be one that was created for it.
+/// `bucket_id` is the ID of the bucket, if the key may be one that was created for it.
 fn resolve_key(
-    named: &str,
+    reference: &str,
     bucket: &str,
-    home: Option<&str>,
-    wanted: &WantedState,
+    bucket_id: Option<&str>,
+    declared: &DeclaredState,
     keys: &[KeySummary],
 ) -> Result<String, PlanError> {
-    let declared = wanted.find_key(named);
-    let named = declared.and_then(|key| key.id.as_deref()).unwrap_or(named);
-    let is_declared = declared.is_some();
-    let mut found = matching(keys, named, home);
-    found.retain(|key| !is_declared || key.id == named || key.has_global_name(named));
+    let declaration = declared.find_key(reference);
+    let reference = declaration.and_then(|key| key.id.as_deref()).unwrap_or(reference);
+    let is_declared = declaration.is_some();
+    let mut found = matching_keys(keys, reference, bucket_id);
+    found.retain(|key| !is_declared || key.id == reference || key.has_global_name(reference));
     match found.as_slice() {
         [key] => {
-            if !home.is_some_and(|home| key.is_for_bucket(home)) {
+            if !bucket_id.is_some_and(|bucket_id| key.is_for_bucket(bucket_id)) {
                 key.require_independent().map_err(rejected)?;
             }
             Ok(key.id.clone())
         }
-        [] if is_declared => Ok(named.to_owned()),
+        [] if is_declared => Ok(reference.to_owned()),
         [] => Err(PlanError::NoKey {
-            key: named.to_owned(),
+            key: reference.to_owned(),
             bucket: bucket.to_owned(),
         }),
-        _ => Err(PlanError::SeveralKeys(named.to_owned())),
+        _ => Err(PlanError::SeveralKeys(reference.to_owned())),
     }
 }
 
@@ -198,21 +197,23 @@ fn resolve_key(
 ///
 /// `documents` are the documents that make the bucket public after the run, if the file declares any.
 fn public_step(
-    bucket: &WantedBucket,
-    now: Option<&BucketSummary>,
+    bucket: &DeclaredBucket,
+    existing: Option<&BucketSummary>,
     documents: Option<&[PublicThrough]>,
-    present: &CurrentState,
+    current: &CurrentState,
 ) -> Result<Option<RightChange>, PlanError> {
-    let has_permission = now.is_some_and(|now| now.public_through.contains(&PublicThrough::Permission));
+    let has_permission = existing.is_some_and(|existing| existing.public_through.contains(&PublicThrough::Permission));
     match bucket.public {
         None => Ok(None),
-        Some(true) if now.is_some_and(|now| now.blocks_public_access) => {
+        Some(true) if existing.is_some_and(|existing| existing.blocks_public_access) => {
             Err(rejected(public_access_blocked_message(&bucket.name)))
         }
         Some(true) => Ok((!has_permission).then_some(RightChange::AllowRead)),
         Some(false) => {
-            let mut exposure = present.exposure.get(&bucket.name).cloned().unwrap_or_default();
-            if let Some(documents) = documents.filter(|_| !now.is_some_and(|now| now.blocks_public_access)) {
+            let mut exposure = current.exposure.get(&bucket.name).cloned().unwrap_or_default();
+            if let Some(documents) =
+                documents.filter(|_| !existing.is_some_and(|existing| existing.blocks_public_access))
+            {
                 let causes = &mut exposure.public_through;
                 causes.retain(|cause| ![PublicThrough::Policy, PublicThrough::Website].contains(cause));
                 causes.extend(documents);
@@ -226,44 +227,57 @@ fn public_step(
 }
 
 fn plan_bucket(
-    bucket: &WantedBucket,
-    wanted: &WantedState,
+    bucket: &DeclaredBucket,
+    declared: &DeclaredState,
     inputs: &Inputs,
-    present: &CurrentState,
+    current: &CurrentState,
     steps: &mut Vec<Edit>,
 ) -> Result<(), PlanError> {
     let name = &bucket.name;
-    let now = present.buckets.iter().find(|found| found.name == *name);
-    let key = |named: &String| resolve_key(named, name, now.map(|now| now.id.as_str()), wanted, &present.keys);
-    let all = |named: &Option<Vec<String>>| {
-        named
+    let existing = current.buckets.iter().find(|found| found.name == *name);
+    let key = |reference: &String| {
+        resolve_key(
+            reference,
+            name,
+            existing.map(|existing| existing.id.as_str()),
+            declared,
+            &current.keys,
+        )
+    };
+    let resolve_all = |reference: &Option<Vec<String>>| {
+        reference
             .iter()
             .flatten()
             .map(key)
             .collect::<Result<Vec<String>, PlanError>>()
     };
-    let owner = resolve_key(&bucket.owner, name, None, wanted, &present.keys)?;
-    let (read, write) = (all(&bucket.read)?, all(&bucket.write)?);
+    let owner = resolve_key(&bucket.owner, name, None, declared, &current.keys)?;
+    let (read, write) = (resolve_all(&bucket.read)?, resolve_all(&bucket.write)?);
     let mut change = |key: &str, change| {
         let key = key.to_owned();
-        steps.push(Edit::ChangeRight(name.clone(), NewRight { key, change }));
+        steps.push(Edit::ChangePermission(name.clone(), NewRight { key, change }));
     };
-    let mut rights = now.map(|now| now.rights.clone()).unwrap_or_default();
-    match now {
+    let mut permissions = existing.map(|existing| existing.rights.clone()).unwrap_or_default();
+    match existing {
         None => {}
-        Some(now) if now.owner == owner => {}
-        Some(now) => {
+        Some(existing) if existing.owner == owner => {}
+        Some(existing) => {
             change(&owner, RightChange::Own);
             // Mirror the store, in which the previous owner keeps write access.
-            rights.retain(|right| right.key != owner);
-            rights.push(RightSummary {
-                key: now.owner.clone(),
-                name: now.owner_name.clone(),
+            permissions.retain(|permission| permission.key != owner);
+            permissions.push(RightSummary {
+                key: existing.owner.clone(),
+                name: existing.owner_name.clone(),
                 writes: true,
             });
         }
     }
-    let writes = |key: &String| rights.iter().find(|right| right.key == *key).map(|right| right.writes);
+    let writes = |key: &String| {
+        permissions
+            .iter()
+            .find(|permission| permission.key == *key)
+            .map(|permission| permission.writes)
+    };
     for key in write.iter().filter(|key| **key != owner && writes(key) != Some(true)) {
         change(key, RightChange::AllowWrite);
     }
@@ -274,14 +288,14 @@ fn plan_bucket(
             Some(_) => {}
         }
     }
-    for right in rights
+    for permission in permissions
         .iter()
-        .filter(|right| !read.contains(&right.key) && !write.contains(&right.key))
+        .filter(|permission| !read.contains(&permission.key) && !write.contains(&permission.key))
     {
         // A permission is revoked only if the file specifies the list that covers it.
-        let is_listed = if right.writes { &bucket.write } else { &bucket.read };
-        if is_listed.is_some() {
-            change(&right.key, RightChange::DenyAll);
+        let covering_list = if permission.writes { &bucket.write } else { &bucket.read };
+        if covering_list.is_some() {
+            change(&permission.key, RightChange::DenyAll);
         }
     }
     if let Some(quota) = bucket.quota {
@@ -289,37 +303,38 @@ fn plan_bucket(
             objects: quota.objects,
             bytes: quota.bytes,
         };
-        if quota != now.map(|now| now.quota).unwrap_or_default() {
+        if quota != existing.map(|existing| existing.quota).unwrap_or_default() {
             steps.push(Edit::SetQuota(name.clone(), quota));
         }
     }
     let in_bucket = |problem| rejected(format!("bucket {name}: {problem}"));
-    let addressing = consistency::content_addressing(bucket, inputs.documents.get(name), now).map_err(in_bucket)?;
-    let modes = consistency::plan(bucket, addressing, now).map_err(in_bucket)?;
+    let addressing =
+        consistency::content_addressing(bucket, inputs.documents.get(name), existing).map_err(in_bucket)?;
+    let modes = consistency::plan(bucket, addressing, existing).map_err(in_bucket)?;
     steps.extend(modes.map(|modes| Edit::SetConsistency(name.clone(), modes)));
-    let has = |alias: &&String| now.is_some_and(|now| now.aliases.contains(alias));
-    for alias in bucket.aliases.iter().filter(|alias| !has(alias)) {
+    let has_alias = |alias: &&String| existing.is_some_and(|existing| existing.aliases.contains(alias));
+    for alias in bucket.aliases.iter().filter(|alias| !has_alias(alias)) {
         let alias = alias.clone();
         steps.push(Edit::AddAlias(name.clone(), NewAlias { alias }));
     }
-    let state = present.versioning.get(name).copied().unwrap_or_default();
+    let state = current.versioning.get(name).copied().unwrap_or_default();
     if let Some(edit) = versioning::plan(bucket, state).map_err(PlanError::Rejected)? {
         steps.push(Edit::Versioning(name.clone(), edit));
     }
-    // After versioning, without which lifecycle rules delete permanently, and before `public = false`, which fails while
-    // a public document exists.
+    // Documents are set after versioning, without which lifecycle rules delete permanently. They are set before `public
+    // = false`, which fails while a public document exists.
     let planned = inputs
         .documents
         .get(name)
-        .map(|declared| documents::plan(bucket, declared, wanted, present));
+        .map(|documents| documents::plan(bucket, documents, declared, current));
     let planned = planned.transpose().map_err(in_bucket)?;
     let (change, public_documents) = planned.map(|planned| (planned.change, planned.public_through)).unzip();
     steps.extend(change.flatten().map(|change| Edit::SetDocuments(name.clone(), change)));
-    if let Some(change) = public_step(bucket, now, public_documents.as_deref(), present)? {
+    if let Some(change) = public_step(bucket, existing, public_documents.as_deref(), current)? {
         let key = EVERYONE.to_owned();
-        steps.push(Edit::ChangeRight(name.clone(), NewRight { key, change }));
+        steps.push(Edit::ChangePermission(name.clone(), NewRight { key, change }));
     }
-    if now.is_none() {
+    if existing.is_none() {
         let create = Edit::CreateBucket(NewBucket {
             name: name.clone(),
             owner,
@@ -332,39 +347,39 @@ fn plan_bucket(
     Ok(())
 }
 
-fn node_step(wanted: &WantedNode, layout: &LayoutReport) -> Result<Option<Edit>, PlanError> {
-    let name = &wanted.name;
+fn node_step(declared: &DeclaredNode, layout: &LayoutReport) -> Result<Option<Edit>, PlanError> {
+    let name = &declared.name;
     let node = match find_nodes(&layout.nodes, name).as_slice() {
         [] => return Err(PlanError::NoNode(name.clone())),
         [node] => *node,
         _ => return Err(PlanError::SeveralNodes(name.clone())),
     };
-    let role = match (wanted.capacity, wanted.gateway) {
+    let role = match (declared.capacity, declared.gateway) {
         (Some(_), true) => return Err(PlanError::Gateway(name.clone())),
         (Some(capacity_bytes), false) => Some(Role::Storage { capacity_bytes }),
         (None, true) => Some(Role::Gateway),
         (None, false) => None,
     };
-    let Some(now) = layout.roles.iter().find(|role| role.id == node.id) else {
-        if wanted.zone.is_none() || role.is_none() {
+    let Some(existing) = layout.roles.iter().find(|role| role.id == node.id) else {
+        if declared.zone.is_none() || role.is_none() {
             return Err(PlanError::Incomplete(name.clone()));
         }
         return Ok(Some(Edit::Stage(Change::Assign {
             node: node.id.clone(),
-            zone: wanted.zone.clone(),
+            zone: declared.zone.clone(),
             role,
-            tags: wanted.tags.clone(),
+            tags: declared.tags.clone(),
         })));
     };
     // A node that was left out while offline regains its role automatically.
-    let offered = match now.role {
+    let assigned_role = match existing.role {
         Role::Absent { capacity_bytes } => Role::Storage { capacity_bytes },
         role @ (Role::Storage { .. } | Role::Gateway) => role,
     };
     let (zone, role, tags) = (
-        wanted.zone.clone().filter(|zone| *zone != now.zone),
-        role.filter(|role| *role != offered),
-        wanted.tags.clone().filter(|tags| *tags != now.tags),
+        declared.zone.clone().filter(|zone| *zone != existing.zone),
+        role.filter(|role| *role != assigned_role),
+        declared.tags.clone().filter(|tags| *tags != existing.tags),
     );
     let changes = zone.is_some() || role.is_some() || tags.is_some();
     Ok(changes.then(|| {
@@ -385,7 +400,7 @@ impl Edit {
 
     fn bucket(&self) -> Option<&String> {
         match self {
-            Edit::ChangeRight(bucket, _)
+            Edit::ChangePermission(bucket, _)
             | Edit::SetQuota(bucket, _)
             | Edit::SetConsistency(bucket, _)
             | Edit::AddAlias(bucket, _)
@@ -397,90 +412,6 @@ impl Edit {
             | Edit::ImportSecret(..)
             | Edit::ChangeKey(..)
             | Edit::Stage(_) => None,
-        }
-    }
-}
-
-/// One line of the diff: `+` adds, `~` changes and `-` removes.
-impl fmt::Display for Edit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let yes = |flag: bool| if flag { "yes" } else { "no" };
-        match self {
-            Edit::CreateKey(new) => write!(f, "+ key {}", new.name),
-            Edit::ImportKey(id, _, new) => write!(f, "+ key {}, ID {id}", new.name),
-            Edit::ImportSecret(id, _) => write!(f, "~ key {id}, new secret"),
-            Edit::ChangeKey(id, rights) => {
-                write!(f, "~ key {id}")?;
-                if let Some(creates) = rights.creates_buckets {
-                    write!(f, ", creates buckets: {}", yes(creates))?;
-                }
-                rights
-                    .operator
-                    .map_or(Ok(()), |operator| write!(f, ", operator: {}", yes(operator)))
-            }
-            Edit::CreateBucket(new) => {
-                write!(f, "+ bucket {}, owned by {}", new.name, new.owner)?;
-                let allow_delete = new.allow_delete;
-                let addressing = new.content_addressed.then_some(ContentAddressing { allow_delete });
-                addressing.map_or(Ok(()), |addressing| write!(f, ", {}", content_addressing(addressing)))
-            }
-            Edit::ChangeRight(bucket, NewRight { key, change }) => {
-                let grantee = if key == EVERYONE { "everyone" } else { key };
-                match change {
-                    RightChange::AllowRead => write!(f, "+ bucket {bucket}: {grantee} can read"),
-                    RightChange::AllowWrite => write!(f, "+ bucket {bucket}: {grantee} can read and write"),
-                    RightChange::Own => write!(f, "~ bucket {bucket}: {grantee} becomes the owner"),
-                    RightChange::DenyWrite => write!(f, "- bucket {bucket}: {grantee} can only read"),
-                    RightChange::DenyAll => write!(f, "- bucket {bucket}: {grantee} loses access"),
-                }
-            }
-            Edit::SetQuota(bucket, quota) => write!(f, "~ bucket {bucket}: quota {}", shown(quota)),
-            Edit::SetConsistency(bucket, modes) => write!(f, "~ bucket {bucket}: read mode {}", summary(modes)),
-            Edit::AddAlias(bucket, new) => write!(f, "+ bucket {bucket}: alias {}", new.alias),
-            Edit::SetDocuments(bucket, documents) => {
-                let changes = documents.present().into_iter().map(|(kind, text)| {
-                    let verb = if text.is_empty() { "remove" } else { "set" };
-                    format!("{verb} {}", kind.setting().name())
-                });
-                write!(f, "~ bucket {bucket}: {}", changes.collect::<Vec<_>>().join(", "))
-            }
-            Edit::Versioning(bucket, edit) => match *edit {
-                VersioningEdit::Status(status) => write!(f, "~ bucket {bucket}: versioning {status}"),
-                VersioningEdit::EnableLock(lock) => {
-                    write!(
-                        f,
-                        "+ bucket {bucket}: Object Lock and versioning (permanent), {}",
-                        retention(lock)
-                    )
-                }
-                VersioningEdit::Retention(lock) => write!(f, "~ bucket {bucket}: {}", retention(lock)),
-            },
-            Edit::Stage(Change::Assign { node, zone, role, tags }) => {
-                write!(f, "~ node {node:.16}")?;
-                zone.iter().try_for_each(|zone| write!(f, ", zone {zone}"))?;
-                match role {
-                    Some(Role::Storage { capacity_bytes }) => {
-                        write!(f, ", capacity {}", trellis_env::size::written(*capacity_bytes))?;
-                    }
-                    Some(Role::Gateway) => write!(f, ", gateway")?,
-                    Some(Role::Absent { .. }) | None => {}
-                }
-                tags.iter().try_for_each(|tags| write!(f, ", tags {}", tags.join(" ")))
-            }
-            Edit::Stage(Change::Config {
-                replication_factor,
-                zone_redundancy,
-                ..
-            }) => {
-                write!(f, "~ layout")?;
-                let factor = replication_factor.iter();
-                factor.clone().try_for_each(|factor| write!(f, ", {factor} replicas"))?;
-                zone_redundancy
-                    .iter()
-                    .try_for_each(|zones| write!(f, ", zone redundancy {zones}"))
-            }
-            Edit::Stage(Change::Remove { node }) => write!(f, "- node {node:.16}"),
-            Edit::Stage(Change::Replace { old, new }) => write!(f, "~ node {new:.16} in place of {old:.16}"),
         }
     }
 }

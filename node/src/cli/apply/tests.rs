@@ -8,7 +8,7 @@ use trellis_config::Redundancy;
 use trellis_s3api::settings::exposure::PublicThrough;
 use trellis_store::{KeySummary, RightChange};
 
-use super::file::WantedState;
+use super::file::DeclaredState;
 use super::inputs::Inputs;
 use super::plan::{CurrentState, Edit, PlanError};
 use super::versioning::VersioningEdit;
@@ -40,16 +40,16 @@ zone = "home"
 capacity = "2TB"
 "#;
 
-fn wanted(text: &str) -> WantedState {
+fn parse(text: &str) -> DeclaredState {
     toml::from_str(text).unwrap()
 }
 
-fn plan(wanted: &WantedState, present: &CurrentState) -> Result<Vec<Edit>, PlanError> {
-    super::plan::plan(wanted, &Inputs::default(), present)
+fn plan(declared: &DeclaredState, current: &CurrentState) -> Result<Vec<Edit>, PlanError> {
+    super::plan::plan(declared, &Inputs::default(), current)
 }
 
 /// An empty cluster of one node.
-fn fresh() -> CurrentState {
+fn empty_cluster() -> CurrentState {
     let role = RoleReport {
         id: "0123456789".to_owned(),
         zone: "attic".to_owned(),
@@ -97,64 +97,67 @@ fn fresh() -> CurrentState {
     }
 }
 
-fn id(present: &CurrentState, named: &str) -> String {
-    let key = present.keys.iter().find(|key| key.id == named || key.name == named);
-    key.map_or_else(|| named.to_owned(), |key| key.id.clone())
+fn id(current: &CurrentState, id_or_name: &str) -> String {
+    let key = current
+        .keys
+        .iter()
+        .find(|key| key.id == id_or_name || key.name == id_or_name);
+    key.map_or_else(|| id_or_name.to_owned(), |key| key.id.clone())
 }
 
 /// Simulates the effect of a step in the admin API.
-fn execute(present: &mut CurrentState, step: Edit) {
+fn execute(current: &mut CurrentState, step: Edit) {
     match step {
-        Edit::CreateKey(new) => present.keys.push(KeySummary {
-            id: format!("TK{}", present.keys.len()),
+        Edit::CreateKey(new) => current.keys.push(KeySummary {
+            id: format!("TK{}", current.keys.len()),
             name: new.name,
             creates_buckets: new.creates_buckets,
             operator: new.operator,
             ..KeySummary::default()
         }),
-        Edit::ChangeKey(id, rights) => {
-            let key = present.keys.iter_mut().find(|key| key.id == id).unwrap();
-            key.creates_buckets = rights.creates_buckets.unwrap_or(key.creates_buckets);
-            key.operator = rights.operator.unwrap_or(key.operator);
+        Edit::ChangeKey(id, permissions) => {
+            let key = current.keys.iter_mut().find(|key| key.id == id).unwrap();
+            key.creates_buckets = permissions.creates_buckets.unwrap_or(key.creates_buckets);
+            key.operator = permissions.operator.unwrap_or(key.operator);
         }
-        Edit::CreateBucket(new) => present.buckets.push(BucketSummary {
-            owner: id(present, &new.owner),
+        Edit::CreateBucket(new) => current.buckets.push(BucketSummary {
+            owner: id(current, &new.owner),
             id: new.name.clone(),
             name: new.name,
             ..BucketSummary::default()
         }),
-        Edit::ChangeRight(name, right) => {
-            let key = id(present, &right.key);
-            let bucket = present.buckets.iter_mut().find(|bucket| bucket.name == name).unwrap();
+        Edit::ChangePermission(name, permission) => {
+            let key = id(current, &permission.key);
+            let bucket = current.buckets.iter_mut().find(|bucket| bucket.name == name).unwrap();
             if key == "*" {
-                bucket.is_public = right.change == RightChange::AllowRead;
+                bucket.is_public = permission.change == RightChange::AllowRead;
                 bucket.public_through = Vec::from_iter(bucket.is_public.then_some(PublicThrough::Permission));
                 return;
             }
-            let before = bucket.rights.iter().position(|right| right.key == key);
-            let before = before.map(|place| bucket.rights.remove(place));
-            let writes = match right.change {
+            let previous = bucket.rights.iter().position(|permission| permission.key == key);
+            let previous = previous.map(|index| bucket.rights.remove(index));
+            let writes = match permission.change {
                 RightChange::DenyAll => return,
                 RightChange::Own => {
                     let key = std::mem::replace(&mut bucket.owner, key);
-                    return bucket.rights.push(right_of(key, true));
+                    return bucket.rights.push(permission_of(key, true));
                 }
-                RightChange::AllowRead => before.is_some_and(|before| before.writes),
+                RightChange::AllowRead => previous.is_some_and(|previous| previous.writes),
                 RightChange::AllowWrite => true,
                 RightChange::DenyWrite => false,
             };
-            bucket.rights.push(right_of(key, writes));
+            bucket.rights.push(permission_of(key, writes));
         }
         Edit::SetQuota(name, quota) => {
-            let bucket = present.buckets.iter_mut().find(|bucket| bucket.name == name).unwrap();
+            let bucket = current.buckets.iter_mut().find(|bucket| bucket.name == name).unwrap();
             bucket.quota = quota;
         }
         Edit::AddAlias(name, new) => {
-            let bucket = present.buckets.iter_mut().find(|bucket| bucket.name == name).unwrap();
+            let bucket = current.buckets.iter_mut().find(|bucket| bucket.name == name).unwrap();
             bucket.aliases.push(new.alias);
         }
         Edit::Versioning(name, edit) => {
-            let state = present.versioning.entry(name).or_default();
+            let state = current.versioning.entry(name).or_default();
             match edit {
                 VersioningEdit::Status(status) => state.versioning = Some(status),
                 VersioningEdit::EnableLock(lock) | VersioningEdit::Retention(lock) => {
@@ -163,13 +166,13 @@ fn execute(present: &mut CurrentState, step: Edit) {
             }
         }
         Edit::Stage(Change::Config { replication_factor, .. }) => {
-            present.layout.replication_factor = replication_factor.unwrap();
+            current.layout.replication_factor = replication_factor.unwrap();
         }
         Edit::Stage(Change::Assign { node, zone, role, .. }) => {
-            let mut roles = present.layout.roles.iter_mut();
-            let now = roles.find(|now| now.id == node).unwrap();
-            now.zone = zone.unwrap_or(now.zone.clone());
-            now.role = role.unwrap_or(now.role);
+            let mut roles = current.layout.roles.iter_mut();
+            let current_role = roles.find(|current_role| current_role.id == node).unwrap();
+            current_role.zone = zone.unwrap_or(current_role.zone.clone());
+            current_role.role = role.unwrap_or(current_role.role);
         }
         other @ (Edit::Stage(_)
         | Edit::SetConsistency(..)
@@ -181,18 +184,18 @@ fn execute(present: &mut CurrentState, step: Edit) {
     }
 }
 
-fn right_of(key: String, writes: bool) -> RightSummary {
+fn permission_of(key: String, writes: bool) -> RightSummary {
     let name = String::new();
     RightSummary { key, name, writes }
 }
 
 /// Plans and executes a file, checks that a second run changes nothing, and returns the diff.
-fn apply(text: &str, present: &mut CurrentState) -> Vec<String> {
-    let steps = plan(&wanted(text), present).unwrap();
+fn apply(text: &str, current: &mut CurrentState) -> Vec<String> {
+    let steps = plan(&parse(text), current).unwrap();
     let diff = steps.iter().map(ToString::to_string).collect();
-    steps.into_iter().for_each(|step| execute(present, step));
+    steps.into_iter().for_each(|step| execute(current, step));
     assert_eq!(
-        plan(&wanted(text), present),
+        plan(&parse(text), current),
         Ok(Vec::new()),
         "the second run has nothing to do"
     );
@@ -201,9 +204,9 @@ fn apply(text: &str, present: &mut CurrentState) -> Vec<String> {
 
 #[test]
 fn missing_resources_are_created_and_a_second_run_changes_nothing() {
-    let mut present = fresh();
-    let diff = apply(FILE, &mut present);
-    let all = [
+    let mut current = empty_cluster();
+    let diff = apply(FILE, &mut current);
+    let expected = [
         "+ key backups",
         "+ key gallery",
         "+ bucket photos, owned by backups",
@@ -214,19 +217,19 @@ fn missing_resources_are_created_and_a_second_run_changes_nothing() {
         "~ layout, 3 replicas",
         "~ node 0123456789, zone home, capacity 2TB",
     ];
-    assert_eq!(diff, all);
+    assert_eq!(diff, expected);
 }
 
 #[test]
 fn settings_that_the_file_omits_are_unchanged() {
-    let mut present = fresh();
-    apply(FILE, &mut present);
+    let mut current = empty_cluster();
+    apply(FILE, &mut current);
     let other = "[[bucket]]\nname = \"photos\"\nowner = \"gallery\"\n";
-    assert_eq!(apply(other, &mut present), ["~ bucket photos: TK1 becomes the owner"]);
-    assert_eq!(present.buckets[0].quota.bytes, Some(500_000_000_000));
-    assert!(present.buckets[0].is_public && present.buckets[0].rights == [right_of("TK0".to_owned(), true)]);
+    assert_eq!(apply(other, &mut current), ["~ bucket photos: TK1 becomes the owner"]);
+    assert_eq!(current.buckets[0].quota.bytes, Some(500_000_000_000));
+    assert!(current.buckets[0].is_public && current.buckets[0].rights == [permission_of("TK0".to_owned(), true)]);
     let readers = format!("{other}read = [\"TK0\"]\nwrite = []\npublic = false\n");
-    let diff = apply(&readers, &mut present);
+    let diff = apply(&readers, &mut current);
     assert_eq!(
         diff,
         [
@@ -236,62 +239,62 @@ fn settings_that_the_file_omits_are_unchanged() {
     );
     let private = format!("{other}read = []\nquota = {{}}\n");
     assert_eq!(
-        apply(&private, &mut present),
+        apply(&private, &mut current),
         ["- bucket photos: TK0 loses access", "~ bucket photos: quota unlimited"]
     );
 }
 
 #[test]
 fn unknown_and_ambiguous_names_are_rejected() {
-    let mut present = fresh();
-    let no_plan = |text: &str, present: &CurrentState| plan(&wanted(text), present).unwrap_err();
+    let mut current = empty_cluster();
+    let plan_error = |text: &str, current: &CurrentState| plan(&parse(text), current).unwrap_err();
     let bucket = "[[bucket]]\nname = \"photos\"\nowner = \"anna\"\n";
-    assert!(matches!(no_plan(bucket, &present), PlanError::NoKey { .. }));
+    assert!(matches!(plan_error(bucket, &current), PlanError::NoKey { .. }));
     let key = "[[key]]\nname = \"anna\"\n";
-    assert!(matches!(no_plan(&key.repeat(2), &present), PlanError::Twice(_)));
-    apply(key, &mut present);
-    let twin = present.keys[0].clone();
-    present.keys.push(KeySummary {
+    assert!(matches!(plan_error(&key.repeat(2), &current), PlanError::Duplicate(_)));
+    apply(key, &mut current);
+    let same_name = current.keys[0].clone();
+    current.keys.push(KeySummary {
         id: "TWIN".to_owned(),
-        ..twin
+        ..same_name
     });
-    assert_eq!(no_plan(bucket, &present), PlanError::SeveralKeys("anna".to_owned()));
+    assert_eq!(plan_error(bucket, &current), PlanError::SeveralKeys("anna".to_owned()));
     assert_eq!(
-        no_plan("[[node]]\nname = \"cellar\"\n", &present),
+        plan_error("[[node]]\nname = \"cellar\"\n", &current),
         PlanError::NoNode("cellar".to_owned())
     );
     assert_eq!(
-        plan(&wanted("[[node]]\nname = \"attic-pc\"\n"), &present),
+        plan(&parse("[[node]]\nname = \"attic-pc\"\n"), &current),
         Ok(Vec::new())
     );
-    assert!(toml::from_str::<WantedState>("[[bucket]]\nname = \"a\"\nowner = \"b\"\nquota = 1\n").is_err());
+    assert!(toml::from_str::<DeclaredState>("[[bucket]]\nname = \"a\"\nowner = \"b\"\nquota = 1\n").is_err());
 }
 
 #[test]
 fn file_is_read_however_it_was_saved() {
-    let marked = format!("\u{feff}{FILE}");
+    let with_bom = format!("\u{feff}{FILE}");
     for saved in [
-        marked.clone().into_bytes(),
-        marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        with_bom.clone().into_bytes(),
+        with_bom.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         FILE.replace('\n', "\r\n").into_bytes(),
         FILE.replace("\"2TB\"", "2_000_000_000_000").into_bytes(),
     ] {
-        assert_eq!(WantedState::parse(&saved), Ok(wanted(FILE)));
+        assert_eq!(DeclaredState::parse(&saved), Ok(parse(FILE)));
     }
     for (saved, cause) in [
         (FILE.replacen("= ", "=\u{a0}", 1), "U+00A0"),
         (FILE.replace("\"home\"", "“home”"), "typographic"),
         (FILE.replace("\"2TB\"", "2"), "such as 2TB"),
     ] {
-        let error = WantedState::parse(saved.as_bytes()).unwrap_err();
+        let error = DeclaredState::parse(saved.as_bytes()).unwrap_err();
         assert!(error.contains(cause), "{error}");
     }
 }
 
 #[test]
 fn plan_rejects_names_that_the_admin_api_would_reject() {
-    let mut present = fresh();
-    apply(FILE, &mut present);
+    let mut current = empty_cluster();
+    apply(FILE, &mut current);
     let bucket = |name: &str, aliases: &str| {
         format!("[[bucket]]\nname = {name:?}\nowner = \"backups\"\naliases = [{aliases}]\n")
     };
@@ -311,16 +314,16 @@ fn plan_rejects_names_that_the_admin_api_would_reject() {
             "twice",
         ),
     ] {
-        let error = plan(&wanted(&text), &present).unwrap_err().to_string();
+        let error = plan(&parse(&text), &current).unwrap_err().to_string();
         assert!(error.contains(cause), "{text}: {error}");
     }
 }
 
 #[test]
 fn key_that_a_bucket_owner_created_is_not_adopted() {
-    let mut present = fresh();
-    apply(FILE, &mut present);
-    present.keys.push(KeySummary {
+    let mut current = empty_cluster();
+    apply(FILE, &mut current);
+    current.keys.push(KeySummary {
         id: "CHILD".to_owned(),
         name: "admin".to_owned(),
         bucket_id: Some("photos".to_owned()),
@@ -330,7 +333,7 @@ fn key_that_a_bucket_owner_created_is_not_adopted() {
     });
     let reader =
         |bucket: &str, key: &str| format!("[[bucket]]\nname = {bucket:?}\nowner = \"backups\"\nread = [{key:?}]\n");
-    let planned = |text: &str| plan(&wanted(text), &present).map(|steps| steps[0].to_string());
+    let planned = |text: &str| plan(&parse(text), &current).map(|steps| steps[0].to_string());
     assert_eq!(
         planned("[[key]]\nname = \"admin\"\noperator = true\n").unwrap(),
         "+ key admin"
@@ -351,12 +354,12 @@ fn key_that_a_bucket_owner_created_is_not_adopted() {
 
 #[test]
 fn public_bucket_gets_the_permission_even_if_it_has_a_website() {
-    let mut present = fresh();
-    apply(FILE, &mut present);
-    present.buckets[0].public_through = vec![PublicThrough::Website];
-    assert_eq!(apply(FILE, &mut present).len(), 1);
-    present.buckets[0].blocks_public_access = true;
-    assert!(matches!(plan(&wanted(FILE), &present), Err(PlanError::Rejected(_))));
+    let mut current = empty_cluster();
+    apply(FILE, &mut current);
+    current.buckets[0].public_through = vec![PublicThrough::Website];
+    assert_eq!(apply(FILE, &mut current).len(), 1);
+    current.buckets[0].blocks_public_access = true;
+    assert!(matches!(plan(&parse(FILE), &current), Err(PlanError::Rejected(_))));
 }
 
 fn photos_with(settings: &str) -> String {
@@ -365,8 +368,8 @@ fn photos_with(settings: &str) -> String {
 
 #[test]
 fn versioning_and_object_lock_follow_the_file() {
-    let mut present = fresh();
-    let created = apply(&photos_with("versioning = false\nobject_lock = false"), &mut present);
+    let mut current = empty_cluster();
+    let created = apply(&photos_with("versioning = false\nobject_lock = false"), &mut current);
     assert_eq!(created, ["+ key anna", "+ bucket photos, owned by anna"]);
     for (settings, change) in [
         ("versioning = true", "~ bucket photos: versioning enabled"),
@@ -382,15 +385,15 @@ fn versioning_and_object_lock_follow_the_file() {
         ),
         ("default_retention = {}", "~ bucket photos: no default retention"),
     ] {
-        assert_eq!(apply(&photos_with(settings), &mut present).join("\n"), change);
+        assert_eq!(apply(&photos_with(settings), &mut current).join("\n"), change);
     }
 }
 
 #[test]
 fn impossible_versioning_settings_are_rejected_before_any_change() {
-    let (unlocked, mut locked) = (fresh(), fresh());
+    let (unlocked, mut locked) = (empty_cluster(), empty_cluster());
     apply(&photos_with("object_lock = true"), &mut locked);
-    for (present, settings, problem) in [
+    for (current, settings, problem) in [
         (&locked, "object_lock = false", "cannot be disabled"),
         (&locked, "versioning = false", "requires versioning"),
         (
@@ -420,7 +423,7 @@ fn impossible_versioning_settings_are_rejected_before_any_change() {
             "either",
         ),
     ] {
-        let error = plan(&wanted(&photos_with(settings)), present).unwrap_err().to_string();
+        let error = plan(&parse(&photos_with(settings)), current).unwrap_err().to_string();
         assert!(
             error.contains(problem) && error.contains("photos"),
             "{settings}: {error}"
@@ -430,6 +433,6 @@ fn impossible_versioning_settings_are_rejected_before_any_change() {
 
 #[test]
 fn inline_secret_is_rejected_without_being_quoted() {
-    let error = WantedState::parse(b"[[key]]\nname = 'app'\nsecret = 'hidden'\n").unwrap_err();
+    let error = DeclaredState::parse(b"[[key]]\nname = 'app'\nsecret = 'hidden'\n").unwrap_err();
     assert!(error.contains("secret_file") && !error.contains("hidden"), "{error}");
 }

@@ -2,7 +2,7 @@
 
 use trellis_admin::{BucketVersioning, DefaultRetention, ObjectLock, VersioningStatus};
 
-use super::file::{WantedBucket, WantedRetention};
+use super::file::{DeclaredBucket, DeclaredRetention};
 
 /// One request that changes versioning or Object Lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,27 +13,29 @@ pub(super) enum VersioningEdit {
     Retention(ObjectLock),
 }
 
-/// The change that gives a bucket the wanted state, or the reason why that is impossible.
-pub(super) fn plan(wanted: &WantedBucket, now: BucketVersioning) -> Result<Option<VersioningEdit>, String> {
-    let name = &wanted.name;
-    if wanted.object_lock == Some(false) && now.object_lock.is_some() {
+/// The change that gives a bucket the declared state, or the reason why that is impossible.
+pub(super) fn plan(declared: &DeclaredBucket, current: BucketVersioning) -> Result<Option<VersioningEdit>, String> {
+    let name = &declared.name;
+    if declared.object_lock == Some(false) && current.object_lock.is_some() {
         return Err(format!(
             "Object Lock cannot be disabled in bucket {name}; remove `object_lock = false`, and use `default_retention = {{}}` \
              to stop locking new versions"
         ));
     }
-    let retention = wanted.default_retention.map(configuration).transpose();
+    let retention = declared.default_retention.map(configuration).transpose();
     let retention = retention.map_err(|problem| format!("bucket {name}: {problem}"))?;
 
-    if wanted.object_lock == Some(true) || now.object_lock.is_some() {
-        if wanted.versioning == Some(false) {
+    if declared.object_lock == Some(true) || current.object_lock.is_some() {
+        if declared.versioning == Some(false) {
             return Err(format!(
                 "bucket {name} cannot have `versioning = false`, because Object Lock requires versioning; set it to true"
             ));
         }
-        return Ok(match now.object_lock {
+        return Ok(match current.object_lock {
             None => Some(VersioningEdit::EnableLock(retention.unwrap_or_default())),
-            Some(present) => retention.filter(|new| *new != present).map(VersioningEdit::Retention),
+            Some(current_lock) => retention
+                .filter(|declared_lock| *declared_lock != current_lock)
+                .map(VersioningEdit::Retention),
         });
     }
     if retention.is_some_and(|lock| lock.default_retention.is_some()) {
@@ -41,7 +43,10 @@ pub(super) fn plan(wanted: &WantedBucket, now: BucketVersioning) -> Result<Optio
             "bucket {name} needs Object Lock for its `default_retention`; add `object_lock = true`, which cannot be undone"
         ));
     }
-    let status = match (wanted.versioning, now.versioning == Some(VersioningStatus::Enabled)) {
+    let status = match (
+        declared.versioning,
+        current.versioning == Some(VersioningStatus::Enabled),
+    ) {
         (Some(true), false) => Some(VersioningStatus::Enabled),
         (Some(false), true) => Some(VersioningStatus::Suspended),
         _ => None,
@@ -49,7 +54,7 @@ pub(super) fn plan(wanted: &WantedBucket, now: BucketVersioning) -> Result<Optio
     Ok(status.map(VersioningEdit::Status))
 }
 
-fn configuration(WantedRetention { mode, days, years }: WantedRetention) -> Result<ObjectLock, String> {
+fn configuration(DeclaredRetention { mode, days, years }: DeclaredRetention) -> Result<ObjectLock, String> {
     if mode.is_none() && days.or(years).is_some() {
         return Err("a default retention needs `mode = \"governance\"` or `mode = \"compliance\"`".to_owned());
     }

@@ -7,34 +7,43 @@ use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::settings::{Setting, SettingsChange};
 
 use super::documents::bucket_with;
-use super::file::WantedState;
+use super::file::DeclaredState;
 use super::inputs::Inputs;
 use super::plan::CurrentState;
 use crate::cli::CliResult;
 use crate::cli::bucket::warn_about_policy;
 
-/// Covers the buckets for which the file declares a policy or versioning. The other of the two may already be set.
+/// Prints the warnings for the buckets for which the file declares a policy or versioning. The other of the two may
+/// already be set.
 pub(super) async fn print(
     node: &mut Client,
-    wanted: &WantedState,
+    declared: &DeclaredState,
     inputs: &Inputs,
-    present: &CurrentState,
+    current: &CurrentState,
 ) -> CliResult {
-    for bucket in &wanted.bucket {
+    for bucket in &declared.bucket {
         let name = &bucket.name;
-        let declared = inputs
+        let declared_policy = inputs
             .documents
             .get(name)
-            .and_then(|declared| declared.get(&Kind::Policy));
-        let mut policy = declared.and_then(Option::as_ref).map(|policy| policy.text.clone());
+            .and_then(|documents| documents.get(&Kind::Policy));
+        let mut policy = declared_policy
+            .and_then(Option::as_ref)
+            .map(|policy| policy.text.clone());
         let mut is_versioned = bucket.versioning == Some(true) || bucket.object_lock == Some(true);
-        let exists = present.buckets.iter().any(|existing| existing.name == *name);
+        let exists = current.buckets.iter().any(|existing| existing.name == *name);
         if exists && (policy.is_some() || is_versioned) {
-            let now: BucketReport = node.get(&format!("/v1/buckets/{name}")).await?;
-            is_versioned |= now.versioning.versioning.is_some();
-            if declared.is_none() && now.details.settings.iter().any(|set| set == Setting::Policy.name()) {
-                let now: BucketDocuments = node.get(&format!("/v1/buckets/{name}/documents")).await?;
-                policy = now.documents.policy;
+            let report: BucketReport = node.get(&format!("/v1/buckets/{name}")).await?;
+            is_versioned |= report.versioning.versioning.is_some();
+            if declared_policy.is_none()
+                && report
+                    .details
+                    .settings
+                    .iter()
+                    .any(|setting| setting == Setting::Policy.name())
+            {
+                let stored: BucketDocuments = node.get(&format!("/v1/buckets/{name}/documents")).await?;
+                policy = stored.documents.policy;
             }
         }
         let versioning = Versioning::Enabled.document().filter(|_| is_versioned);

@@ -5,7 +5,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use trellis_admin::BucketSummary;
 use trellis_s3api::settings::consistency::{Consistency, ContentAddressing, MAX_STALE_MAX_S, OFFLINE_MAX_S, ReadMode};
 
-use super::path_part;
+use super::path_segment;
 use crate::cli::CliResult;
 use crate::cli::terminal::admin::{AdminArgs, seconds};
 
@@ -100,11 +100,11 @@ impl ReadModes {
     pub(super) fn run(self) -> CliResult {
         let ReadModes { name, changes, admin } = self;
         admin.with_node(async |mut node| {
-            let path = format!("/v1/buckets/{}", path_part(&name)?);
+            let path = format!("/v1/buckets/{}", path_segment(&name)?);
             let mut bucket: BucketSummary = node.get(&path).await?;
             if changes != Changes::default() {
-                let wanted = changes.applied_to(bucket.consistency)?;
-                bucket = node.post(&format!("{path}/consistency"), &wanted).await?;
+                let updated = changes.applied_to(bucket.consistency)?;
+                bucket = node.post(&format!("{path}/consistency"), &updated).await?;
             }
             admin.print(&bucket.consistency, |consistency| {
                 let lines = consequences(consistency, bucket.content_addressing);
@@ -115,21 +115,21 @@ impl ReadModes {
 }
 
 impl Changes {
-    fn applied_to(&self, present: Consistency) -> Result<Consistency, &'static str> {
+    fn applied_to(&self, current: Consistency) -> Result<Consistency, &'static str> {
         let base = match self.mode {
             Some(ReadMode::Linearizable) => Consistency::default(),
-            Some(ReadMode::Session | ReadMode::Bounded) | None => present,
+            Some(ReadMode::Session | ReadMode::Bounded) | None => current,
         };
         let keeps_signed = base.offline_signed && !self.no_offline_signed && self.offline != Some(0);
-        let wanted = Consistency {
+        let updated = Consistency {
             mode: self.mode.unwrap_or(base.mode),
             per_request: self.per_request || (base.per_request && !self.no_per_request),
             max_stale_s: self.max_stale.unwrap_or(base.max_stale_s),
             offline_s: self.offline.unwrap_or(base.offline_s),
             offline_signed: self.offline_signed || keeps_signed,
         };
-        if wanted.allows_local_reads() {
-            Ok(wanted)
+        if updated.allows_local_reads() {
+            Ok(updated)
         } else if self.max_stale.is_some() || self.offline.is_some_and(|seconds| seconds > 0) || self.offline_signed {
             Err(
                 "--max-stale, --offline and --offline-signed apply only to local reads; add --mode bounded or --per-request",

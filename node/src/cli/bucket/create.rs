@@ -39,16 +39,16 @@ pub(in crate::cli) struct Create {
 
 impl Create {
     pub(super) fn run(self) -> CliResult {
-        let new = NewBucket {
+        let request = NewBucket {
             name: self.name,
             owner: self.owner,
             content_addressed: self.content_addressed,
             allow_delete: self.allow_delete,
         };
         self.admin.with_node(async |mut node| {
-            let bucket: BucketSummary = node.post("/v1/buckets", &new).await?;
+            let bucket: BucketSummary = node.post("/v1/buckets", &request).await?;
             let name = &bucket.name;
-            let incomplete = |command| {
+            let partial_failure = |command| {
                 move |error| {
                     format!("bucket {name} was created without versioning: {error}\nTo finish, run: trellis bucket {command} {name} enable")
                 }
@@ -56,11 +56,11 @@ impl Create {
             let mut features = String::new();
             if self.object_lock {
                 let enabled = versioning::set_lock(&mut node, name, ObjectLock::default()).await;
-                enabled.map_err(incomplete("lock"))?;
+                enabled.map_err(partial_failure("lock"))?;
                 features += ", with versioning and Object Lock";
             } else if self.versioning {
                 let enabled = versioning::set_versioning(&mut node, name, VersioningStatus::Enabled).await;
-                enabled.map_err(incomplete("versioning"))?;
+                enabled.map_err(partial_failure("versioning"))?;
                 features += ", with versioning";
             } else if let Some(addressing) = bucket.content_addressing {
                 features = format!(", {}", content_addressing(addressing));

@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::json;
 use trellis_admin::{BucketSummary, Client, PurgePage, PurgeRequest, not_purgeable_message};
 
-use super::path_part;
+use super::path_segment;
 use crate::cli::CliResult;
 use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::terminal::confirm::confirmed;
@@ -32,7 +32,7 @@ pub(in crate::cli) struct Delete {
 impl Delete {
     pub(super) fn run(self) -> CliResult {
         self.admin.with_node(async |mut node| {
-            let name = path_part(&self.name)?;
+            let name = path_segment(&self.name)?;
             if self.purge {
                 return self.purge(&mut node, name).await;
             }

@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::json;
 use trellis_admin::{BucketDocuments, ConfirmLifecycle};
 
-use super::path_part;
+use super::path_segment;
 use crate::cli::CliResult;
 use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::terminal::confirm::confirmed;
@@ -29,13 +29,16 @@ pub(in crate::cli) struct Confirm {
 impl Confirm {
     pub(super) fn run(self) -> CliResult {
         self.admin.with_node(async |mut node| {
-            let name = path_part(&self.name)?;
-            let now: BucketDocuments = node.get(&format!("/v1/buckets/{name}/documents")).await?;
-            let Some(lifecycle) = now.documents.lifecycle.filter(|_| now.lifecycle_paused) else {
+            let name = path_segment(&self.name)?;
+            let stored: BucketDocuments = node.get(&format!("/v1/buckets/{name}/documents")).await?;
+            let Some(lifecycle) = stored.documents.lifecycle.filter(|_| stored.lifecycle_paused) else {
                 let unchanged = json!({ "bucket": name, "resumed": false });
                 return (self.admin).print(&unchanged, |_| format!("bucket {name} has no paused lifecycle rules"));
             };
-            note(format!("The paused rules of bucket {name}:\n{}", readable(&lifecycle)));
+            note(format!(
+                "The paused rules of bucket {name}:\n{}",
+                format_rules(&lifecycle)
+            ));
             if !self.yes && !confirmed("Resume these rules? They can permanently delete objects.")? {
                 return Err("the rules stay paused; to resume them without a prompt, add --yes".into());
             }
@@ -47,8 +50,8 @@ impl Confirm {
     }
 }
 
-/// One line for each rule, without control characters.
-fn readable(document: &str) -> String {
+/// Formats a lifecycle configuration with one line for each rule, and escapes its control characters.
+fn format_rules(document: &str) -> String {
     let escape = |character: char| match character.is_control() {
         true => character.escape_default().to_string(),
         false => character.to_string(),

@@ -189,7 +189,14 @@ impl List {
                             .concat()
                             .join(", ");
                         let (objects, size) = (usage::objects(bucket), usage::size(bucket));
-                        [names, owner(bucket).to_owned(), created, objects, size, others(bucket)]
+                        [
+                            names,
+                            owner(bucket).to_owned(),
+                            created,
+                            objects,
+                            size,
+                            other_permissions(bucket),
+                        ]
                     };
                     let header = ["BUCKET", "OWNER", "CREATED", "OBJECTS", "SIZE", "OTHERS"];
                     table(header, buckets.iter().map(row))
@@ -203,7 +210,7 @@ impl Show {
     fn run(self) -> CliResult {
         let Show { name, admin } = self;
         admin.with_node(async |mut node| {
-            let path = format!("/v1/buckets/{}", path_part(&name)?);
+            let path = format!("/v1/buckets/{}", path_segment(&name)?);
             let bucket: BucketReport = node.get(&path).await?;
             warn_about_policy(&name, &bucket.policy_warnings);
             // A node of an earlier version has no route for shards, and reports no bucket as sharded.
@@ -212,9 +219,9 @@ impl Show {
             }
             let sharding = node.get(&format!("{path}/shards")).await?;
             let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
-            admin.print(&ShardedBucket { bucket, sharding }, |shown| {
-                let shards = shards::report(&shown.sharding, &Names::of(&nodes));
-                format!("{}\n\n{shards}", details(&shown.bucket))
+            admin.print(&ShardedBucket { bucket, sharding }, |output| {
+                let shards = shards::report(&output.sharding, &Names::of(&nodes));
+                format!("{}\n\n{shards}", details(&output.bucket))
             })
         })
     }
@@ -250,25 +257,25 @@ fn details(bucket: &BucketReport) -> String {
             "serves the objects that anonymous users can read; without the policy it would serve all"
         }
     };
-    let in_policy: Vec<&str> = policy_keys.iter().map(|key| shown(&key.key, &key.name)).collect();
+    let in_policy: Vec<&str> = policy_keys.iter().map(|key| key_label(&key.key, &key.name)).collect();
     let named_in_policy = match in_policy.as_slice() {
         [] => String::new(),
         keys => format!("names {}", keys.join(", ")),
     };
-    let keys = summary.content_addressing.map(create::content_addressing);
+    let addressing = summary.content_addressing.map(create::content_addressing);
     let lines = [
         ("bucket", summary.name.clone()),
         ("owner", owner(summary).to_owned()),
         ("created", utc_time(summary.created_ms)),
         ("aliases", summary.aliases.join(", ")),
-        ("others", others(summary)),
-        ("public", public(summary)),
+        ("others", other_permissions(summary)),
+        ("public", public_causes(summary)),
         ("website", website.to_owned()),
         ("objects", usage::objects(summary)),
         ("size", usage::size(summary)),
         ("uploads", usage::uploads(summary)),
-        ("quota", quota::shown(&summary.quota)),
-        ("keys", keys.unwrap_or_default().to_owned()),
+        ("quota", quota::format_quota(&summary.quota)),
+        ("keys", addressing.unwrap_or_default().to_owned()),
         ("reads", consistency::summary(&summary.consistency)),
         ("versions", status.unwrap_or_default()),
         ("lock", lock.unwrap_or_default()),
@@ -288,7 +295,7 @@ pub(super) fn warn_about_policy(bucket: &str, warnings: &[String]) {
 }
 
 /// The settings that make a bucket public.
-fn public(bucket: &BucketSummary) -> String {
+fn public_causes(bucket: &BucketSummary) -> String {
     let causes = bucket.public_through.iter().map(|cause| match cause {
         PublicThrough::Permission => "the read permission for everyone",
         PublicThrough::Policy => "the policy",
@@ -309,8 +316,8 @@ impl Allow {
             Permissions { write: true, .. } => RightChange::AllowWrite,
             Permissions { .. } => RightChange::AllowRead,
         };
-        let block = self.unblock_public_access.then_some(Block::Off);
-        change_right(&self.admin, &self.name, self.grantee, change, block)
+        let block = self.unblock_public_access.then_some(PublicAccessBlock::Off);
+        change_permission(&self.admin, &self.name, self.grantee, change, block)
     }
 }
 
@@ -320,37 +327,37 @@ impl Deny {
             true => RightChange::DenyWrite,
             false => RightChange::DenyAll,
         };
-        let block = self.block_public_access.then_some(Block::On);
-        change_right(&self.admin, &self.name, self.grantee, change, block)
+        let block = self.block_public_access.then_some(PublicAccessBlock::On);
+        change_permission(&self.admin, &self.name, self.grantee, change, block)
     }
 }
 
 /// The new state of a bucket's public access block.
 #[derive(Debug, Clone, Copy)]
-enum Block {
+enum PublicAccessBlock {
     On,
     Off,
 }
 
-fn change_right(
+fn change_permission(
     admin: &AdminArgs,
     name: &str,
     grantee: Grantee,
     change: RightChange,
-    block: Option<Block>,
+    block: Option<PublicAccessBlock>,
 ) -> CliResult {
     let key = grantee.key.unwrap_or_else(|| EVERYONE.to_owned());
     admin.with_node(async |mut node| {
-        let block_path = format!("/v1/buckets/{}/public-access-block", path_part(name)?);
+        let block_path = format!("/v1/buckets/{}/public-access-block", path_segment(name)?);
         let _: Option<BucketSummary> = match block {
-            Some(Block::On) => node.post(&block_path, &()).await?,
-            Some(Block::Off) => node.delete_for(&block_path).await?,
+            Some(PublicAccessBlock::On) => node.post(&block_path, &()).await?,
+            Some(PublicAccessBlock::Off) => node.delete_for(&block_path).await?,
             None => None,
         };
-        let path = format!("/v1/buckets/{}/rights", path_part(name)?);
+        let path = format!("/v1/buckets/{}/rights", path_segment(name)?);
         let bucket: BucketSummary = node.post(&path, &NewRight { key, change }).await?;
-        admin.print(&bucket, |bucket| match others(bucket) {
-            none if none.is_empty() => format!(
+        admin.print(&bucket, |bucket| match other_permissions(bucket) {
+            others if others.is_empty() => format!(
                 "{} belongs to {}; no other key has a permission",
                 bucket.name,
                 owner(bucket)
@@ -361,7 +368,7 @@ fn change_right(
 }
 
 /// The name of an access key, or its ID if it has no name.
-fn shown<'a>(key: &'a str, name: &'a str) -> &'a str {
+fn key_label<'a>(key: &'a str, name: &'a str) -> &'a str {
     match name {
         "" => key,
         name => name,
@@ -369,18 +376,18 @@ fn shown<'a>(key: &'a str, name: &'a str) -> &'a str {
 }
 
 fn owner(bucket: &BucketSummary) -> &str {
-    shown(&bucket.owner, &bucket.owner_name)
+    key_label(&bucket.owner, &bucket.owner_name)
 }
 
 /// Describes the permissions of everyone except the owner.
-fn others(bucket: &BucketSummary) -> String {
-    let describe = |right: &RightSummary| match right.writes {
-        true => format!("{} writes", shown(&right.key, &right.name)),
-        false => format!("{} reads", shown(&right.key, &right.name)),
+fn other_permissions(bucket: &BucketSummary) -> String {
+    let describe = |permission: &RightSummary| match permission.writes {
+        true => format!("{} writes", key_label(&permission.key, &permission.name)),
+        false => format!("{} reads", key_label(&permission.key, &permission.name)),
     };
     let everyone = bucket.is_public.then(|| "everyone (public)".to_owned());
-    let all: Vec<String> = everyone.into_iter().chain(bucket.rights.iter().map(describe)).collect();
-    all.join(", ")
+    let grantees: Vec<String> = everyone.into_iter().chain(bucket.rights.iter().map(describe)).collect();
+    grantees.join(", ")
 }
 
 impl Alias {
@@ -392,9 +399,9 @@ impl Alias {
             admin,
         } = self;
         admin.with_node(async |mut node| {
-            let path = format!("/v1/buckets/{}/aliases", path_part(&name)?);
+            let path = format!("/v1/buckets/{}/aliases", path_segment(&name)?);
             if remove {
-                node.delete(&format!("{path}/{}", path_part(&alias)?)).await?;
+                node.delete(&format!("{path}/{}", path_segment(&alias)?)).await?;
                 return admin.print(&json!({ "removed": alias }), |_| format!("removed alias {alias}"));
             }
             let alias: NewAlias = node.post(&path, &NewAlias { alias }).await?;
@@ -404,7 +411,7 @@ impl Alias {
 }
 
 /// Checks that a bucket name can be used in a URL path without encoding, as every valid name can.
-pub(super) fn path_part(name: &str) -> Result<&str, BadName> {
+pub(super) fn path_segment(name: &str) -> Result<&str, BadName> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     if !name.is_empty() && name.bytes().all(is_plain) {
         Ok(name)

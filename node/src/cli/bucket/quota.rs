@@ -2,10 +2,10 @@
 
 use clap::Args;
 use trellis_admin::BucketSummary;
-use trellis_env::size::{parse_bytes, written};
+use trellis_env::size::{format_bytes, parse_bytes};
 use trellis_s3api::settings::quota::Quota as Limits;
 
-use super::path_part;
+use super::path_segment;
 use crate::cli::CliResult;
 use crate::cli::terminal::admin::AdminArgs;
 
@@ -70,7 +70,7 @@ impl Quota {
             admin,
         } = self;
         admin.with_node(async |mut node| {
-            let path = format!("/v1/buckets/{}", path_part(&name)?);
+            let path = format!("/v1/buckets/{}", path_segment(&name)?);
             let mut bucket: BucketSummary = node.get(&path).await?;
             let mut quota = bucket.quota;
             if none.is_some() {
@@ -86,19 +86,19 @@ impl Quota {
                 bucket = node.post(&format!("{path}/quota"), &quota).await?;
             }
             admin.print(&bucket, |bucket| {
-                format!("quota of {}: {}", bucket.name, shown(&bucket.quota))
+                format!("quota of {}: {}", bucket.name, format_quota(&bucket.quota))
             })
         })
     }
 }
 
 /// Formats a quota.
-pub(in crate::cli) fn shown(quota: &Limits) -> String {
+pub(in crate::cli) fn format_quota(quota: &Limits) -> String {
     let objects = quota.objects.map(|max| format!("{max} objects"));
-    let bytes = quota.bytes.map(written);
+    let bytes = quota.bytes.map(format_bytes);
     match (objects, bytes) {
         (None, None) => "unlimited".to_owned(),
-        (Some(one), None) | (None, Some(one)) => one,
+        (Some(limit), None) | (None, Some(limit)) => limit,
         (Some(objects), Some(bytes)) => format!("{objects} and {bytes}"),
     }
 }

@@ -1,4 +1,7 @@
 //! `trellis bucket split` and `trellis bucket merge`.
+//!
+//! A shard is a contiguous range of a bucket's keys. Both commands start a *move*, which transfers a key range to
+//! another shard (`docs/operate/shards.md`).
 
 use std::time::Duration;
 
@@ -7,14 +10,14 @@ use serde::Serialize;
 use trellis_admin::{Client, ClientError, MergeShards, NodeStatus, SplitShard};
 use trellis_store::{MoveStage, ShardMove, ShardReport};
 
-use super::path_part;
+use super::path_segment;
 use crate::cli::names::Names;
 use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::terminal::output::note;
-use crate::cli::terminal::progress::{POLL, Progress, Step};
+use crate::cli::terminal::progress::{POLL_INTERVAL, Progress, Step};
 use crate::cli::{CliResult, shards};
 
-/// To find the middle of a shard, a replica reads all of the shard's metadata.
+/// The timeout for starting a move. To find the middle of a shard, a replica reads all of the shard's metadata.
 const START_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Each poll queries every shard, so the polling interval grows by one step for this many shards.
 const SHARDS_PER_POLL: usize = 64;
@@ -86,8 +89,8 @@ impl Merge {
 impl MoveOptions {
     fn run(&self, bucket: &str, action: &str, request: &impl Serialize) -> CliResult {
         let admin = &self.admin;
-        let path = format!("/v1/buckets/{}/shards", path_part(bucket)?);
-        let show = format!("`trellis bucket show {bucket}`");
+        let path = format!("/v1/buckets/{}/shards", path_segment(bucket)?);
+        let show_command = format!("`trellis bucket show {bucket}`");
         admin.with_node(async |mut node| {
             let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
             let names = Names::of(&nodes);
@@ -96,20 +99,20 @@ impl MoveOptions {
                     return Err("the node runs a version without shards; upgrade all nodes first".into());
                 }
                 Err(error @ ClientError::NoAnswer { .. }) => {
-                    return Err(format!("{error}\nThe {action} may have started; check with {show} on any running node").into());
+                    return Err(format!("{error}\nThe {action} may have started; check with {show_command} on any running node").into());
                 }
                 result => result?,
             };
             let started = report.moving.as_ref().ok_or("the node did not report the move that it started")?;
-            let moving = format!("moving {}", shards::route(started, &names));
+            let description = format!("moving {}", shards::describe_move(started, &names));
             if self.no_wait {
-                return admin.print(&report, |_| format!("{moving}; {show} shows the progress"));
+                return admin.print(&report, |_| format!("{description}; {show_command} shows the progress"));
             }
-            note(moving);
+            note(description);
             let finished = wait(&mut node, &path, started).await.map_err(|error| {
                 format!(
                     "cannot follow the {action}: {error}\nThe move does not depend on this command or this node. Do not \
-                     repeat the command; run {show} on any running node to see the progress"
+                     repeat the command; run {show_command} on any running node to see the progress"
                 )
             })?;
             let finished = finished.ok_or(
@@ -129,39 +132,41 @@ async fn wait(node: &mut Client, path: &str, started: &ShardMove) -> Result<Opti
     loop {
         let report: ShardReport = node.get(path).await?;
         match outcome(started, &report) {
-            Outcome::InProgress(moving) => show_progress(&mut progress, moving),
+            Outcome::InProgress(shard_move) => show_progress(&mut progress, shard_move),
             Outcome::Finished => return Ok(Some(report)),
             Outcome::Abandoned => return Ok(None),
         }
-        tokio::time::sleep(POLL * (1 + report.shards.len() / SHARDS_PER_POLL) as u32).await;
+        tokio::time::sleep(POLL_INTERVAL * (1 + report.shards.len() / SHARDS_PER_POLL) as u32).await;
     }
 }
 
-/// The map keeps no record of past moves, and the planner may have made further ones since the last poll.
+/// Infers the state of the move that this command started. The shard map keeps no record of past moves, and further
+/// ones may have been started automatically since the last poll.
 fn outcome<'a>(started: &ShardMove, report: &'a ShardReport) -> Outcome<'a> {
-    let is_same =
-        |moving: &&ShardMove| moving.started_ms == started.started_ms && moving.destination == started.destination;
+    let is_same = |shard_move: &&ShardMove| {
+        shard_move.started_ms == started.started_ms && shard_move.destination == started.destination
+    };
     let mut shards = report.shards.iter();
     let has_arrived = shards.any(|shard| shard.id == started.destination || shard.first_key == started.first_key);
     match report.moving.as_ref().filter(is_same) {
-        Some(moving) if moving.stage == MoveStage::Abandoned => Outcome::Abandoned,
-        Some(moving) => Outcome::InProgress(moving),
+        Some(shard_move) if shard_move.stage == MoveStage::Abandoned => Outcome::Abandoned,
+        Some(shard_move) => Outcome::InProgress(shard_move),
         // A merge is never abandoned.
         None if has_arrived || started.is_merge => Outcome::Finished,
         None => Outcome::Abandoned,
     }
 }
 
-fn show_progress(progress: &mut Progress, moving: &ShardMove) {
-    let estimated_mib = moving.estimated_bytes >> 20;
-    match moving.copied_bytes {
-        Some(copied) if moving.stage == MoveStage::Copying && estimated_mib > 0 => progress.show(&Step {
+fn show_progress(progress: &mut Progress, shard_move: &ShardMove) {
+    let estimated_mib = shard_move.estimated_bytes >> 20;
+    match shard_move.copied_bytes {
+        Some(copied) if shard_move.stage == MoveStage::Copying && estimated_mib > 0 => progress.show(&Step {
             done: copied >> 20,
-            of: estimated_mib,
-            what: "MiB (estimated)",
+            total: estimated_mib,
+            unit: "MiB (estimated)",
             ..Step::default()
         }),
-        Some(_) | None => progress.show_text(&shards::progress(moving)),
+        Some(_) | None => progress.show_text(&shards::progress(shard_move)),
     }
 }
 

@@ -5,7 +5,7 @@ use trellis_admin::{
     Client, ClientError, DefaultRetention, NewVersioning, ObjectLock, RetentionMode, VersioningReport, VersioningStatus,
 };
 
-use super::{path_part, warn_about_policy};
+use super::{path_segment, warn_about_policy};
 use crate::cli::CliResult;
 use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::terminal::confirm::confirmed;
@@ -80,7 +80,7 @@ impl Versioning {
     pub(super) fn run(self) -> CliResult {
         let Versioning { name, action, admin } = self;
         admin.with_node(async |mut node| {
-            let name = path_part(&name)?;
+            let name = path_segment(&name)?;
             let report: VersioningReport = match action {
                 None => node.get(&format!("/v1/buckets/{name}")).await?,
                 Some(Action::Enable) => set_versioning(&mut node, name, VersioningStatus::Enabled).await?,
@@ -98,12 +98,12 @@ impl Versioning {
 impl Lock {
     pub(super) fn run(self) -> CliResult {
         self.admin.with_node(async |mut node| {
-            let name = path_part(&self.name)?;
+            let name = path_segment(&self.name)?;
             let mut report: VersioningReport = node.get(&format!("/v1/buckets/{name}")).await?;
-            if let Some(wanted) = self.wanted(report.state.object_lock) {
-                wanted.validate()?;
-                self.confirm(report.state.object_lock, wanted)?;
-                report = set_lock(&mut node, name, wanted).await?;
+            if let Some(requested) = self.requested_lock(report.state.object_lock) {
+                requested.validate()?;
+                self.confirm(report.state.object_lock, requested)?;
+                report = set_lock(&mut node, name, requested).await?;
             }
             warn_about_policy(name, &report.policy_warnings);
             self.admin.print(&report, |report| match report.state.object_lock {
@@ -113,26 +113,26 @@ impl Lock {
         })
     }
 
-    /// The configuration that the options specify, if they change the present one.
-    fn wanted(&self, present: Option<ObjectLock>) -> Option<ObjectLock> {
+    /// The configuration that the options specify, if they change the current one.
+    fn requested_lock(&self, current: Option<ObjectLock>) -> Option<ObjectLock> {
         let (days, years) = (self.days, self.years);
         let enables = self.enable.is_some() || self.mode.is_some();
-        let mut wanted = present.or(enables.then(ObjectLock::default))?;
+        let mut requested = current.or(enables.then(ObjectLock::default))?;
         if self.mode.is_some() || self.no_default_retention {
-            wanted.default_retention = self.mode.map(|mode| DefaultRetention { mode, days, years });
+            requested.default_retention = self.mode.map(|mode| DefaultRetention { mode, days, years });
         }
-        Some(wanted).filter(|wanted| Some(*wanted) != present)
+        Some(requested).filter(|requested| Some(*requested) != current)
     }
 
-    fn confirm(&self, present: Option<ObjectLock>, wanted: ObjectLock) -> CliResult {
+    fn confirm(&self, current: Option<ObjectLock>, requested: ObjectLock) -> CliResult {
         let name = &self.name;
         let mut warnings = Vec::new();
-        if present.is_none() {
+        if current.is_none() {
             warnings.push(format!(
                 "Object Lock can never be disabled in {name}, and versioning can never be suspended there."
             ));
         }
-        if let Some(retention) = wanted.default_retention
+        if let Some(retention) = requested.default_retention
             && retention.mode == RetentionMode::Compliance
         {
             warnings.push(format!(

@@ -14,13 +14,13 @@ Examples:
 pub(crate) struct Man {
     /// The output directory, which is created if it does not exist.
     #[arg(value_name = "DIR")]
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Man {
     pub(crate) fn run(self) -> CliResult {
-        std::fs::create_dir_all(&self.folder)?;
-        clap_mangen::generate_to(Cli::command(), &self.folder)?;
+        std::fs::create_dir_all(&self.directory)?;
+        clap_mangen::generate_to(Cli::command(), &self.directory)?;
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 use trellis_admin::{KeySecret, NewImportedKey, NewKeyEnd, NewKeyName, NewKeyRights};
-use trellis_env::size::{parse_bytes, written};
+use trellis_env::size::{format_bytes, parse_bytes};
 use trellis_s3api::bucket::Rate;
 use trellis_store::KeySummary;
 
@@ -93,7 +93,7 @@ Examples:
   trellis key allow anna --operator                  full access to the console and the admin API")]
 pub(crate) struct Allow {
     #[command(flatten)]
-    right: PermissionChange,
+    change: PermissionChange,
 }
 
 /// Revoke the permission to create buckets, or the operator role. The key keeps its buckets.
@@ -101,7 +101,7 @@ pub(crate) struct Allow {
 #[command(after_help = "Example:\n  trellis key deny anna --create-buckets --operator")]
 pub(crate) struct Deny {
     #[command(flatten)]
-    right: PermissionChange,
+    change: PermissionChange,
 }
 
 #[derive(Debug, Args)]
@@ -109,7 +109,7 @@ struct PermissionChange {
     /// The ID or name of the key, as shown by `trellis key list`.
     id: String,
     #[command(flatten)]
-    rights: Permissions,
+    permissions: Permissions,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -188,25 +188,25 @@ pub(in crate::cli) struct Limit {
 #[group(required = true, multiple = true)]
 struct NewRate {
     /// Maximum requests per second, or `none`.
-    #[arg(long, value_name = "COUNT", value_parser = count)]
+    #[arg(long, value_name = "COUNT", value_parser = parse_count)]
     requests: Option<u64>,
     /// Maximum bytes per second of uploads and downloads combined, such as 500kB or 10MiB, or `none`.
-    #[arg(long, value_name = "SIZE", value_parser = size)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     bytes: Option<u64>,
     /// Use the node's default limits.
     #[arg(long, conflicts_with_all = ["requests", "bytes"])]
     default: bool,
 }
 
-fn count(text: &str) -> Result<u64, String> {
-    let wrong = || "expected a number of requests, such as 100, or none".to_owned();
+fn parse_count(text: &str) -> Result<u64, String> {
+    let error = || "expected a number of requests, such as 100, or none".to_owned();
     match text {
         "none" => Ok(0),
-        count => count.parse().ok().filter(|count| *count > 0).ok_or_else(wrong),
+        count => count.parse().ok().filter(|count| *count > 0).ok_or_else(error),
     }
 }
 
-fn size(text: &str) -> Result<u64, String> {
+fn parse_size(text: &str) -> Result<u64, String> {
     match text {
         "none" => Ok(0),
         size => parse_bytes(size).map_err(|error| error.to_string()),
@@ -242,8 +242,8 @@ impl Key {
             Key::Create(command) => command.run(),
             Key::Import(command) => command.run(),
             Key::List(command) => command.run(),
-            Key::Allow(command) => command.right.set(true),
-            Key::Deny(command) => command.right.set(false),
+            Key::Allow(command) => command.change.set(true),
+            Key::Deny(command) => command.change.set(false),
             Key::Rotate(command) => command.run(),
             Key::Expire(command) => command.run(),
             Key::Limit(command) => command.run(),
@@ -261,14 +261,14 @@ impl Create {
             operator,
             admin,
         } = self;
-        let new = NewKeyName {
+        let request = NewKeyName {
             name,
             creates_buckets: !no_buckets,
             operator,
         };
         admin.with_node(async |mut node| {
-            let key: KeySecret = node.post("/v1/keys", &new).await?;
-            show(&admin, &key)
+            let key: KeySecret = node.post("/v1/keys", &request).await?;
+            print_secret(&admin, &key)
         })
     }
 }
@@ -286,7 +286,7 @@ impl Import {
         }
         let mut secret = String::new();
         stdin().read_line(&mut secret)?;
-        let new = NewImportedKey {
+        let request = NewImportedKey {
             id,
             secret: secret.trim().to_owned(),
             key: NewKeyName {
@@ -296,7 +296,7 @@ impl Import {
             },
         };
         admin.with_node(async |mut node| {
-            let id: String = node.post("/v1/keys/import", &new).await?;
+            let id: String = node.post("/v1/keys/import", &request).await?;
             admin.print(&json!({ "imported": id }), |_| format!("imported access key {id}"))
         })
     }
@@ -310,9 +310,9 @@ impl List {
             admin.print(&keys, |keys| match keys.as_slice() {
                 [] => "There are no access keys. Create one with `trellis key create NAME`.".to_owned(),
                 keys => {
-                    let yes = |flag: bool| if flag { "yes" } else { "no" }.to_owned();
+                    let yes_or_no = |flag: bool| if flag { "yes" } else { "no" }.to_owned();
                     let row = |key: &KeySummary| {
-                        let ends = match key.suspended {
+                        let expiry = match key.suspended {
                             true => "suspended".to_owned(),
                             false => key.ends_ms.map_or_else(|| "never".to_owned(), utc_time),
                         };
@@ -320,10 +320,10 @@ impl List {
                         [
                             key.id.clone(),
                             created,
-                            ends,
-                            yes(key.creates_buckets),
-                            yes(key.operator),
-                            limits(&key.rate),
+                            expiry,
+                            yes_or_no(key.creates_buckets),
+                            yes_or_no(key.operator),
+                            format_limits(&key.rate),
                             key.parent.clone().unwrap_or_else(|| "-".to_owned()),
                             key.qualified_name.as_ref().unwrap_or(&key.name).clone(),
                         ]
@@ -347,14 +347,14 @@ impl List {
 
 impl PermissionChange {
     fn set(self, allowed: bool) -> CliResult {
-        let PermissionChange { id, rights, admin } = self;
-        let new = NewKeyRights {
-            creates_buckets: rights.create_buckets.then_some(allowed),
-            operator: rights.operator.then_some(allowed),
+        let PermissionChange { id, permissions, admin } = self;
+        let request = NewKeyRights {
+            creates_buckets: permissions.create_buckets.then_some(allowed),
+            operator: permissions.operator.then_some(allowed),
         };
         admin.with_node(async |mut node| {
             let path = format!("/v1/keys/{}/rights", url_encode(&id));
-            let key: KeySummary = node.post(&path, &new).await?;
+            let key: KeySummary = node.post(&path, &request).await?;
             admin.print(&key, |key| {
                 let creates = match key.creates_buckets {
                     true => "may create buckets",
@@ -364,7 +364,10 @@ impl PermissionChange {
                     true => "is an operator",
                     false => "is not an operator",
                 };
-                let parts = [new.creates_buckets.map(|_| creates), new.operator.map(|_| operates)];
+                let parts = [
+                    request.creates_buckets.map(|_| creates),
+                    request.operator.map(|_| operates),
+                ];
                 let parts: Vec<&str> = parts.into_iter().flatten().collect();
                 format!("{} {}", key.id, parts.join(", and "))
             })
@@ -378,7 +381,7 @@ impl Rotate {
         admin.with_node(async |mut node| {
             let keys: Vec<KeySummary> = node.get("/v1/keys").await?;
             let key: KeySecret = node.post(&format!("/v1/keys/{}/secret", url_encode(&id)), &()).await?;
-            show(&admin, &key)?;
+            print_secret(&admin, &key)?;
             let created = keys.iter().filter(|other| other.created_by.as_ref() == Some(&key.id));
             let created: Vec<&str> = created.map(|other| other.id.as_str()).collect();
             if !created.is_empty() {
@@ -425,25 +428,25 @@ impl Limit {
             let path = format!("/v1/keys/{}/rate", url_encode(&id));
             let key: KeySummary = node.post(&path, &Rate { requests, bytes }).await?;
             admin.print(&key, |key| {
-                format!("rate limit of {} on each node: {}", key.id, limits(&key.rate))
+                format!("rate limit of {} on each node: {}", key.id, format_limits(&key.rate))
             })
         })
     }
 }
 
 /// Formats the rate limits of a key.
-fn limits(rate: &Rate) -> String {
+fn format_limits(rate: &Rate) -> String {
     let requests = rate.requests.map(|requests| match requests {
         0 => "unlimited requests".to_owned(),
         _ => format!("{requests} requests/s"),
     });
     let bytes = rate.bytes.map(|bytes| match bytes {
         0 => "unlimited bytes".to_owned(),
-        _ => format!("{}/s", written(bytes)),
+        _ => format!("{}/s", format_bytes(bytes)),
     });
     match (requests, bytes) {
         (None, None) => "default".to_owned(),
-        (Some(one), None) | (None, Some(one)) => one,
+        (Some(limit), None) | (None, Some(limit)) => limit,
         (Some(requests), Some(bytes)) => format!("{requests}, {bytes}"),
     }
 }
@@ -458,7 +461,7 @@ impl Delete {
     }
 }
 
-fn show(admin: &AdminArgs, key: &KeySecret) -> CliResult {
+fn print_secret(admin: &AdminArgs, key: &KeySecret) -> CliResult {
     admin.print(key, |key| {
         format!(
             "access key  {}\nsecret      {}\n\nSave the secret now: it is not shown again.",

@@ -1,4 +1,4 @@
-//! `trellis encryption-key`.
+//! `trellis encryption-key`. The admin API and the store call these keys *secrets*.
 
 use std::time::Duration;
 
@@ -91,9 +91,9 @@ impl Secret {
 impl Create {
     fn run(self) -> CliResult {
         let Create { name, admin } = self;
-        let new = NewSecret { name };
+        let request = NewSecret { name };
         admin.with_node(async |mut node| {
-            let created: SecretSummary = node.post("/v1/secrets", &new).await?;
+            let created: SecretSummary = node.post("/v1/secrets", &request).await?;
             admin.print(&created, |created| format!("created encryption key {}", created.name))
         })
     }
@@ -137,7 +137,7 @@ impl Rotate {
     }
 }
 
-/// A deletion scans all buckets with Object Lock twice.
+/// The timeout for deleting a key. It is long because a deletion scans all buckets with Object Lock twice.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 
 impl Delete {

@@ -65,14 +65,14 @@ impl Token {
 
 impl Create {
     fn run(self) -> CliResult {
-        let new = NewToken {
+        let request = NewToken {
             name: self.name,
             scope: self.scope,
             valid_s: u64::from(self.days) * 86_400,
         };
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let token: TokenSecret = node.post("/v1/tokens", &new).await?;
+            let token: TokenSecret = node.post("/v1/tokens", &request).await?;
             admin.print(&token, |token| {
                 format!(
                     "{}\n\nSave the token now: it is not shown again. It expires on {}. Send it in this header:\n\
@@ -96,8 +96,8 @@ impl List {
                     let row = |token: &TokenSummary| {
                         let scope = clap::ValueEnum::to_possible_value(&token.scope);
                         let scope = scope.map(|scope| scope.get_name().to_owned()).unwrap_or_default();
-                        let (created, ends) = (utc_time(token.created_ms), utc_time(token.ends_ms));
-                        [token.name.clone(), scope, created, ends]
+                        let (created, expiry) = (utc_time(token.created_ms), utc_time(token.ends_ms));
+                        [token.name.clone(), scope, created, expiry]
                     };
                     table(["TOKEN", "SCOPE", "CREATED", "EXPIRES"], tokens.iter().map(row))
                 }

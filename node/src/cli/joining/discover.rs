@@ -9,7 +9,7 @@ use clap::builder::NonEmptyStringValueParser;
 use trellis_cluster::folder::{NodeFolder, disk_size};
 use trellis_config::membership::discovery::{Discovery, Offer, Plan};
 use trellis_config::membership::is_address;
-use trellis_config::{InitialLayout, Redundancy, SECRET_VARIABLE, kept_layout, parse_listen, partitions};
+use trellis_config::{InitialLayout, Redundancy, SECRET_VARIABLE, parse_listen, partitions, stored_layout};
 use trellis_env::Env;
 use trellis_env::logging::{DEFAULT_FILTER, LogFormat};
 use trellis_env::size::parse_bytes;
@@ -21,7 +21,7 @@ use crate::cli::running::{LogOptions, Signals, runtime};
 use crate::cli::terminal::output::print_line;
 use crate::start::peer_listener;
 
-type Failure = Box<dyn Error + Send + Sync>;
+type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Form or find a cluster from the cluster secret and a list of addresses, and print its [initial_layout].
 ///
@@ -77,25 +77,25 @@ impl Discover {
     pub(in crate::cli) fn run(self) -> CliResult {
         self.log.start(DEFAULT_FILTER, LogFormat::default())?;
         let layout = runtime()?.block_on(self.initial_layout())?;
-        let table = kept_layout::text(&layout);
+        let table = stored_layout::to_toml(&layout);
         let lines: Vec<&str> = table.lines().filter(|line| !line.starts_with('#')).collect();
         print_line(lines.join("\n"));
         Ok(())
     }
 
-    async fn initial_layout(&self) -> Result<InitialLayout, Failure> {
+    async fn initial_layout(&self) -> Result<InitialLayout, BoxError> {
         let mut signals = Signals::listen()?;
         let (secret, address, plan) = (self.secret()?, self.normalize(&self.address)?, self.plan()?);
         let env = Env::real();
-        let folder = NodeFolder::open_or_create(&self.data, &env)?;
-        if let Some(layout) = kept_layout::text_of(&self.data).and_then(|text| kept_layout::parse(&text)) {
-            tracing::info!(id = %folder.name(), "this node already belongs to a cluster");
+        let data_dir = NodeFolder::open_or_create(&self.data, &env)?;
+        if let Some(layout) = stored_layout::read_text(&self.data).and_then(|text| stored_layout::parse(&text)) {
+            tracing::info!(id = %data_dir.name(), "this node already belongs to a cluster");
             return Ok(layout);
         }
         let capacity = self.capacity.or_else(|| disk_size::total_bytes([self.data.as_path()]));
         let discovery = Discovery {
             env: &env,
-            folder: &folder,
+            folder: &data_dir,
             secret,
             address,
             offer: Offer {
@@ -106,11 +106,11 @@ impl Discover {
             join_only: self.join_only,
         };
         let listener = peer_listener::open(self.links, Some(&discovery.address)).await?;
-        let found = signals.or_start(discovery.run(listener)).await;
-        let layout = found.ok_or("interrupted before a cluster was found")??;
-        if layout.nodes.iter().all(|node| node.id != folder.name()) {
+        let result = signals.run_until_signal(discovery.run(listener)).await;
+        let layout = result.ok_or("interrupted before a cluster was found")??;
+        if layout.nodes.iter().all(|node| node.id != data_dir.name()) {
             tracing::warn!(
-                id = %folder.name(),
+                id = %data_dir.name(),
                 "this node is new to the cluster and stores no data yet; once it is running, give it a role with \
                  `trellis layout assign`, or with `trellis node replace` if it replaces a lost node"
             );
@@ -118,7 +118,7 @@ impl Discover {
         Ok(layout)
     }
 
-    fn secret(&self) -> Result<ClusterSecret, Failure> {
+    fn secret(&self) -> Result<ClusterSecret, BoxError> {
         let variable = std::env::var(SECRET_VARIABLE).ok().filter(|text| !text.is_empty());
         let secret = match (&self.cluster_secret_file, variable) {
             (Some(file), None) => ClusterSecret::load(file)?.ok_or(format!("{} does not exist", file.display())),
@@ -132,9 +132,11 @@ impl Discover {
         Ok(secret?)
     }
 
-    fn plan(&self) -> Result<Plan, Failure> {
-        let listed = self.peers.iter().filter(|peer| !peer.trim().is_empty());
-        let mut peers = listed.map(|peer| self.normalize(peer)).collect::<Result<Vec<_>, _>>()?;
+    fn plan(&self) -> Result<Plan, BoxError> {
+        let non_empty = self.peers.iter().filter(|peer| !peer.trim().is_empty());
+        let mut peers = non_empty
+            .map(|peer| self.normalize(peer))
+            .collect::<Result<Vec<_>, _>>()?;
         peers.sort();
         peers.dedup();
         if peers.is_empty() {
@@ -149,12 +151,12 @@ impl Discover {
     }
 
     /// An address as `HOST:PORT`.
-    fn normalize(&self, written: &str) -> Result<String, String> {
-        let address = with_port(written.trim(), self.links.port());
+    fn normalize(&self, text: &str) -> Result<String, String> {
+        let address = with_port(text.trim(), self.links.port());
         match is_address(&address) && !address.contains('/') {
             true => Ok(address),
             false => Err(format!(
-                "{written:?} is not an address; write HOST or HOST:PORT, such as garden.example.org:3901"
+                "{text:?} is not an address; write HOST or HOST:PORT, such as garden.example.org:3901"
             )),
         }
     }

@@ -28,14 +28,14 @@ pub(in crate::cli) struct Invite {
 impl Invite {
     pub(in crate::cli) fn run(self) -> CliResult {
         let Invite { machines, hours, admin } = self;
-        let new = NewInvitation {
+        let request = NewInvitation {
             machines,
             valid_s: u64::from(hours) * 3600,
         };
         admin.with_node(async |mut node| {
-            let printed: InvitationResponse = node.post("/v1/invitations", &new).await?;
-            admin.print(&printed, |printed| {
-                format!("trellis join {} --zone ZONE", printed.invitation)
+            let response: InvitationResponse = node.post("/v1/invitations", &request).await?;
+            admin.print(&response, |response| {
+                format!("trellis join {} --zone ZONE", response.invitation)
             })
         })
     }

@@ -1,4 +1,6 @@
 //! `trellis join`.
+//!
+//! A *newcomer* is a node that joins with an invitation, and the *welcome* is the inviting node's reply to it.
 
 use std::time::Duration;
 
@@ -17,7 +19,7 @@ use super::{MachineOptions, not_serving, options, wait_until};
 use crate::cli::CliResult;
 use crate::cli::running::runtime;
 use crate::cli::terminal::admin::exit_with_usage_error;
-use crate::cli::terminal::output::{counted, print_line, short};
+use crate::cli::terminal::output::{counted, print_line, short_id};
 use crate::start::first_start::FirstStart;
 
 /// How long the inviting node may take to respond.
@@ -83,17 +85,17 @@ impl Join {
             let request = send_request(&env, &identity, invitation.host, &invitation.address, &join_request);
             tokio::time::timeout(RESPONSE_TIMEOUT, request).await
         });
-        let unreached = |why: String| {
+        let unreachable_error = |reason: String| {
             format!(
-                "cannot reach the node at {}: {why}. Check that it is running and that its firewall allows connections to \
+                "cannot reach the node at {}: {reason}. Check that it is running and that its firewall allows connections to \
                  that port. If its site can only dial out, run `trellis invite` on a node at another site",
                 invitation.address
             )
         };
-        let response = response.map_err(|_| unreached("the request timed out".to_owned()))?;
-        let welcome = match serde_json::from_slice(&response.map_err(|error| unreached(error.to_string()))?)? {
+        let response = response.map_err(|_| unreachable_error("the request timed out".to_owned()))?;
+        let welcome = match serde_json::from_slice(&response.map_err(|error| unreachable_error(error.to_string()))?)? {
             JoinReply::Welcome(welcome) => welcome,
-            JoinReply::Refused(why) => return Err(why.into()),
+            JoinReply::Refused(reason) => return Err(reason.into()),
         };
         create_node_with(&installation, &setup, &welcome, secret.as_ref())?;
         machine.run(&runtime, &installation, async |mut client| {
@@ -105,7 +107,7 @@ impl Join {
             wait_until(&mut client, |status| unconnected(welcome.host, status)).await?;
             print_line(format!(
                 "This machine joined the cluster as node {}.",
-                short(&newcomer.id.to_string())
+                short_id(&newcomer.id.to_string())
             ));
             if replace.is_none() && welcome.left > 0 {
                 print_line(format!(
@@ -131,8 +133,10 @@ impl Join {
                 let mut newcomers = welcome.newcomers.clone();
                 newcomers.retain(|node| !node.zone.is_empty());
                 let missing = |status: &Status| newcomers.iter().find_map(|node| unconnected(node.id, status));
-                wait_until(&mut client, missing).await.map_err(|why| {
-                    format!("{why}. Once it is connected, assign roles to the new nodes with `trellis layout assign`")
+                wait_until(&mut client, missing).await.map_err(|reason| {
+                    format!(
+                        "{reason}. Once it is connected, assign roles to the new nodes with `trellis layout assign`"
+                    )
                 })?;
                 proposal.add(&mut client, &newcomers).await?;
             }
@@ -153,11 +157,11 @@ fn invitation_from(variables: &Variables) -> Result<Invitation, ConfigError> {
 /// A message if the node is not connected.
 fn unconnected(name: NodeName, status: &Status) -> Option<String> {
     let id = name.to_string();
-    let is_found = status.nodes.iter().any(|node| node.id == id && is_connected(node));
-    (!is_found).then(|| {
+    let is_present = status.nodes.iter().any(|node| node.id == id && is_connected(node));
+    (!is_present).then(|| {
         format!(
             "node {} is not connected; check that it is running and that this machine can reach its peer port",
-            short(&id)
+            short_id(&id)
         )
     })
 }

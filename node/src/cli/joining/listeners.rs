@@ -39,15 +39,16 @@ impl ListenOptions {
         Ok(choose(variables, "s3", self.s3, parse_listen)?.unwrap_or(DEFAULT_S3.into()))
     }
 
-    /// `address` is the address at which other machines reach this one, if it was specified.
+    /// The listen address for peer connections. `address` is the address at which other machines reach this one, if it
+    /// was specified.
     pub(super) fn links(&self, variables: &Variables, address: Option<&str>) -> Result<SocketAddr, ConfigError> {
         let is_ipv6 = address.is_some_and(|address| address.starts_with('[') || address.parse::<Ipv6Addr>().is_ok());
-        let all: IpAddr = match is_ipv6 || has_ipv6_address() {
+        let all_interfaces: IpAddr = match is_ipv6 || has_ipv6_address() {
             true => Ipv6Addr::UNSPECIFIED.into(),
             false => Ipv4Addr::UNSPECIFIED.into(),
         };
-        let chosen = choose(variables, "links", self.links, parse_listen)?;
-        Ok(chosen.unwrap_or(SocketAddr::new(all, DEFAULT_LINKS_PORT)))
+        let configured = choose(variables, "links", self.links, parse_listen)?;
+        Ok(configured.unwrap_or(SocketAddr::new(all_interfaces, DEFAULT_LINKS_PORT)))
     }
 
     pub(super) fn others(&self, variables: &Variables) -> Result<OtherListeners, ConfigError> {

@@ -37,7 +37,7 @@ pub(super) use up::Up;
 
 /// The default data directory of the root user.
 const SYSTEM_DATA: &str = "/var/lib/trellis";
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Options that override the defaults for this machine.
 #[derive(Debug, Args)]
@@ -73,28 +73,28 @@ impl MachineOptions {
     /// The paths and addresses of the node, from the options, the variables and the defaults.
     fn installation(&self) -> Result<(Installation, SetupOptions), Box<dyn std::error::Error + Send + Sync>> {
         let is_root = rustix::process::geteuid().is_root();
-        let variables = Variables::of_process();
+        let variables = Variables::from_environment();
         let option = self.data.as_deref().map(std::path::absolute).transpose()?;
         let variable = variables.text(DATA_DIR)?.map(std::path::absolute).transpose()?;
         if option.is_some() && variable.is_some() && option != variable {
             return Err(invalid(DATA_DIR, "differs from --data; remove one of them").into());
         }
-        let chosen = option.or(variable);
-        let data = match &chosen {
-            Some(data) => data.clone(),
+        let explicit_data_dir = option.or(variable);
+        let data_dir = match &explicit_data_dir {
+            Some(data_dir) => data_dir.clone(),
             None if is_root => SYSTEM_DATA.into(),
             None => default_data()?.with_file_name("trellis").join("data"),
         };
         let config = match &self.config {
             Some(config) => std::path::absolute(config)?,
-            None if is_root && chosen.is_none() => SYSTEM_CONFIG.into(),
-            None => data.with_file_name("trellis.toml"),
+            None if is_root && explicit_data_dir.is_none() => SYSTEM_CONFIG.into(),
+            None => data_dir.with_file_name("trellis.toml"),
         };
         let address = self.address.clone().or(variables.value("TRELLIS_LINKS_ADVERTISE")?);
         let links = self.listen.links(&variables, address.as_deref())?;
         let installation = Installation {
             config,
-            data,
+            data: data_dir,
             s3: self.listen.s3(&variables)?,
             links,
             advertise: address.map(|address| with_port(&address, links.port())),
@@ -120,24 +120,24 @@ impl MachineOptions {
         zone: String,
     ) -> Result<Newcomer, Box<dyn std::error::Error + Send + Sync>> {
         installation.check()?;
-        let folder = open_or_create_node(env, installation)?;
+        let node_dir = open_or_create_node(env, installation)?;
         let capacity = self
             .capacity
             .or_else(|| disk_size::total_bytes([installation.data.as_path()]));
         Ok(Newcomer {
-            id: folder.name(),
+            id: node_dir.name(),
             zone,
             capacity_bytes: capacity.ok_or("cannot determine the size of the disk; specify --capacity SIZE")?,
         })
     }
 
-    /// Starts the node, through the systemd service if there is one or else in this process, and runs `meanwhile`
+    /// Starts the node, through the systemd service if there is one or else in this process, and runs `after_start`
     /// against it.
     fn run<F: Future<Output = CliResult>>(
         &self,
         runtime: &Runtime,
         installation: &Installation,
-        meanwhile: impl FnOnce(Client) -> F,
+        after_start: impl FnOnce(Client) -> F,
     ) -> CliResult {
         if self.prepare {
             print_line(format!(
@@ -148,34 +148,34 @@ impl MachineOptions {
         }
         if self.uses_service(installation) {
             return runtime.block_on(async {
-                let done = meanwhile(service::start(installation).await?).await;
+                let result = after_start(service::start(installation).await?).await;
                 print_line("\nThe node runs as the service `trellis`, which also starts at boot.");
-                done
+                result
             });
         }
         let file = ConfigFile::load(&installation.config)?;
         let config = &file.node;
         // By default, the log must not bury the output of the command.
-        let has_filter = Variables::of_process().is_set("TRELLIS_LOG_FILTER");
+        let has_filter = Variables::from_environment().is_set("TRELLIS_LOG_FILTER");
         let filter = if has_filter { &config.log.filter } else { "warn" };
         self.log.start(filter, config.log.format)?;
         runtime.block_on(async {
             let (mut signals, reloads) = (Signals::listen()?, Reloads::listen()?);
             let env = Env::real();
             let start = server::start_file(&env, &file, &installation.config);
-            let Some(started) = signals.or_start(start).await else {
+            let Some(started) = signals.run_until_signal(start).await else {
                 return Ok(());
             };
             let node = started?;
             reloads.apply_to(&env, &node);
-            let steps = async { meanwhile(Client::connect(&installation.data).await?).await };
-            match signals.or_start(steps).await {
+            let steps = async { after_start(Client::connect(&installation.data).await?).await };
+            match signals.run_until_signal(steps).await {
                 Some(Ok(())) => {
                     print_line(format!(
                         "\nPress Ctrl-C to stop the node. To start it again, run: trellis server --config {}",
                         installation.config.display()
                     ));
-                    signals.then_stop(node.failure(), node.stop()).await?;
+                    signals.wait_then_stop(node.failure(), node.stop()).await?;
                 }
                 // Keep the node running, so that the operator can finish the setup with other commands.
                 Some(Err(error)) => {
@@ -184,7 +184,7 @@ impl MachineOptions {
                         "The node keeps running until you press Ctrl-C. To check it, run: trellis status --data {}",
                         installation.data.display()
                     ));
-                    signals.then_stop(node.failure(), node.stop()).await?;
+                    signals.wait_then_stop(node.failure(), node.stop()).await?;
                 }
                 None => node.stop().await,
             }
@@ -198,8 +198,8 @@ fn with_port(address: &str, port: u16) -> String {
     if let Ok(ip) = address.parse::<IpAddr>() {
         return SocketAddr::new(ip, port).to_string();
     }
-    let written = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
-    match written {
+    let explicit_port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    match explicit_port {
         Some(_) => address.to_owned(),
         None => format!("{address}:{port}"),
     }
@@ -222,7 +222,7 @@ async fn wait_until(node: &mut Client, mut pending: impl FnMut(&Status) -> Optio
             _ => {}
         }
         polls += 1;
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -232,6 +232,6 @@ fn not_serving(status: &Status) -> Option<String> {
 }
 
 /// The options that select this node in the commands that are printed.
-fn options(data: &Path) -> String {
-    format!(" --data {}", quoted(data))
+fn options(data_dir: &Path) -> String {
+    format!(" --data {}", quoted(data_dir))
 }

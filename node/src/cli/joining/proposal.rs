@@ -9,19 +9,19 @@ use trellis_admin::{Client, LinkState, NodeRole, NodeStatus, ProblemKind, Status
 use trellis_config::membership::joining::Newcomer;
 use trellis_env::{Env, boxed};
 
-use super::POLL;
+use super::POLL_INTERVAL;
 use crate::cli::CliResult;
 use crate::cli::layout::show;
 use crate::cli::names::Names;
 use crate::cli::terminal::confirm::confirmed;
-use crate::cli::terminal::output::{bytes, counted, print_line, quoted, short};
+use crate::cli::terminal::output::{bytes, counted, print_line, quoted, short_id};
 
 /// The replication factor that a new cluster gets once it has this many nodes.
 const REPLICAS: usize = 3;
 /// How long a new node gets to connect to the members of the layout before they count as unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-type Failure = Box<dyn Error + Send + Sync>;
+type BoxError = Box<dyn Error + Send + Sync>;
 
 /// How to propose a layout.
 pub(super) struct Proposal {
@@ -65,15 +65,15 @@ impl Proposal {
         (capacity, disk_bytes): (Option<u64>, u64),
     ) -> CliResult {
         let (status, options): (Status, _) = (node.get("/v1/status").await?, &self.options);
-        let old = find_member(&members(&status), old).map_err(|why| {
+        let old = find_member(&members(&status), old).map_err(|reason| {
             format!(
-                "{why}. This node has joined without a role; to finish the replacement, run:\n  \
+                "{reason}. This node has joined without a role; to finish the replacement, run:\n  \
                  trellis node replace NODE {}{options}\n  trellis layout apply{options}",
-                short(&status.id)
+                short_id(&status.id)
             )
         })?;
         connected_status(node, Some(&old.id)).await?;
-        let limited = (disk_bytes < old.capacity_bytes).then_some(disk_bytes);
+        let reduced_capacity = (disk_bytes < old.capacity_bytes).then_some(disk_bytes);
         let changes = [
             Change::Replace {
                 old: old.id.clone(),
@@ -83,13 +83,13 @@ impl Proposal {
                 node: status.id.clone(),
                 zone,
                 role: capacity
-                    .or(limited)
+                    .or(reduced_capacity)
                     .map(|capacity_bytes| Role::Storage { capacity_bytes }),
                 tags: None,
             },
         ];
         if self.propose(node, &changes).await? {
-            let id = short(&old.id);
+            let id = short_id(&old.id);
             print_line(format!(
                 "This node replaces node {id}. To finish:\n  1. Wait until the data has been copied: trellis wait{options}\n  \
                  2. Stop the old node if it is still running, then run: trellis node forget {id}{options}"
@@ -100,7 +100,7 @@ impl Proposal {
 
     /// Stages and previews the changes, and returns whether they were applied.
     #[boxed(?Send)]
-    async fn propose(&self, node: &mut Client, changes: &[Change]) -> Result<bool, Failure> {
+    async fn propose(&self, node: &mut Client, changes: &[Change]) -> Result<bool, BoxError> {
         let options = &self.options;
         for change in changes {
             let _: StagedReport = node.post("/v1/layout/staged", change).await?;
@@ -108,8 +108,10 @@ impl Proposal {
         let preview: Preview = node.get("/v1/layout/preview").await?;
         let status: Status = node.get("/v1/status").await?;
         if let Some(obstacle) = obstacle(&preview, &status) {
-            let next = self.next_steps(node, &preview, &status, changes).await?;
-            return Err(format!("the layout was not applied because it cannot complete: {obstacle}.\n{next}").into());
+            let next_steps = self.next_steps(node, &preview, &status, changes).await?;
+            return Err(
+                format!("the layout was not applied because it cannot complete: {obstacle}.\n{next_steps}").into(),
+            );
         }
         print_line(format!("\n{}", show::preview_table(&preview)));
         if !self.yes && !confirmed("Apply this layout?")? {
@@ -138,11 +140,11 @@ impl Proposal {
         preview: &Preview,
         status: &Status,
         changes: &[Change],
-    ) -> Result<String, Failure> {
+    ) -> Result<String, BoxError> {
         let options = &self.options;
         let apply = format!("\n  trellis layout apply{options}");
         let is_addition = !changes.iter().any(|change| matches!(change, Change::Replace { .. }));
-        let Some(failed) = preview
+        let Some(unreachable) = preview
             .not_connected
             .first()
             .filter(|_| is_addition && preview.stuck.is_none())
@@ -161,7 +163,7 @@ impl Proposal {
                 ..
             } => Some(format!(
                 "\n  trellis layout assign {} --zone {} --capacity {capacity_bytes}{options}",
-                short(node),
+                short_id(node),
                 quoted(Path::new(zone))
             )),
             Change::Config {
@@ -175,8 +177,8 @@ impl Proposal {
         Ok(format!(
             "To replace node {0} with this node, run:\n  trellis node replace {0} {1}{options}{apply}\n\
              To keep node {0}, start it and then run:{2}{apply}",
-            short(failed),
-            short(&status.id),
+            short_id(unreachable),
+            short_id(&status.id),
             changes.iter().filter_map(command).collect::<String>()
         ))
     }
@@ -193,7 +195,7 @@ fn members(status: &Status) -> Vec<NodeStatus> {
 }
 
 /// The status once all storage nodes other than `leaving` are connected, or after [`CONNECT_TIMEOUT`].
-async fn connected_status(node: &mut Client, leaving: Option<&str>) -> Result<Status, Failure> {
+async fn connected_status(node: &mut Client, leaving: Option<&str>) -> Result<Status, BoxError> {
     let clock = Env::real().clock;
     let deadline = clock.monotonic() + CONNECT_TIMEOUT;
     let is_ready =
@@ -203,7 +205,7 @@ async fn connected_status(node: &mut Client, leaving: Option<&str>) -> Result<St
         if nodes.iter().all(is_ready) || clock.monotonic() >= deadline {
             return Ok(node.get("/v1/status").await?);
         }
-        clock.sleep(POLL).await;
+        clock.sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -215,8 +217,8 @@ fn find_member(members: &[NodeStatus], name: &str) -> Result<NodeStatus, String>
     }
     let names = Names::of(members);
     let list = |nodes: Vec<&NodeStatus>| {
-        let listed: Vec<String> = nodes.iter().map(|node| names.with_id(&node.id)).collect();
-        listed.join(", ")
+        let labels: Vec<String> = nodes.iter().map(|node| names.with_id(&node.id)).collect();
+        labels.join(", ")
     };
     match found[..] {
         [node] => Ok(node.clone()),
@@ -251,21 +253,21 @@ fn obstacle(preview: &Preview, status: &Status) -> Option<String> {
     if let Some(problem) = disk_problem {
         return Some(problem.summary.clone());
     }
-    let needed = preview
+    let needed_bytes = preview
         .nodes
         .iter()
         .find(|node| node.id == status.id)?
         .copies
         .counted
         .bytes;
-    let folders = status.storage.block_folders.iter();
-    let free = folders
-        .filter_map(|folder| folder.free_bytes)
+    let directories = status.storage.block_folders.iter();
+    let free = directories
+        .filter_map(|directory| directory.free_bytes)
         .reduce(u64::saturating_add)?;
-    (needed > free).then(|| {
+    (needed_bytes > free).then(|| {
         format!(
             "this node must copy {}, but has only {} free",
-            bytes(needed),
+            bytes(needed_bytes),
             bytes(free)
         )
     })

@@ -7,7 +7,7 @@ use std::time::Duration;
 use trellis_admin::Client;
 use trellis_config::membership::joining::Installation;
 
-use super::{POLL, SYSTEM_DATA};
+use super::{POLL_INTERVAL, SYSTEM_DATA};
 use crate::cli::terminal::admin::SYSTEM_CONFIG;
 
 /// The installed name of `deploy/trellis.service`.
@@ -19,8 +19,9 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether the service is installed and uses the paths of this installation.
 pub(super) fn manages(installation: &Installation) -> bool {
-    let is_its_place = installation.config == Path::new(SYSTEM_CONFIG) && installation.data == Path::new(SYSTEM_DATA);
-    is_its_place && Path::new(SYSTEMD).exists() && systemctl(&["cat", SERVICE]).is_ok()
+    let uses_system_paths =
+        installation.config == Path::new(SYSTEM_CONFIG) && installation.data == Path::new(SYSTEM_DATA);
+    uses_system_paths && Path::new(SYSTEMD).exists() && systemctl(&["cat", SERVICE]).is_ok()
 }
 
 /// Enables and starts the service, and connects to its node.
@@ -37,17 +38,17 @@ pub(super) async fn start(installation: &Installation) -> Result<Client, String>
             }
             Err(_) => {}
         }
-        tokio::time::sleep(POLL).await;
-        waited += POLL;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        waited += POLL_INTERVAL;
     }
 }
 
 fn systemctl(arguments: &[&str]) -> Result<(), String> {
-    let failed = |why: &str| format!("`systemctl {}` failed: {}", arguments.join(" "), why.trim());
-    let done = Command::new("systemctl").args(arguments).stdin(Stdio::null()).output();
-    let done = done.map_err(|error| failed(&error.to_string()))?;
-    match done.status.success() {
+    let failure = |reason: &str| format!("`systemctl {}` failed: {}", arguments.join(" "), reason.trim());
+    let output = Command::new("systemctl").args(arguments).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| failure(&error.to_string()))?;
+    match output.status.success() {
         true => Ok(()),
-        false => Err(failed(&String::from_utf8_lossy(&done.stderr))),
+        false => Err(failure(&String::from_utf8_lossy(&output.stderr))),
     }
 }

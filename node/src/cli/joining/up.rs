@@ -65,7 +65,7 @@ impl Up {
         let _entered = runtime.enter();
         let (env, (installation, setup)) = (Env::real(), machine.installation()?);
         let address = peer_address(&installation)?;
-        let first = FirstStart::from_variables(&setup.variables)?;
+        let first_start = FirstStart::from_variables(&setup.variables)?;
         let node = machine.newcomer(&env, &installation, zone)?;
         let partitions = partitions.unwrap_or_else(|| partitions::recommended(machines as usize));
         installation.check_variables(&setup, &node)?;
@@ -80,7 +80,7 @@ impl Up {
                 installation.data.display()
             ));
         }
-        let key = match &first.key {
+        let key = match &first_start.key {
             Some(key) => key.id.to_string(),
             None if is_new => format!("in {}", installation.config.with_file_name(CREDENTIALS_FILE).display()),
             None => "unchanged".to_owned(),
@@ -96,17 +96,17 @@ impl Up {
                 print_line(format!("The console is at {console}. Sign in with that access key."));
             }
             if machines > 1 {
-                let new = NewInvitation {
+                let request = NewInvitation {
                     machines: machines - 1,
                     valid_s: INVITATION_VALID_S,
                 };
-                let printed: InvitationResponse = client.post("/v1/invitations", &new).await?;
+                let response: InvitationResponse = client.post("/v1/invitations", &request).await?;
                 print_line(format!(
                     "\nWithin 24 hours, run this on {} more machine{}:\n\n  trellis join {} --zone ZONE\n\nAnyone \
                      who has this invitation can join the cluster, so send it over a secure channel.",
                     machines - 1,
                     if machines == 2 { "" } else { "s" },
-                    printed.invitation
+                    response.invitation
                 ));
             }
             print_line(format!(

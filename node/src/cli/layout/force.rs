@@ -1,4 +1,8 @@
 //! `trellis layout force`.
+//!
+//! In a report, `doubtful` counts the partitions that lost their quorum, and `gone` those that lost all replicas. Where
+//! a function takes `options`, they are the command-line options that select the queried node, and are appended to the
+//! commands that it suggests.
 
 use std::cmp::Reverse;
 
@@ -8,7 +12,7 @@ use trellis_admin::layout::{self, BucketLoss, ForceReport, ForcedReport, LossOut
 use super::show;
 use crate::cli::CliResult;
 use crate::cli::terminal::admin::AdminArgs;
-use crate::cli::terminal::output::{counted, short, table};
+use crate::cli::terminal::output::{counted, short_id, table};
 
 /// The maximum number of buckets in the human-readable output.
 const BUCKETS_SHOWN: usize = 20;
@@ -44,7 +48,7 @@ pub(in crate::cli) struct Force {
     version: Option<u64>,
     /// Allow a lost node that was seen within the last minute.
     #[arg(long = "allow-recently-seen", alias = "although-heard")]
-    although_heard: bool,
+    allow_recently_seen: bool,
     /// Force the layout. Without this option, the command only shows the effects.
     #[arg(long, requires = "version")]
     yes_lose_data: bool,
@@ -54,7 +58,7 @@ pub(in crate::cli) struct Force {
 
 impl Force {
     pub(super) fn run(self) -> CliResult {
-        let (path, again) = match self.yes_lose_data {
+        let (path, command) = match self.yes_lose_data {
             true => ("/v1/layout/force", String::new()),
             false => ("/v1/layout/force/preview", self.command()),
         };
@@ -62,14 +66,14 @@ impl Force {
             lost: self.lost,
             epoch: self.epoch,
             version: self.version,
-            although_heard: self.although_heard,
+            although_heard: self.allow_recently_seen,
         };
         let admin = self.admin;
         admin.with_node(async |mut node| {
             let report: ForceReport = node.post(path, &request).await?;
-            admin.print(&report, |report| match again.is_empty() {
-                true => done(report, &admin.options()),
-                false => shown(report, &again, &admin.options()),
+            admin.print(&report, |report| match command.is_empty() {
+                true => format_result(report, &admin.options()),
+                false => format_preview(report, &command, &admin.options()),
             })
         })
     }
@@ -77,7 +81,7 @@ impl Force {
     /// The command line that forces this layout, without `--version` and `--yes-lose-data`.
     fn command(&self) -> String {
         let lost: String = self.lost.iter().map(|node| format!(" --lost {node}")).collect();
-        let recent = if self.although_heard {
+        let recent = if self.allow_recently_seen {
             " --allow-recently-seen"
         } else {
             ""
@@ -86,7 +90,7 @@ impl Force {
     }
 }
 
-fn shown(report: &ForceReport, again: &str, options: &str) -> String {
+fn format_preview(report: &ForceReport, command: &str, options: &str) -> String {
     let version = report.preview.version;
     let preview = show::preview_table(&report.preview);
     format!(
@@ -96,41 +100,41 @@ fn shown(report: &ForceReport, again: &str, options: &str) -> String {
 
 Nothing has changed yet. Make sure that the lost nodes never start again, and that no layout is forced on another \
 node. Then run:
-  {again} --version {version} --yes-lose-data{options}",
-        cost(report)
+  {command} --version {version} --yes-lose-data{options}",
+        format_effects(report)
     )
 }
 
-fn done(report: &ForceReport, options: &str) -> String {
+fn format_result(report: &ForceReport, options: &str) -> String {
     format!(
         "layout {} was forced, epoch {}. {}{}\n\nNext: trellis layout history{options}",
         report.preview.version,
         report.forced.epoch,
-        forced(&report.forced, report.partitions),
-        losses(report),
+        format_forced(&report.forced, report.partitions),
+        format_losses(report),
     )
 }
 
-fn cost(report: &ForceReport) -> String {
+fn format_effects(report: &ForceReport) -> String {
     let electors = format!(
         "{} of {} storage nodes remain to vote on layouts.",
         report.electors_left, report.electors
     );
     format!(
         "{electors}\n{}{}",
-        forced(&report.forced, report.partitions),
-        losses(report)
+        format_forced(&report.forced, report.partitions),
+        format_losses(report)
     )
 }
 
 /// Describes the losses of each bucket, worst first.
-fn losses(report: &ForceReport) -> String {
+fn format_losses(report: &ForceReport) -> String {
     let Some(losses) = &report.losses else {
         return String::new();
     };
     let mut buckets: Vec<&BucketLoss> = losses.buckets.iter().collect();
     buckets.sort_by_key(|bucket| Reverse((bucket.items.max(Some(bucket.objects)), bucket.lost_percent)));
-    let row = |bucket: &&BucketLoss| [bucket.name.clone(), bucket_loses(bucket)];
+    let row = |bucket: &&BucketLoss| [bucket.name.clone(), format_bucket_loss(bucket)];
     let mut lines = vec![format!("\n\n{}", names_and_keys(losses.names_and_keys))];
     if !buckets.is_empty() {
         lines.push(table(
@@ -154,8 +158,8 @@ fn losses(report: &ForceReport) -> String {
     lines.join("\n")
 }
 
-fn names_and_keys(fate: LossOutcome) -> &'static str {
-    match fate {
+fn names_and_keys(outcome: LossOutcome) -> &'static str {
+    match outcome {
         LossOutcome::Kept => "Buckets, their names and access keys are kept.",
         LossOutcome::NewestInDoubt => {
             "Buckets, their names and access keys are kept, except possibly for the latest changes: check `trellis bucket list` \
@@ -177,7 +181,7 @@ fn names_and_keys(fate: LossOutcome) -> &'static str {
     }
 }
 
-fn bucket_loses(bucket: &BucketLoss) -> String {
+fn format_bucket_loss(bucket: &BucketLoss) -> String {
     let items = match bucket.items {
         None | Some(LossOutcome::Kept) => return objects_lost(bucket),
         Some(LossOutcome::NewestInDoubt) => "the latest writes of its K2V items may be lost",
@@ -207,9 +211,9 @@ fn objects_lost(bucket: &BucketLoss) -> String {
 }
 
 /// Describes the data that a forced layout may lose.
-pub(super) fn forced(forced: &ForcedReport, partitions: usize) -> String {
-    let lost: Vec<&str> = forced.lost.iter().map(|id| short(id)).collect();
-    let of = |count: usize| counted(count as u64, "partition", "partitions");
+pub(super) fn format_forced(forced: &ForcedReport, partitions: usize) -> String {
+    let lost: Vec<&str> = forced.lost.iter().map(|id| short_id(id)).collect();
+    let partition_count = |count: usize| counted(count as u64, "partition", "partitions");
     let mut lines = vec![format!("Declared permanently lost: {}.", lost.join(", "))];
     match forced.doubtful {
         0 => {}
@@ -217,7 +221,7 @@ pub(super) fn forced(forced: &ForcedReport, partitions: usize) -> String {
             "{} of {partitions} lost their quorum: the latest acknowledged objects in them MAY BE LOST, and older \
              versions or deleted objects may reappear. The data that the remaining nodes hold for the active layouts \
              is kept.",
-            of(count)
+            partition_count(count)
         )),
     }
     match forced.blocks_doubtful {
@@ -226,7 +230,7 @@ pub(super) fn forced(forced: &ForcedReport, partitions: usize) -> String {
             "{} of {partitions} kept a quorum, but were still being copied from lost nodes: objects with a block on \
              only those nodes ARE LOST. They are still listed, but reading them fails. The data of former owners is \
              kept on their disks.",
-            of(count)
+            partition_count(count)
         )),
     }
     match forced.gone {
@@ -234,7 +238,7 @@ pub(super) fn forced(forced: &ForcedReport, partitions: usize) -> String {
         count => lines.push(format!(
             "{} of {partitions} lost every replica of the oldest active layout: EVERYTHING IS LOST in them that had \
              not been copied to a newer layout.",
-            of(count)
+            partition_count(count)
         )),
     }
     if (forced.doubtful, forced.blocks_doubtful, forced.gone) == (0, 0, 0) {

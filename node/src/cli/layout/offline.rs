@@ -1,29 +1,32 @@
 //! Messages about the effects of offline nodes on a layout.
+//!
+//! Where a function takes `options`, they are the command-line options that select the queried node, and are appended
+//! to the commands that it suggests.
 
 use trellis_admin::layout::{LayoutReport, LayoutState, Role, RoleReport, Stuck};
 
-use crate::cli::terminal::output::{counted, short};
+use crate::cli::terminal::output::{counted, short_id};
 
 /// Explains that a missing quorum blocks the migration, and how to resolve that.
 pub(super) fn cannot_move(stuck: &Stuck) -> String {
-    let away: Vec<String> = stuck
+    let offline: Vec<String> = stuck
         .away
         .iter()
-        .map(|name| short(&name.to_string()).to_owned())
+        .map(|name| short_id(&name.to_string()).to_owned())
         .collect();
     format!(
         "CANNOT MIGRATE: {} of {} partitions have no quorum. Unreachable nodes: {}. Start them or, if they have \
          failed permanently, see: trellis layout force --help",
         stuck.partitions,
         stuck.of,
-        away.join(", ")
+        offline.join(", ")
     )
 }
 
-/// Lists the nodes that the layout leaves out because they have been offline for too long. `stays` explains why other
-/// such nodes are not left out.
-pub(super) fn left_out(away: &[String], stays: Option<&str>) -> String {
-    let nodes: Vec<&str> = away.iter().map(|id| short(id)).collect();
+/// Lists the nodes that the layout leaves out because they have been offline for too long. `retained` explains why
+/// other such nodes are not left out.
+pub(super) fn left_out(offline: &[String], retained: Option<&str>) -> String {
+    let nodes: Vec<&str> = offline.iter().map(|id| short_id(id)).collect();
     let left_out = match nodes.as_slice() {
         [] => String::new(),
         nodes => format!(
@@ -32,14 +35,14 @@ pub(super) fn left_out(away: &[String], stays: Option<&str>) -> String {
             nodes.join(", ")
         ),
     };
-    let stays = stays.map_or(String::new(), |why| {
-        format!("\nNOT LEFT OUT, although offline for too long. {why}\n")
+    let retained = retained.map_or(String::new(), |reason| {
+        format!("\nNOT LEFT OUT, although offline for too long. {reason}\n")
     });
-    left_out + &stays
+    left_out + &retained
 }
 
-pub(super) fn warning(not_connected: &[String]) -> String {
-    let nodes: Vec<&str> = not_connected.iter().map(|id| short(id)).collect();
+pub(super) fn not_connected_warning(not_connected: &[String]) -> String {
+    let nodes: Vec<&str> = not_connected.iter().map(|id| short_id(id)).collect();
     match nodes.as_slice() {
         [] => String::new(),
         nodes => format!(
@@ -50,13 +53,13 @@ pub(super) fn warning(not_connected: &[String]) -> String {
 }
 
 /// Lists the nodes that were left out and are online again.
-pub(super) fn returned(layout: &LayoutReport, options: &str) -> String {
+pub(super) fn returned_nodes(layout: &LayoutReport, options: &str) -> String {
     let is_back = |node: &&RoleReport| matches!(node.role, Role::Absent { .. }) && node.is_connected;
     let returned: Vec<&str> = layout
         .roles
         .iter()
         .filter(is_back)
-        .map(|node| short(&node.id))
+        .map(|node| short_id(&node.id))
         .collect();
     match (returned.as_slice(), layout.state) {
         ([], _) => String::new(),
@@ -74,9 +77,12 @@ pub(super) fn returned(layout: &LayoutReport, options: &str) -> String {
 
 /// Describes the unreachable nodes that still have to sync, and the next step. Until they have synced, removed nodes
 /// hold the missing replicas.
-pub(super) fn waiting_for(away: &[RoleReport], options: &str) -> String {
-    let nodes: Vec<&str> = away.iter().map(|role| short(&role.id)).collect();
-    let shares = away.iter().map(|role| role.shares - role.shares_synced).sum::<usize>();
+pub(super) fn waiting_for(offline: &[RoleReport], options: &str) -> String {
+    let nodes: Vec<&str> = offline.iter().map(|role| short_id(&role.id)).collect();
+    let shares = offline
+        .iter()
+        .map(|role| role.shares - role.shares_synced)
+        .sum::<usize>();
     format!(
         "Waiting for {}, which is unreachable and still has to sync {}. Keep removed nodes running. If it has failed \
          permanently, run trellis node replace {first} NEW{options} or, if enough nodes remain, trellis layout remove \

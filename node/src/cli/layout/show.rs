@@ -1,4 +1,10 @@
 //! Formats layouts, previews and the layout history.
+//!
+//! Reports count the rows and the blocks of a partition separately, for example as two *shares* of a replica. Such
+//! counts are halved here, so that they match the layout's number of partitions.
+//!
+//! Where a function takes `options`, they are the command-line options that select the queried node, and are appended
+//! to the commands that it suggests.
 
 use trellis_admin::layout::{
     CapacityCheck, CapacityShortfall, History, LayoutReport, LayoutState, MigrationSize, NewRole, NodeMigration,
@@ -8,13 +14,13 @@ use trellis_admin::{LinkState, NoRole, NodeRole, NodeStatus};
 
 use super::force;
 use super::format::{change, replication, role};
-use super::offline::{cannot_move, left_out, returned, waiting_for, warning};
+use super::offline::{cannot_move, left_out, not_connected_warning, returned_nodes, waiting_for};
 use crate::cli::status::state;
-use crate::cli::terminal::output::{amount, bytes, counted, percent, short, span, table, utc_time};
+use crate::cli::terminal::output::{amount, bytes, counted, format_duration, percent, short_id, table, utc_time};
 
 /// Formats the newest layout and the suggested next commands.
 pub(super) fn layout(layout: &LayoutReport, options: &str) -> String {
-    let moving = match layout.state {
+    let migration = match layout.state {
         LayoutState::Settled => String::new(),
         LayoutState::Moving => {
             let active: Vec<String> = layout.active.iter().map(u64::to_string).collect();
@@ -36,11 +42,11 @@ pub(super) fn layout(layout: &LayoutReport, options: &str) -> String {
         layout.roles.iter().map(|role| role_row(role, layout)),
     );
     format!(
-        "layout  {version}{epoch}{moving}
+        "layout  {version}{epoch}{migration}
 stores  {replication}
 size    {partitions} of up to {partition_bytes}: {usable} usable{proof}
 
-{roles}{returned}{copying}{idle}{staged}",
+{roles}{returned}{copying}{without_role}{staged}",
         version = layout.version,
         epoch = match layout.epoch {
             0 => String::new(),
@@ -54,9 +60,9 @@ size    {partitions} of up to {partition_bytes}: {usable} usable{proof}
             Placement::Proven => "",
             Placement::NotProven => " (A BETTER PLACEMENT MAY BE POSSIBLE)",
         },
-        returned = returned(layout, options),
-        copying = copying(&layout.moving),
-        idle = idle(&layout.nodes, options),
+        returned = returned_nodes(layout, options),
+        copying = migration_table(&layout.moving),
+        without_role = nodes_without_role(&layout.nodes, options),
         staged = staged_section(&layout.staged, options),
     )
 }
@@ -64,7 +70,7 @@ size    {partitions} of up to {partition_bytes}: {usable} usable{proof}
 fn role_row(node: &RoleReport, layout: &LayoutReport) -> [String; 8] {
     let usable = layout.partition_bytes.saturating_mul(node.partitions as u64);
     [
-        short(&node.id).to_owned(),
+        short_id(&node.id).to_owned(),
         node.zone.clone(),
         role(node.role),
         node.partitions.to_string(),
@@ -79,67 +85,72 @@ fn role_row(node: &RoleReport, layout: &LayoutReport) -> [String; 8] {
 }
 
 /// A table of the nodes that are copying data, with the amount, the rate and the time left.
-pub(super) fn copying(moving: &[NodeMigration]) -> String {
-    if moving.is_empty() {
+pub(super) fn migration_table(migrations: &[NodeMigration]) -> String {
+    if migrations.is_empty() {
         return String::new();
     }
-    let none = || "-".to_owned();
+    let dash = || "-".to_owned();
     let row = |node: &NodeMigration| {
-        let (least, work) = (node.missing.at_least, node.work.as_ref());
+        let (missing, work) = (node.missing.at_least, node.work.as_ref());
         [
-            short(&node.id).to_owned(),
+            short_id(&node.id).to_owned(),
             counted(node.partitions_left.div_ceil(2), "partition", "partitions"),
-            amount(&least),
-            work.map_or_else(none, |work| amount(&work.done)),
-            work.map_or_else(none, |work| {
+            amount(&missing),
+            work.map_or_else(dash, |work| amount(&work.done)),
+            work.map_or_else(dash, |work| {
                 format!("{}/s, {} rows/s", bytes(work.bytes_per_s), work.rows_per_s)
             }),
-            work.and_then(|work| work.seconds_left).map_or_else(none, span),
+            work.and_then(|work| work.seconds_left)
+                .map_or_else(dash, format_duration),
         ]
     };
     let rows = table(
         ["NODE", "REMAINING", "AT LEAST", "COPIED", "RATE", "TIME LEFT"],
-        moving.iter().map(row),
+        migrations.iter().map(row),
     );
     format!(
         "\n\nCopying:\n\n{rows}{}",
-        moving.iter().filter_map(stuck).collect::<String>()
+        migrations.iter().filter_map(pause_reason).collect::<String>()
     )
 }
 
 /// The reason why a node's sync is paused, if it reports one.
-fn stuck(node: &NodeMigration) -> Option<String> {
+fn pause_reason(node: &NodeMigration) -> Option<String> {
     let work = node.work.as_ref()?;
     let paused = work.paused.as_ref()?;
     let error = work
         .last_error
         .as_ref()
         .map_or(String::new(), |error| format!(" ({})", error.what));
-    Some(format!("\n{} is paused: {paused}{error}", short(&node.id)))
+    Some(format!("\n{} is paused: {paused}{error}", short_id(&node.id)))
 }
 
-fn idle(nodes: &[NodeStatus], options: &str) -> String {
-    let idle: Vec<&NodeStatus> = nodes.iter().filter(|node| node.role == NodeRole::None).collect();
-    if idle.is_empty() {
+fn nodes_without_role(nodes: &[NodeStatus], options: &str) -> String {
+    let unassigned: Vec<&NodeStatus> = nodes.iter().filter(|node| node.role == NodeRole::None).collect();
+    if unassigned.is_empty() {
         return String::new();
     }
     let row = |node: &&NodeStatus| {
-        let none = || "-".to_owned();
+        let dash = || "-".to_owned();
         [
-            short(&node.id).to_owned(),
-            node.host.clone().unwrap_or_else(none),
-            node.address.clone().unwrap_or_else(none),
+            short_id(&node.id).to_owned(),
+            node.host.clone().unwrap_or_else(dash),
+            node.address.clone().unwrap_or_else(dash),
             state(node).to_owned(),
         ]
     };
     let is_up = |node: &NodeStatus| matches!(node.state, LinkState::ThisNode | LinkState::Connected);
-    let first = |why| idle.iter().find(|node| node.no_role == Some(why) && is_up(node));
-    let next = first(NoRole::New).or_else(|| first(NoRole::Removed));
+    let first_with = |reason| {
+        unassigned
+            .iter()
+            .find(|node| node.no_role == Some(reason) && is_up(node))
+    };
+    let next = first_with(NoRole::New).or_else(|| first_with(NoRole::Removed));
     let next = next.map_or_else(String::new, |next| {
-        let id = short(&next.id);
+        let id = short_id(&next.id);
         format!("\n\nNext: trellis layout assign {id} --zone ZONE --capacity SIZE{options}")
     });
-    let table = table(["NODE", "HOST", "ADDRESS", "STATE"], idle.iter().map(row));
+    let table = table(["NODE", "HOST", "ADDRESS", "STATE"], unassigned.iter().map(row));
     format!("\n\nWithout a role:\n\n{table}{next}")
 }
 
@@ -169,11 +180,11 @@ pub(super) fn changes(staged: &StagedReport) -> String {
             tags,
         } => format!(
             "  node {}: {} in zone {zone}{}\n",
-            short(id),
+            short_id(id),
             role(*new),
             in_brackets(tags)
         ),
-        NewRole::Remove { id } => format!("  remove node {}\n", short(id)),
+        NewRole::Remove { id } => format!("  remove node {}\n", short_id(id)),
     };
     let nodes = staged.nodes.iter().map(node);
     let factor = staged
@@ -182,11 +193,11 @@ pub(super) fn changes(staged: &StagedReport) -> String {
     let zones = staged
         .zone_redundancy
         .map(|zones| format!("  zone redundancy {zones}\n"));
-    let away = staged.away.map(|away| match away {
+    let offline = staged.away.map(|offline| match offline {
         OfflinePolicy::LeaveOut => "  leave out nodes that have been offline for too long\n".to_owned(),
         OfflinePolicy::Keep => "  wait for offline nodes\n".to_owned(),
     });
-    nodes.chain(factor).chain(zones).chain(away).collect()
+    nodes.chain(factor).chain(zones).chain(offline).collect()
 }
 
 fn in_brackets(tags: &[String]) -> String {
@@ -221,31 +232,32 @@ pub(in crate::cli) fn preview_table(preview: &Preview) -> String {
         "layout  {version}, if applied
 stores  {replication}
 size    {after} usable, currently {before}
-moves   {moves}{left}{follows}
+moves   {moves}{deferred}{proof_warning}
 
 {nodes}
 
 {zones}
-{fewer}{weaker}{room}{idle}{partitions}{left_out}{warning}",
+{fewer_zones}{fewer_replicas}{capacity}{unused}{partitions}{left_out}{warning}",
         replication = replication(preview.replication_factor, preview.zone_redundancy),
         after = bytes(preview.usable_bytes_after),
         before = bytes(preview.usable_bytes_before),
         moves = moves(preview),
-        left = left(preview.left),
-        follows = match preview.follows {
+        deferred = deferred_partitions(preview.left),
+        // `follows` is whether the current layout, which this one follows, is proven optimal.
+        proof_warning = match preview.follows {
             Placement::Proven => "",
             Placement::NotProven => "\nfixes   the current layout, whose placement is NOT PROVEN to be optimal",
         },
-        fewer = fewer_zones(&preview.zones),
-        weaker = fewer_replicas(preview),
-        room = room(&preview.room),
-        idle = unused(&preview.nodes),
+        fewer_zones = fewer_zones_warning(&preview.zones),
+        fewer_replicas = fewer_replicas_warning(preview),
+        capacity = capacity_warnings(&preview.room),
+        unused = unused_nodes_warning(&preview.nodes),
         partitions = preview
             .partitions_warning
             .as_ref()
             .map_or_else(String::new, |text| format!("\nWARNING: {text}\n")),
         left_out = left_out(&preview.left_out, preview.stays.as_deref()),
-        warning = warning(&preview.not_connected),
+        warning = not_connected_warning(&preview.not_connected),
     )
 }
 
@@ -255,31 +267,31 @@ fn moves(preview: &Preview) -> String {
     }
     let time = match preview.seconds_while_serving {
         0 => String::new(),
-        seconds => format!("\ntakes   about {} while clients are served", span(seconds)),
+        seconds => format!("\ntakes   about {} while clients are served", format_duration(seconds)),
     };
-    format!("{}{time}", moved(preview.moves, &preview.copies))
+    format!("{}{time}", format_migration_size(preview.moves, &preview.copies))
 }
 
 /// Formats the number and the size of the partition replicas to copy.
-pub(super) fn moved(replicas: u64, copies: &MigrationSize) -> String {
+pub(super) fn format_migration_size(replicas: u64, size_to_copy: &MigrationSize) -> String {
     /// The age of a count is shown only if it exceeds this.
-    const NEW_S: u64 = 60;
+    const FRESH_MAX_S: u64 = 60;
     let replicas = counted(replicas, "partition replica", "partition replicas");
-    let size = match (copies.uncounted, copies.counted.is_nothing()) {
-        (0, _) => amount(&copies.counted),
+    let size = match (size_to_copy.uncounted, size_to_copy.counted.is_zero()) {
+        (0, _) => amount(&size_to_copy.counted),
         (_, true) => "size not counted yet".to_owned(),
-        (_, false) => format!("at least {}", amount(&copies.counted)),
+        (_, false) => format!("at least {}", amount(&size_to_copy.counted)),
     };
-    let age = match copies.counted_seconds_ago {
-        0..=NEW_S => String::new(),
-        seconds => format!(", as counted {} ago", span(seconds)),
+    let age = match size_to_copy.counted_seconds_ago {
+        0..=FRESH_MAX_S => String::new(),
+        seconds => format!(", as counted {} ago", format_duration(seconds)),
     };
     format!("{replicas}: {size}{age}")
 }
 
 /// The amount that a node has to copy, as a table cell.
-fn copied_to(copies: &MigrationSize) -> String {
-    match (copies.counted.bytes, copies.uncounted) {
+fn copy_size_cell(size_to_copy: &MigrationSize) -> String {
+    match (size_to_copy.counted.bytes, size_to_copy.uncounted) {
         (0, 0) => "-".to_owned(),
         (0, _) => "not counted yet".to_owned(),
         (count, 0) => bytes(count),
@@ -287,26 +299,26 @@ fn copied_to(copies: &MigrationSize) -> String {
     }
 }
 
-fn left(partitions: usize) -> String {
+fn deferred_partitions(partitions: usize) -> String {
     match partitions {
         0 => String::new(),
-        left => format!(
+        count => format!(
             "\nleft    {} unchanged until the current migration has finished; apply again then",
-            counted(left as u64, "partition", "partitions")
+            counted(count as u64, "partition", "partitions")
         ),
     }
 }
 
 /// Warns about nodes that are too small for the stored data, and about data that has not been counted yet.
-fn room(room: &CapacityCheck) -> String {
+fn capacity_warnings(capacity: &CapacityCheck) -> String {
     let shortfall =
-        |node: &CapacityShortfall| format!("{} by {}", short(&node.id.to_string()), bytes(node.lacking_bytes));
-    let too_small: Vec<String> = room.too_small.iter().map(shortfall).collect();
+        |node: &CapacityShortfall| format!("{} by {}", short_id(&node.id.to_string()), bytes(node.lacking_bytes));
+    let too_small: Vec<String> = capacity.too_small.iter().map(shortfall).collect();
     let too_small = match too_small.as_slice() {
         [] => String::new(),
         nodes => format!("\nTOO SMALL for the stored data: {}.\n", nodes.join(", ")),
     };
-    let uncounted = match (room.uncounted, room.is_known) {
+    let uncounted = match (capacity.uncounted, capacity.is_known) {
         (0, _) => String::new(),
         (_, false) => "\nNOT COUNTED YET: the amount of stored data, so it is not known whether it fits.\n".to_owned(),
         (count, true) => format!(
@@ -318,9 +330,9 @@ fn room(room: &CapacityCheck) -> String {
 }
 
 /// Explains why a storage node gets no partitions.
-fn unused(nodes: &[PreviewNode]) -> String {
+fn unused_nodes_warning(nodes: &[PreviewNode]) -> String {
     let is_unused = |node: &&PreviewNode| matches!(node.role, Some(Role::Storage { .. })) && node.after == 0;
-    let unused: Vec<&str> = nodes.iter().filter(is_unused).map(|node| short(&node.id)).collect();
+    let unused: Vec<&str> = nodes.iter().filter(is_unused).map(|node| short_id(&node.id)).collect();
     match unused.as_slice() {
         [] => String::new(),
         nodes => format!(
@@ -333,32 +345,32 @@ fn unused(nodes: &[PreviewNode]) -> String {
 
 fn node_row(node: &PreviewNode) -> [String; 7] {
     [
-        short(&node.id).to_owned(),
+        short_id(&node.id).to_owned(),
         node.zone.clone(),
         node.role.map_or_else(|| "removed".to_owned(), role),
         bytes(node.usable_bytes),
         format!("{} -> {}", node.before, node.after),
         change(node.gains, node.loses),
-        copied_to(&node.copies),
+        copy_size_cell(&node.copies),
     ]
 }
 
 /// Warns if the number of zones decreases, which can be the result of a misspelt zone.
-fn fewer_zones(zones: &[PreviewZone]) -> String {
-    let now = zones.iter().filter(|zone| zone.before > 0).count();
-    let then = zones.iter().filter(|zone| zone.after > 0).count();
-    match then < now {
-        true => format!("\nFEWER ZONES: replicas are in {now} now, and will be in {then}.\n"),
+fn fewer_zones_warning(zones: &[PreviewZone]) -> String {
+    let before = zones.iter().filter(|zone| zone.before > 0).count();
+    let after = zones.iter().filter(|zone| zone.after > 0).count();
+    match after < before {
+        true => format!("\nFEWER ZONES: replicas are in {before} now, and will be in {after}.\n"),
         false => String::new(),
     }
 }
 
-fn fewer_replicas(preview: &Preview) -> String {
-    let (now, then) = (preview.replication_factor_before, preview.replication_factor);
-    match then {
-        _ if then >= now => String::new(),
-        1 => format!("\nONE REPLICA: there are {now} now. A single disk failure will then lose data.\n"),
-        _ => format!("\nFEWER REPLICAS: there are {now} now, and will be {then}.\n"),
+fn fewer_replicas_warning(preview: &Preview) -> String {
+    let (before, after) = (preview.replication_factor_before, preview.replication_factor);
+    match after {
+        _ if after >= before => String::new(),
+        1 => format!("\nONE REPLICA: there are {before} now. A single disk failure will then lose data.\n"),
+        _ => format!("\nFEWER REPLICAS: there are {before} now, and will be {after}.\n"),
     }
 }
 
@@ -404,22 +416,25 @@ pub(super) fn history(history: &History, layout: &LayoutReport, options: &str) -
         ["LAYOUT", "APPLIED", "STATE", "SYNCED", "NODES", "REPLICATION", "HASH"],
         versions.iter().map(row),
     );
-    let forces: String = versions.iter().filter_map(force).collect();
-    let moves = match layout.only_waits_for().as_deref() {
+    let forced_sections: String = versions.iter().filter_map(forced_section).collect();
+    let migration = match layout.only_waits_for().as_deref() {
         Some([]) => "No migration is in progress.".to_owned(),
-        Some(away) => waiting_for(away, options),
+        Some(offline) => waiting_for(offline, options),
         None => match &history.stuck {
             None => migration_summary(versions),
             Some(stuck) => format!("{}\n\n{}", migration_summary(versions), cannot_move(stuck)),
         },
     };
-    format!("{rows}{forces}{}\n\n{moves}", copying(&history.moving))
+    format!(
+        "{rows}{forced_sections}{}\n\n{migration}",
+        migration_table(&history.moving)
+    )
 }
 
 /// Describes the possible losses, if this layout was forced.
-fn force(version: &VersionReport) -> Option<String> {
+fn forced_section(version: &VersionReport) -> Option<String> {
     let forced = version.forced.as_ref()?;
-    let text = force::forced(forced, version.partitions / 2);
+    let text = force::format_forced(forced, version.partitions / 2);
     Some(format!(
         "\n\nLayout {} was forced, epoch {}. {text}",
         version.version, forced.epoch

@@ -11,9 +11,8 @@ use super::offline::waiting_for;
 use super::{disks, show};
 use crate::cli::CliResult;
 use crate::cli::names::id_of;
-use crate::cli::repair::pause;
 use crate::cli::terminal::admin::AdminArgs;
-use crate::cli::terminal::progress::{POLL, Progress, Step};
+use crate::cli::terminal::progress::{POLL_INTERVAL, Progress, Step};
 
 /// Stage a new or changed role for a node. Omitted options keep their values.
 #[derive(Debug, Args)]
@@ -75,13 +74,13 @@ pub(in crate::cli) struct Config {
     zone_redundancy: Option<Redundancy>,
     /// How the next layout treats nodes that have been offline for a long time: migrate their data to other nodes
     /// (`leave-out`, the default), or wait for them (`keep`).
-    #[arg(long, value_name = "keep|leave-out", value_parser = away)]
+    #[arg(long, value_name = "keep|leave-out", value_parser = parse_offline_policy)]
     away: Option<OfflinePolicy>,
     #[command(flatten)]
     admin: AdminArgs,
 }
 
-fn away(text: &str) -> Result<OfflinePolicy, &'static str> {
+fn parse_offline_policy(text: &str) -> Result<OfflinePolicy, &'static str> {
     match text {
         "keep" => Ok(OfflinePolicy::Keep),
         "leave-out" => Ok(OfflinePolicy::LeaveOut),
@@ -171,18 +170,18 @@ impl Config {
 async fn with_ids(node: &mut Client, change: Change) -> Result<Change, ClientError> {
     Ok(match change {
         Change::Assign {
-            node: called,
+            node: name,
             zone,
             role,
             tags,
         } => Change::Assign {
-            node: id_of(node, called).await?,
+            node: id_of(node, name).await?,
             zone,
             role,
             tags,
         },
-        Change::Remove { node: called } => Change::Remove {
-            node: id_of(node, called).await?,
+        Change::Remove { node: name } => Change::Remove {
+            node: id_of(node, name).await?,
         },
         Change::Replace { old, new } => Change::Replace {
             old: id_of(node, old).await?,
@@ -201,10 +200,13 @@ pub(in crate::cli) fn stage(admin: &AdminArgs, change: Change) -> CliResult {
             if *staged == StagedReport::default() {
                 return show::staged(staged);
             }
-            let next = format!("trellis layout preview{}", admin.options());
-            format!("{}\nNothing has changed yet. Next: {next}", show::staged(staged))
+            let next_command = format!("trellis layout preview{}", admin.options());
+            format!(
+                "{}\nNothing has changed yet. Next: {next_command}",
+                show::staged(staged)
+            )
         })?;
-        disks::warn(&mut node, &disks::staged(&staged)).await;
+        disks::warn(&mut node, &disks::staged_capacities(&staged)).await;
         Ok(())
     })
 }
@@ -215,7 +217,7 @@ impl Preview {
         admin.with_node(async |mut node| {
             let preview: layout::Preview = node.get("/v1/layout/preview").await?;
             admin.print(&preview, |preview| show::preview(preview, &admin.options()))?;
-            disks::warn(&mut node, &disks::previewed(&preview.nodes)).await;
+            disks::warn(&mut node, &disks::previewed_capacities(&preview.nodes)).await;
             Ok(())
         })
     }
@@ -232,30 +234,36 @@ impl Apply {
         admin.with_node(async |mut node| {
             let applied: Applied = node.post("/v1/layout/apply", &layout::Apply { version, hash }).await?;
             if wait {
-                let moved = WaitOutput {
+                let output = WaitOutput {
                     applied,
                     away: wait_for_migration(&mut node, applied.version).await?,
                 };
-                admin.print(&moved, |WaitOutput { applied, away }| {
-                    let moved = match away.is_empty() {
-                        true => "the migration has finished.",
-                        false => "all reachable nodes are in sync.",
-                    };
-                    format!("layout {} was applied, and {moved}", applied.version)
-                })?;
-                return match moved.away.as_slice() {
+                admin.print(
+                    &output,
+                    |WaitOutput {
+                         applied,
+                         away: unreachable,
+                     }| {
+                        let outcome = match unreachable.is_empty() {
+                            true => "the migration has finished.",
+                            false => "all reachable nodes are in sync.",
+                        };
+                        format!("layout {} was applied, and {outcome}", applied.version)
+                    },
+                )?;
+                return match output.away.as_slice() {
                     [] => Ok(()),
-                    away => Err(MigrationBlocked(waiting_for(away, &admin.options())).into()),
+                    unreachable => Err(MigrationBlocked(waiting_for(unreachable, &admin.options())).into()),
                 };
             }
             admin.print(&applied, |applied| {
-                let moving = match applied.moves {
+                let migration = match applied.moves {
                     0 => "No data has to be migrated.".to_owned(),
-                    moves => format!("Migrating: {}.", show::moved(moves, &applied.copies)),
+                    moves => format!("Migrating: {}.", show::format_migration_size(moves, &applied.copies)),
                 };
-                let next = format!("trellis layout history{}", admin.options());
+                let next_command = format!("trellis layout history{}", admin.options());
                 format!(
-                    "layout {} was applied. {moving} `{next}` shows the progress.",
+                    "layout {} was applied. {migration} `{next_command}` shows the progress.",
                     applied.version
                 )
             })
@@ -283,21 +291,21 @@ async fn wait_for_migration(node: &mut Client, version: u64) -> Result<Vec<RoleR
     loop {
         let layout: LayoutReport = node.get("/v1/layout").await?;
         if layout.version >= version
-            && let Some(away) = layout.only_waits_for()
+            && let Some(unreachable) = layout.only_waits_for()
         {
-            return Ok(away);
+            return Ok(unreachable);
         }
-        let works = || layout.moving.iter().filter_map(|moving| moving.work.as_ref());
+        let workers = || layout.moving.iter().filter_map(|migration| migration.work.as_ref());
         progress.show(&Step {
-            // A partition replica has two shares: its rows and its blocks.
+            // The report counts the rows and the blocks of a partition replica as two shares.
             done: layout.shares_synced as u64 / 2,
-            of: layout.shares as u64 / 2,
-            what: "partition replicas",
-            copied: works().map(|work| work.done).sum(),
-            bytes_per_s: works().map(|work| work.bytes_per_s).sum(),
-            seconds_left: works().filter_map(|work| work.seconds_left).max(),
+            total: layout.shares as u64 / 2,
+            unit: "partition replicas",
+            copied: workers().map(|work| work.done).sum(),
+            bytes_per_s: workers().map(|work| work.bytes_per_s).sum(),
+            seconds_left: workers().filter_map(|work| work.seconds_left).max(),
         });
-        pause(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -85,11 +85,11 @@ pub(crate) struct Dev {
 impl Dev {
     pub(crate) fn run(self) -> CliResult {
         self.log.start("warn", LogFormat::Human)?;
-        let data = self.data.clone().or_else(|| path_variable(DATA_VARIABLE));
-        let data = data.map_or_else(default_data, Ok)?;
+        let data_dir = self.data.clone().or_else(|| path_variable(DATA_VARIABLE));
+        let data_dir = data_dir.map_or_else(default_data, Ok)?;
         let options = DevOptions {
             nodes: self.nodes,
-            data: std::path::absolute(data)?,
+            data: std::path::absolute(data_dir)?,
             s3: self.s3,
             website: self.website,
             admin: self.admin,
@@ -99,8 +99,8 @@ impl Dev {
         settings.rows.min_free_bytes = MIN_FREE_BYTES;
         settings.lifecycle_day_ms = self.lifecycle_day.map(|seconds| seconds * 1000);
         settings.webhooks = self.webhook;
-        settings.trace = self.trace.map(|folder| TraceSettings {
-            folder,
+        settings.trace = self.trace.map(|directory| TraceSettings {
+            folder: directory,
             max_bytes: TRACE_MAX_BYTES,
             percent: self.trace_percent,
         });
@@ -113,12 +113,12 @@ async fn serve(options: DevOptions, k2v: Option<SocketAddr>, partitions: Option<
     let mut signals = Signals::listen()?;
     let env = Env::real();
     let start = DevCluster::start_with(&env, &options, k2v, partitions, &settings);
-    let Some(started) = signals.or_start(start).await else {
+    let Some(started) = signals.run_until_signal(start).await else {
         return Ok(());
     };
     let cluster = started?;
     print_line(introduction(&cluster, &options, &settings.front.region));
-    signals.then_stop(cluster.failure(), cluster.stop()).await
+    signals.wait_then_stop(cluster.failure(), cluster.stop()).await
 }
 
 fn introduction(cluster: &DevCluster, options: &DevOptions, region: &str) -> String {

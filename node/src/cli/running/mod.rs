@@ -57,23 +57,23 @@ impl Signals {
         }
     }
 
-    /// Runs `start`, unless a signal comes first.
-    pub(super) async fn or_start<T>(&mut self, start: impl Future<Output = T>) -> Option<T> {
+    /// Runs `task`. Returns `None` if a signal arrives before it completes.
+    pub(super) async fn run_until_signal<T>(&mut self, task: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             () = self.received() => None,
-            started = start => Some(started),
+            output = task => Some(output),
         }
     }
 
     /// Waits for a signal or for `failure`, then runs `stop` to completion unless another signal arrives. After a
     /// failure the process must exit with an error, so that its supervisor restarts it.
-    pub(super) async fn then_stop(
+    pub(super) async fn wait_then_stop(
         mut self,
         failure: impl Future<Output = RowsError>,
         stop: impl Future<Output = ()>,
     ) -> CliResult {
-        let failed = tokio::select! {
+        let store_error = tokio::select! {
             () = self.received() => None,
             error = failure => Some(error),
         };
@@ -82,7 +82,7 @@ impl Signals {
             () = stop => {}
             () = self.received() => tracing::warn!("exiting immediately; the node will recover at the next start"),
         }
-        failed.map_or(Ok(()), |error| {
+        store_error.map_or(Ok(()), |error| {
             Err(format!("{error}. Check the disk, then start the node again").into())
         })
     }

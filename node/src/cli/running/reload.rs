@@ -19,7 +19,7 @@ impl Reloads {
 
     /// Handles the signals in the background.
     pub(in crate::cli) fn apply_to(mut self, env: &Env, node: &Node) {
-        let certificates = node.observer().certificates().cloned();
+        let certificates = node.admin_context().certificates().cloned();
         let clock = env.clock.clone();
         let reload = async move {
             while self.0.recv().await.is_some() {
@@ -29,8 +29,8 @@ impl Reloads {
                 };
                 tracing::info!("received SIGHUP; reloading the certificates");
                 // The reload logs its own result.
-                let reloaded = certificates.clone();
-                let _ = tokio::task::spawn_blocking(move || reloaded.reload()).await;
+                let to_reload = certificates.clone();
+                let _ = tokio::task::spawn_blocking(move || to_reload.reload()).await;
                 let now = WallTime::from_seconds((clock.wall_us() / 1_000_000).cast_signed());
                 for warning in certificates.warnings(now) {
                     tracing::warn!("after the reload: {warning}");

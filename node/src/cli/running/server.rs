@@ -46,11 +46,11 @@ impl Server {
         let (mut signals, reloads) = (Signals::listen()?, Reloads::listen()?);
         let env = Env::real();
         let start = server::start_file(&env, &config, path);
-        let Some(started) = signals.or_start(start).await else {
+        let Some(started) = signals.run_until_signal(start).await else {
             return Ok(());
         };
         let node = started?;
         reloads.apply_to(&env, &node);
-        signals.then_stop(node.failure(), node.stop()).await
+        signals.wait_then_stop(node.failure(), node.stop()).await
     }
 }

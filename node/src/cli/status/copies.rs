@@ -1,11 +1,14 @@
 //! The replication section of `trellis status`: which replicas are incomplete, why, and the next step.
+//!
+//! Each entry of `copies.lacks` is the data that one node is missing for one reason. Where a function takes `options`,
+//! they are the command-line options that select the queried node, and are appended to the commands that it suggests.
 
 use trellis_admin::status::copies::{CopiesState, CopiesStatus, NodeMissingData};
 use trellis_admin::{ClusterSetting, LinkState, NodeRole, NodeStatus, Status};
 use trellis_cluster::{LostObjects, Missing, Reason};
 
 use crate::cli::names::Names;
-use crate::cli::terminal::output::{amount, counted, short, span};
+use crate::cli::terminal::output::{amount, counted, format_duration, short_id};
 
 /// The maximum number of characters that are shown of an object key.
 const KEY_CHARS: usize = 60;
@@ -13,70 +16,81 @@ const KEY_CHARS: usize = 60;
 /// The state of replication. Partitions are counted as the layout counts them.
 pub(super) fn copies(status: &Status, names: &Names<'_>, options: &str) -> String {
     let copies = &status.copies;
-    let repairs = repairs(copies);
+    let repairs = repairs_line(copies);
     if let (CopiesState::Full, Some(ago)) = (copies.state, copies.full_until_seconds_ago) {
-        let (ago, scrub) = (span(ago), scrub(copies.blocks_read_since_seconds_ago));
+        let (ago, scrub) = (format_duration(ago), scrub_line(copies.blocks_read_since_seconds_ago));
         return format!("in sync: every replica has all writes acknowledged up to {ago} ago{scrub}{repairs}");
     }
-    if let Some(isolated) = isolated(status) {
+    if let Some(isolated) = isolation_message(status) {
         return format!("UNKNOWN: {isolated}{repairs}");
     }
-    let (left, all) = (time_left("; ", copies.seconds_left), copies.layout_partitions());
+    let (left, total) = (time_left("; ", copies.seconds_left), copies.layout_partitions());
     let below = copies.count_partitions(|_| true);
     if copies.is_nothing_known_to_be_missing() {
-        let is_new = copies.lacks.iter().any(|lack| lack.exactly() == Reason::Starting);
-        let verified = all.saturating_sub(below);
-        return match is_new {
-            true => format!("starting: {verified} of {all} partitions verified{left}{repairs}"),
+        let is_starting = copies
+            .lacks
+            .iter()
+            .any(|entry| entry.exact_reason() == Reason::Starting);
+        let verified = total.saturating_sub(below);
+        return match is_starting {
+            true => format!("starting: {verified} of {total} partitions verified{left}{repairs}"),
             false => format!(
-                "verifying: {verified} of {all} partitions verified since a node was unreachable or the layout changed; no \
+                "verifying: {verified} of {total} partitions verified since a node was unreachable or the layout changed; no \
                  data is known to be missing{left}{repairs}"
             ),
         };
     }
     // Do not report that other nodes may have missed the writes of a node that is already reported as offline.
-    let is_away = |id: &String| {
+    let is_offline = |id: &String| {
         copies
             .lacks
             .iter()
-            .any(|lack| lack.id == *id && lack.why == Reason::Away)
+            .any(|entry| entry.id == *id && entry.why == Reason::Away)
     };
-    let follows = |lack: &&NodeMissingData| !lack.cannot_reach.is_empty() && lack.cannot_reach.iter().all(is_away);
-    let lacks = copies.lacks.iter().filter(|lack| !follows(lack));
-    let lacks: String = lacks.map(|lack| self::lack(lack, status, names, options)).collect();
+    let is_due_to_offline_nodes =
+        |entry: &&NodeMissingData| !entry.cannot_reach.is_empty() && entry.cannot_reach.iter().all(is_offline);
+    let entries = copies.lacks.iter().filter(|entry| !is_due_to_offline_nodes(entry));
+    let entries: String = entries
+        .map(|entry| format_missing_data(entry, status, names, options))
+        .collect();
     let lost = status
         .lost
         .as_ref()
-        .map_or_else(String::new, |lost| self::lost(lost, options));
+        .map_or_else(String::new, |lost| format_lost_objects(lost, options));
     let missing = copies.count_partitions(|partition| {
-        let mut reasons = partition.replicas.iter().map(|of| of.reason.unwrap_or(of.why));
-        !reasons.all(Reason::is_only_unseen)
+        let mut reasons = partition
+            .replicas
+            .iter()
+            .map(|replica| replica.reason.unwrap_or(replica.why));
+        !reasons.all(Reason::is_only_unverified)
     });
     let unverified = match below.saturating_sub(missing) {
         0 => String::new(),
         count => format!(", and {count} more have not been verified recently"),
     };
     let summary = match copies.worst_missing {
-        0 => format!("UNVERIFIED: {below} of {all} partitions have not been verified recently"),
-        1 => format!("UNDER-REPLICATED: {missing} of {all} partitions are missing a replica{unverified}"),
+        0 => format!("UNVERIFIED: {below} of {total} partitions have not been verified recently"),
+        1 => format!("UNDER-REPLICATED: {missing} of {total} partitions are missing a replica{unverified}"),
         more => {
-            format!("UNDER-REPLICATED: {missing} of {all} partitions are missing up to {more} replicas{unverified}")
+            format!("UNDER-REPLICATED: {missing} of {total} partitions are missing up to {more} replicas{unverified}")
         }
     };
-    format!("{summary}{left}{lacks}{lost}{repairs}")
+    format!("{summary}{left}{entries}{lost}{repairs}")
 }
 
 fn time_left(separator: &str, seconds: Option<u64>) -> String {
     seconds.map_or_else(String::new, |seconds| {
-        format!("{separator}about {} left", span(seconds))
+        format!("{separator}about {} left", format_duration(seconds))
     })
 }
 
 /// The repairs since the nodes started.
-fn repairs(copies: &CopiesStatus) -> String {
-    let evidence = || copies.nodes.iter().map(|node| &node.evidence);
-    let repaired: u64 = evidence().map(|of| of.repaired.blocks + of.repaired.rows).sum();
-    let corrupt: u64 = evidence().map(|of| of.damaged_blocks).sum();
+fn repairs_line(copies: &CopiesStatus) -> String {
+    let reports = || copies.nodes.iter().map(|node| &node.evidence);
+    let repaired: u64 = reports()
+        .map(|report| report.repaired.blocks + report.repaired.rows)
+        .sum();
+    let corrupt: u64 = reports().map(|report| report.damaged_blocks).sum();
     match (repaired, corrupt) {
         (0, 0) => String::new(),
         (repaired, corrupt) => format!(
@@ -85,8 +99,8 @@ fn repairs(copies: &CopiesStatus) -> String {
     }
 }
 
-/// A node that reaches no peer cannot report on them, and is probably the one that is cut off.
-fn isolated(status: &Status) -> Option<&'static str> {
+/// The message for a node that reaches no peer. It cannot report on them, and is probably the one that is cut off.
+fn isolation_message(status: &Status) -> Option<&'static str> {
     let others = || {
         let has_role = |node: &&NodeStatus| matches!(node.role, NodeRole::Storage | NodeRole::Gateway);
         let nodes = status.nodes.iter().filter(has_role);
@@ -101,12 +115,12 @@ fn isolated(status: &Status) -> Option<&'static str> {
     (others().count() > 1).then_some("this node cannot reach any other node: check its network, then start the others")
 }
 
-/// A block that is present can still be corrupt.
-fn scrub(since_seconds_ago: Option<u64>) -> String {
+/// The line about the scrub, which is shown because a block that is present can still be corrupt.
+fn scrub_line(since_seconds_ago: Option<u64>) -> String {
     match since_seconds_ago {
         Some(ago) => format!(
             "\n         scrub: all blocks written more than {} ago have since been verified or repaired",
-            span(ago)
+            format_duration(ago)
         ),
         None => {
             "\n         scrub: the first pass has not finished; `trellis worker list` shows its progress".to_owned()
@@ -116,19 +130,19 @@ fn scrub(since_seconds_ago: Option<u64>) -> String {
 
 /// The amount of missing data, as far as it is known.
 fn missing_amount(missing: &Missing) -> String {
-    match (missing.at_least.is_nothing(), missing.at_most.is_nothing()) {
+    match (missing.at_least.is_zero(), missing.at_most.is_zero()) {
         (false, _) => format!(", at least {}", amount(&missing.at_least)),
         (true, false) => format!(", at most {}", amount(&missing.at_most)),
         (true, true) => String::new(),
     }
 }
 
-fn lack(lack: &NodeMissingData, status: &Status, names: &Names<'_>, options: &str) -> String {
-    let (node, reason) = (short(&lack.id), lack.exactly());
+fn format_missing_data(entry: &NodeMissingData, status: &Status, names: &Names<'_>, options: &str) -> String {
+    let (node, reason) = (short_id(&entry.id), entry.exact_reason());
     let cause = reason.description();
-    let why = match reason {
-        Reason::Away => away(lack, &status.nodes, options),
-        Reason::OldCopy => format!("{cause}; {}", replacement(node, options)),
+    let explanation = match reason {
+        Reason::Away => offline_advice(entry, &status.nodes, options),
+        Reason::OldCopy => format!("{cause}; {}", replacement_advice(node, options)),
         Reason::Syncing => format!("{cause}; see `trellis layout history{options}`"),
         Reason::DiskAway => format!("{cause}; run `trellis status` on that node for details"),
         Reason::DiskFull => format!(
@@ -137,38 +151,38 @@ fn lack(lack: &NodeMissingData, status: &Status, names: &Names<'_>, options: &st
         ),
         Reason::Failing => format!("{cause} and its disk, then restart it"),
         Reason::Clock => format!("{cause}, so it rejected writes; set the clock of that machine"),
-        Reason::Outdated if lack.cannot_reach.is_empty() => {
+        Reason::Outdated if entry.cannot_reach.is_empty() => {
             "it has not verified its replicas since the layout changed or a node was unreachable".to_owned()
         }
         Reason::Outdated => {
-            let away: Vec<&str> = lack.cannot_reach.iter().map(|id| names.name(id)).collect();
-            format!("{cause} ({})", away.join(", "))
+            let unreachable: Vec<&str> = entry.cannot_reach.iter().map(|id| names.name(id)).collect();
+            format!("{cause} ({})", unreachable.join(", "))
         }
         Reason::Lost | Reason::Behind | Reason::DiskStalled | Reason::Missed | Reason::Comparing | Reason::Starting => {
             cause.to_owned()
         }
     };
     // A replica that is only unverified is not known to be missing anything.
-    let missing = match reason.is_only_unseen() {
+    let missing = match reason.is_only_unverified() {
         true => String::new(),
-        false => missing_amount(&lack.missing),
+        false => missing_amount(&entry.missing),
     };
     format!(
-        "\n         {}, {}{missing}: {why}{}",
-        names.with_id(&lack.id),
-        counted(status.copies.partitions_of(lack), "partition", "partitions"),
-        time_left(", ", lack.seconds_left)
+        "\n         {}, {}{missing}: {explanation}{}",
+        names.with_id(&entry.id),
+        counted(status.copies.partitions_of(entry), "partition", "partitions"),
+        time_left(", ", entry.seconds_left)
     )
 }
 
 /// The objects with lost blocks, and the next step.
-fn lost(lost: &LostObjects, options: &str) -> String {
+fn format_lost_objects(lost: &LostObjects, options: &str) -> String {
     let objects: String = lost
         .objects
         .iter()
-        .map(|object| format!("\n           {}", object.words(KEY_CHARS)))
+        .map(|object| format!("\n           {}", object.describe(KEY_CHARS)))
         .collect();
-    let (objects, all) = match (objects.is_empty(), lost.more) {
+    let (objects, hint) = match (objects.is_empty(), lost.more) {
         (true, 0) => return "\n         no object needs the lost blocks; they will be garbage collected".to_owned(),
         (_, 0) => (
             objects,
@@ -180,11 +194,11 @@ fn lost(lost: &LostObjects, options: &str) -> String {
         ),
     };
     format!(
-        "\n         objects with lost blocks:{objects}\n         restore them from a backup, or delete them ({all})"
+        "\n         objects with lost blocks:{objects}\n         restore them from a backup, or delete them ({hint})"
     )
 }
 
-fn replacement(node: &str, options: &str) -> String {
+fn replacement_advice(node: &str, options: &str) -> String {
     format!(
         "to replace it, run `trellis invite{options}` here, and `trellis join LINE --replace {node}` on a new \
          machine (or `trellis node replace {node} NEW{options}` if one has already joined)"
@@ -192,12 +206,12 @@ fn replacement(node: &str, options: &str) -> String {
 }
 
 /// The next step for an offline node. Replacement is suggested only after a long absence.
-fn away(lack: &NodeMissingData, nodes: &[NodeStatus], options: &str) -> String {
+fn offline_advice(entry: &NodeMissingData, nodes: &[NodeStatus], options: &str) -> String {
     let differs = nodes
         .iter()
-        .find(|node| node.id == lack.id)
+        .find(|node| node.id == entry.id)
         .and_then(|node| node.differs);
-    let copy = match differs {
+    let remedy = match differs {
         Some(ClusterSetting::ClusterSecret) => {
             Some(("cluster secret", "copy the file named by cluster_secret_file to it"))
         }
@@ -205,25 +219,25 @@ fn away(lack: &NodeMissingData, nodes: &[NodeStatus], options: &str) -> String {
         Some(ClusterSetting::Version) => Some(("version", "install the same version of Trellis on it")),
         Some(ClusterSetting::Clock) | None => None,
     };
-    if let Some((what, copy)) = copy {
-        return format!("it has a different {what}; {copy}, and restart it");
+    if let Some((setting, remedy)) = remedy {
+        return format!("it has a different {setting}; {remedy}, and restart it");
     }
-    let since = lack
+    let since = entry
         .away_seconds
-        .map_or(String::new(), |seconds| format!(" for {}", span(seconds)));
+        .map_or(String::new(), |seconds| format!(" for {}", format_duration(seconds)));
     let start = format!("it has not responded{since}; start it or check its network");
-    match lack.is_long_away {
+    match entry.is_long_away {
         false => start,
-        true => format!("{start}; {}", replacement(short(&lack.id), options)),
+        true => format!("{start}; {}", replacement_advice(short_id(&entry.id), options)),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
     use trellis_admin::HealthState;
 
     use super::*;
-    use serde_json::json;
 
     fn node(id: &str, state: &str, differs: Option<&str>) -> serde_json::Value {
         json!({
@@ -238,23 +252,23 @@ mod tests {
         json!({"at_least": none, "at_most": none, "uncounted": 0})
     }
 
-    fn lacking(why: &str, away_seconds: Option<u64>, is_long_away: bool) -> serde_json::Value {
+    fn missing_entry(reason: &str, away_seconds: Option<u64>, is_long_away: bool) -> serde_json::Value {
         json!({
-            "id": "b", "partitions": 4, "why": why, "missing": missing(), "seconds_left": null, "cannot_reach": [],
+            "id": "b", "partitions": 4, "why": reason, "missing": missing(), "seconds_left": null, "cannot_reach": [],
             "away_seconds": away_seconds, "is_long_away": is_long_away,
         })
     }
 
     #[test]
     fn exact_reason_falls_back_to_one_of_the_first_release() {
-        let read = |lack: serde_json::Value| serde_json::from_value::<NodeMissingData>(lack).unwrap();
-        let mut lack = lacking("comparing", None, false);
-        assert_eq!(read(lack.clone()).exactly(), Reason::Comparing);
-        lack["reason"] = "disk-full".into();
-        assert_eq!(read(lack.clone()).exactly(), Reason::DiskFull);
-        lack["reason"] = "a word of later versions".into();
-        assert_eq!(read(lack).exactly(), Reason::Comparing);
-        let words = [
+        let read = |entry: serde_json::Value| serde_json::from_value::<NodeMissingData>(entry).unwrap();
+        let mut entry = missing_entry("comparing", None, false);
+        assert_eq!(read(entry.clone()).exact_reason(), Reason::Comparing);
+        entry["reason"] = "disk-full".into();
+        assert_eq!(read(entry.clone()).exact_reason(), Reason::DiskFull);
+        entry["reason"] = "a word of later versions".into();
+        assert_eq!(read(entry).exact_reason(), Reason::Comparing);
+        let first_release_names = [
             "away",
             "old-copy",
             "lost",
@@ -271,20 +285,21 @@ mod tests {
             Reason::Missed,
             Reason::Starting,
         ] {
-            let word = serde_json::to_value(reason.in_first_words()).unwrap();
-            assert!(words.contains(&word.as_str().unwrap()), "{word}");
+            let name = serde_json::to_value(reason.for_first_release()).unwrap();
+            assert!(first_release_names.contains(&name.as_str().unwrap()), "{name}");
         }
     }
 
     /// The output for node `a`, which is serving.
-    fn output(nodes: &[serde_json::Value], lacks: &[serde_json::Value]) -> String {
-        output_with(nodes, lacks, &serde_json::Value::Null)
+    fn output(nodes: &[serde_json::Value], entries: &[serde_json::Value]) -> String {
+        output_with(nodes, entries, &serde_json::Value::Null)
     }
 
-    fn output_with(nodes: &[serde_json::Value], lacks: &[serde_json::Value], lost: &serde_json::Value) -> String {
+    fn output_with(nodes: &[serde_json::Value], entries: &[serde_json::Value], lost: &serde_json::Value) -> String {
         // The rows of partitions 0 to 2, and the blocks of partitions 0 and 1.
         let below = [(0, "rows"), (1, "rows"), (2, "rows"), (4, "blocks"), (5, "blocks")];
-        let below = below.map(|(partition, holds)| json!({"partition": partition, "holds": holds, "replicas": lacks}));
+        let below =
+            below.map(|(partition, holds)| json!({"partition": partition, "holds": holds, "replicas": entries}));
         let status = json!({
             "version": "", "id": "a", "data_folder": "", "uptime_seconds": 1,
             "health": {"state": "well", "reason": "ok"},
@@ -294,7 +309,7 @@ mod tests {
                 "state": "lacking", "full_until_ms": null, "full_until_seconds_ago": null,
                 "blocks_read_since_seconds_ago": null, "partitions": 8, "partitions_whole": 3, "partitions_below": 5,
                 "partitions_outdated": 0, "worst_missing": 1, "missing": missing(), "seconds_left": null,
-                "lacks": lacks, "below": below, "nodes": [],
+                "lacks": entries, "below": below, "nodes": [],
             },
             "storage": {
                 "start_counter": 1, "commit_counter": 1, "log_bytes": 0, "index_bytes": 0, "blocks_bytes": 0,
@@ -311,41 +326,41 @@ mod tests {
     #[test]
     fn replacement_is_suggested_only_after_a_long_absence() {
         let nodes = ["this-node", "lost", "connected"].map(|state| node(&state[..1], state, None));
-        let soon = output(&nodes, &[lacking("away", Some(7), false)]);
+        let recent = output(&nodes, &[missing_entry("away", Some(7), false)]);
         assert!(
-            soon.contains("has not responded for 7 s; start it") && !soon.contains("replace"),
-            "{soon}"
+            recent.contains("has not responded for 7 s; start it") && !recent.contains("replace"),
+            "{recent}"
         );
         assert!(
-            soon.contains("3 of 4 partitions") && soon.contains("b, 3 partitions"),
-            "{soon}"
+            recent.contains("3 of 4 partitions") && recent.contains("b, 3 partitions"),
+            "{recent}"
         );
-        let late = output(&nodes, &[lacking("away", Some(7_200), true)]);
+        let long_absence = output(&nodes, &[missing_entry("away", Some(7_200), true)]);
         assert!(
-            late.contains("start it") && late.contains("trellis join LINE --replace b"),
-            "{late}"
+            long_absence.contains("start it") && long_absence.contains("trellis join LINE --replace b"),
+            "{long_absence}"
         );
     }
 
     #[test]
     fn wrong_secret_or_isolation_does_not_suggest_replacement() {
-        let away = [lacking("away", Some(7_200), true)];
-        let other = [
+        let offline = [missing_entry("away", Some(7_200), true)];
+        let mismatched_nodes = [
             node("a", "this-node", None),
             node("b", "failing", Some("cluster-secret")),
             node("c", "connected", None),
         ];
-        let other_output = output(&other, &away);
+        let mismatch_output = output(&mismatched_nodes, &offline);
         assert!(
-            other_output.contains("a different cluster secret") && !other_output.contains("replace"),
-            "{other_output}"
+            mismatch_output.contains("a different cluster secret") && !mismatch_output.contains("replace"),
+            "{mismatch_output}"
         );
-        let alone = [
+        let isolated_nodes = [
             node("a", "this-node", None),
             node("b", "lost", None),
             node("c", "failing", None),
         ];
-        let isolated_output = output(&alone, &away);
+        let isolated_output = output(&isolated_nodes, &offline);
         assert!(
             isolated_output.contains("cannot reach any other node") && !isolated_output.contains("replace"),
             "{isolated_output}"
@@ -355,7 +370,7 @@ mod tests {
     #[test]
     fn starting_node_is_not_reported_as_under_replicated() {
         let nodes = [node("a", "this-node", None), node("b", "connected", None)];
-        let output = output(&nodes, &[lacking("starting", None, false)]);
+        let output = output(&nodes, &[missing_entry("starting", None, false)]);
         assert_eq!(output, "starting: 1 of 4 partitions verified");
     }
 
@@ -364,15 +379,15 @@ mod tests {
         let nodes = [node("a", "this-node", None), node("b", "connected", None)];
         let object = |key: &str| json!({"bucket": "photos", "key": key, "upload_id": null, "parts": []});
         let lost = json!({"objects": [object("cat.jpg"), object("dog.jpg")], "more": 3});
-        let output = output_with(&nodes, &[lacking("lost", None, false)], &lost);
-        for words in [
+        let output = output_with(&nodes, &[missing_entry("lost", None, false)], &lost);
+        for fragment in [
             "object \"cat.jpg\" in bucket \"photos\"",
             "object \"dog.jpg\"",
             "and 3 more",
             "restore them from a backup, or delete them",
             "trellis repair lost --data here",
         ] {
-            assert!(output.contains(words), "no {words:?} in: {output}");
+            assert!(output.contains(fragment), "no {fragment:?} in: {output}");
         }
     }
 }

@@ -16,17 +16,24 @@ pub(super) fn table_of(nodes: &[NodeDisks], names: &Names<'_>) -> String {
 }
 
 fn rows(node: &NodeDisks, name: &str) -> Vec<[String; 6]> {
-    let none = || "-".to_owned();
-    let silent = match node.told {
+    let dash = || "-".to_owned();
+    let no_report = match node.told {
         DiskReportState::Told => None,
         DiskReportState::OlderVersion => Some("not reported by this version"),
         DiskReportState::NoAnswer => Some("NO RESPONSE"),
     };
-    if let Some(why) = silent {
-        return vec![[name.to_owned(), none(), none(), none(), why.to_owned(), waiting(node)]];
+    if let Some(reason) = no_report {
+        return vec![[
+            name.to_owned(),
+            dash(),
+            dash(),
+            dash(),
+            reason.to_owned(),
+            waiting(node),
+        ]];
     }
-    let size = |size: Option<u64>| size.map_or_else(none, bytes);
-    let row = |(number, disk): (usize, &DiskReport)| {
+    let size = |size: Option<u64>| size.map_or_else(dash, bytes);
+    let row = |(index, disk): (usize, &DiskReport)| {
         [
             name.to_owned(),
             disk.folder.clone(),
@@ -34,7 +41,7 @@ fn rows(node: &NodeDisks, name: &str) -> Vec<[String; 6]> {
             size(disk.free_bytes),
             state(disk),
             // This figure applies to the node, so only its first disk shows it.
-            if number == 0 { waiting(node) } else { none() },
+            if index == 0 { waiting(node) } else { dash() },
         ]
     };
     node.disks.iter().enumerate().map(row).collect()
@@ -52,13 +59,13 @@ fn state(disk: &DiskReport) -> String {
         DiskState::Other => "unknown; run `trellis status` on that node",
     };
     match &disk.why {
-        Some(why) => format!("{state}: {why}"),
+        Some(reason) => format!("{state}: {reason}"),
         None => state.to_owned(),
     }
 }
 
 fn waiting(node: &NodeDisks) -> String {
-    match (node.waiting_partitions, node.waiting.at_least.is_nothing()) {
+    match (node.waiting_partitions, node.waiting.at_least.is_zero()) {
         (0, _) => "-".to_owned(),
         (partitions, true) => format!("at least {} partitions", partitions.div_ceil(2)),
         (_, false) => format!("at least {}", amount(&node.waiting.at_least)),

@@ -1,4 +1,8 @@
 //! `trellis status`.
+//!
+//! In the status, `storage.taking` is the set of writes that the node accepts, and `storage.returning` is the
+//! reclaimable space. Where a function takes `options`, they are the command-line options that select the queried node,
+//! and are appended to the commands that it suggests.
 
 mod copies;
 mod disks;
@@ -20,7 +24,7 @@ use trellis_storage::{FolderState, WriteAdmission};
 
 use super::names::Names;
 use super::terminal::admin::AdminArgs;
-use super::terminal::output::{Exit, bit_rate, bytes, counted, quoted, short, span, table};
+use super::terminal::output::{Exit, bit_rate, bytes, counted, format_duration, quoted, short_id, table};
 use super::{CliResult, shards};
 
 /// Show the health of the cluster: the verdict, replication, connections to other nodes, and the disks of all nodes.
@@ -81,14 +85,16 @@ fn to_text(status: &admin::Status, uplink: &Uplink, options: &str) -> String {
     let (layout, storage) = (&status.layout, &status.storage);
     let names = Names::of(&status.nodes);
     let writable = storage.free_bytes.saturating_sub(storage.min_free_bytes);
-    let me = status.nodes.iter().find(|node| node.id == status.id);
-    let place = match me.filter(|me| me.role != NodeRole::None) {
-        Some(me) => format!("in zone {}", me.zone),
+    let this_node = status.nodes.iter().find(|node| node.id == status.id);
+    let zone = match this_node.filter(|this_node| this_node.role != NodeRole::None) {
+        Some(this_node) => format!("in zone {}", this_node.zone),
         None => "without a role".to_owned(),
     };
     // Suggest a role only for a healthy node, because an unhealthy one may never be able to have a role again.
     let is_healthy = status.health.state == HealthState::Well;
-    let next = me.filter(|_| is_healthy).and_then(|me| without_role(me, options));
+    let next_step = this_node
+        .filter(|_| is_healthy)
+        .and_then(|this_node| without_role(this_node, options));
     let rows = status.nodes.iter().map(|node| node_row(node, uplink));
     let nodes = table(
         [
@@ -111,7 +117,7 @@ fn to_text(status: &admin::Status, uplink: &Uplink, options: &str) -> String {
         .filter_map(|node| problem(node, &status.nodes, &names, options))
         .collect();
     let others = status.nodes.iter().filter(|node| node.state == LinkState::Connected);
-    let idle = others.filter_map(|node| {
+    let unassigned = others.filter_map(|node| {
         Some(format!(
             "\n{}: {}",
             names.with_id(&node.id),
@@ -119,25 +125,25 @@ fn to_text(status: &admin::Status, uplink: &Uplink, options: &str) -> String {
         ))
     });
     format!(
-        "node     {id} {place}, trellis {version}, up {up}{next}
-data     {folder}
+        "node     {id} {zone}, trellis {version}, up {uptime}{next_step}
+data     {directory}
 health   {health}
-layout   {number}: {partitions} partitions, {replicas} each{moving}{too_few}
+layout   {number}: {partitions} partitions, {replicas} each{migration}{too_few}
 replicas {copies}{work}{moves}{limit}
-storage  log {log}, index {index}, blocks {blocks}; {free} free (excluding a reserve of {min_free}), {taking}; start {start}{returning}{folders}
+storage  log {log}, index {index}, blocks {blocks}; {free} free (excluding a reserve of {min_free}), {accepted_writes}; start {start}{reclaimable}{block_directories}
 uploads  {uploads}{webhooks}{upgrade}
 
-{nodes}{problems}{idle}
+{nodes}{problems}{unassigned}
 
 {disks}",
-        id = short(&status.id),
+        id = short_id(&status.id),
         version = status.version,
-        up = span(status.uptime_seconds),
-        next = next.map_or_else(String::new, |next| format!("\n         it {next}")),
-        idle = idle.collect::<String>(),
-        folder = status.data_folder,
+        uptime = format_duration(status.uptime_seconds),
+        next_step = next_step.map_or_else(String::new, |next_step| format!("\n         it {next_step}")),
+        unassigned = unassigned.collect::<String>(),
+        directory = status.data_folder,
         health = health(&Assessment::of(status)),
-        moving = moving(layout, &names, options),
+        migration = migration_summary(layout, &names, options),
         copies = copies::copies(status, &names, options),
         work = work::work(&status.work, &names),
         moves = shards::moves(status.moves.as_deref().unwrap_or_default(), &names),
@@ -145,7 +151,7 @@ uploads  {uploads}{webhooks}{upgrade}
         disks = disks::table_of(&status.disks, &names),
         uploads = uploads::uploads(status.uploads.as_ref()),
         webhooks = webhooks::webhooks(&status.webhooks),
-        upgrade = upgrade(&status.older_nodes),
+        upgrade = upgrade_line(&status.older_nodes),
         number = layout.version,
         partitions = layout.partitions,
 too_few = layout.partitions_warning.as_ref().map_or_else(String::new, |text| format!("\nwarning  {text}")),
@@ -154,14 +160,14 @@ too_few = layout.partitions_warning.as_ref().map_or_else(String::new, |text| for
         index = bytes(storage.index_bytes),
         blocks = bytes(storage.blocks_bytes),
         free = bytes(free_bytes(status, &status.data_folder).unwrap_or(writable)),
-        taking = taking(storage, own_disk(status, &status.data_folder).map(|disk| disk.state)),
+        accepted_writes = accepted_writes(storage, own_disk(status, &status.data_folder).map(|disk| disk.state)),
         min_free = bytes(storage.min_free_bytes),
         start = storage.start_counter,
-        returning = returning(storage),
-        folders = storage
+        reclaimable = reclaimable_space(storage),
+        block_directories = storage
             .block_folders
             .iter()
-            .map(|folder| block_folder(folder, status))
+            .map(|directory| block_directory_line(directory, status))
             .collect::<String>(),
     )
 }
@@ -173,17 +179,17 @@ fn free_bytes(status: &admin::Status, directory: &str) -> Option<u64> {
 
 /// This node's report about one of its directories.
 fn own_disk<'a>(status: &'a admin::Status, directory: &str) -> Option<&'a DiskReport> {
-    let own = status.disks.iter().find(|node| node.id == status.id)?;
-    own.disks.iter().find(|disk| disk.folder == directory)
+    let own_disks = status.disks.iter().find(|node| node.id == status.id)?;
+    own_disks.disks.iter().find(|disk| disk.folder == directory)
 }
 
 /// The verdict, followed by each problem and its next step.
-fn health(overall: &Assessment) -> String {
-    let mut text = match overall.state {
-        Verdict::Healthy => overall.state.name().to_owned(),
-        Verdict::Degraded | Verdict::Unavailable => overall.state.name().to_uppercase(),
+fn health(assessment: &Assessment) -> String {
+    let mut text = match assessment.state {
+        Verdict::Healthy => assessment.state.name().to_owned(),
+        Verdict::Degraded | Verdict::Unavailable => assessment.state.name().to_uppercase(),
     };
-    for problem in &overall.problems {
+    for problem in &assessment.problems {
         text += &format!("\n         - {}", problem.summary);
         if let Some(action) = &problem.action {
             text += &format!("\n           {action}");
@@ -193,7 +199,7 @@ fn health(overall: &Assessment) -> String {
 }
 
 /// Lists the nodes that must be upgraded before newer features can be used.
-fn upgrade(older_nodes: &[String]) -> String {
+fn upgrade_line(older_nodes: &[String]) -> String {
     match older_nodes {
         [] => String::new(),
         nodes => format!(
@@ -205,12 +211,12 @@ fn upgrade(older_nodes: &[String]) -> String {
 }
 
 /// The remaining work of the migration to the newest layout.
-fn moving(layout: &LayoutStatus, names: &Names<'_>, options: &str) -> String {
-    let left = match &layout.transition {
+fn migration_summary(layout: &LayoutStatus, names: &Names<'_>, options: &str) -> String {
+    let remaining = match &layout.transition {
         // The first release reports only the layout versions, and not the state of the transition.
         Transition::Done if layout.oldest_active == layout.version => return String::new(),
         Transition::Done | Transition::Moving => format!("migrating from layout {}", layout.oldest_active),
-        // A partition replica has two shares: its rows and its blocks.
+        // The report counts the rows and the blocks of a partition replica as two shares.
         Transition::Copying { shares } => {
             let replicas = counted(shares.div_ceil(2) as u64, "partition replica", "partition replicas");
             format!("{replicas} left to copy")
@@ -220,20 +226,20 @@ fn moving(layout: &LayoutStatus, names: &Names<'_>, options: &str) -> String {
             format!("waiting for {} (unreachable)", nodes.join(", "))
         }
     };
-    format!("; {left} (`trellis layout history{options}`)")
+    format!("; {remaining} (`trellis layout history{options}`)")
 }
 
 /// The line for a block directory. It is omitted if the directory is in use and has no configured capacity.
-fn block_folder(folder: &BlockFolderStatus, status: &admin::Status) -> String {
-    let data = &status.data_folder;
-    if folder.capacity_bytes.is_none() && folder.how == FolderState::InUse {
+fn block_directory_line(directory: &BlockFolderStatus, status: &admin::Status) -> String {
+    let data_dir = &status.data_folder;
+    if directory.capacity_bytes.is_none() && directory.how == FolderState::InUse {
         return String::new();
     }
     let size = |size: Option<u64>| size.map_or_else(|| "-".to_owned(), bytes);
-    let next = match &folder.how {
-        FolderState::InUse if folder.capacity_bytes == Some(0) => format!(
+    let next_step = match &directory.how {
+        FolderState::InUse if directory.capacity_bytes == Some(0) => format!(
             "\n         the scrub moves its blocks to other disks; to start it now, run: trellis repair scrub --wait --data {}",
-            quoted(Path::new(data))
+            quoted(Path::new(data_dir))
         ),
         FolderState::InUse => String::new(),
         FolderState::ReadOnly(_) => {
@@ -244,22 +250,22 @@ fn block_folder(folder: &BlockFolderStatus, status: &admin::Status) -> String {
             "\n         mount the disk. If it has failed, stop the node, provide an empty directory, run this \
              command, and start the node:\
              \n         trellis repair replace-folder {} --data {}",
-            quoted(Path::new(&folder.path)),
-            quoted(Path::new(data))
+            quoted(Path::new(&directory.path)),
+            quoted(Path::new(data_dir))
         ),
     };
     format!(
-        "\nblocks   {}: {} used of {}, {} free, {}{next}",
-        folder.path,
-        size(folder.used_bytes),
-        size(folder.capacity_bytes),
-        size(free_bytes(status, &folder.path).or(folder.free_bytes)),
-        folder.how
+        "\nblocks   {}: {} used of {}, {} free, {}{next_step}",
+        directory.path,
+        size(directory.used_bytes),
+        size(directory.capacity_bytes),
+        size(free_bytes(status, &directory.path).or(directory.free_bytes)),
+        directory.how
     )
 }
 
 /// The space that will be reclaimed from deleted data, and when a full disk will accept writes again.
-fn returning(storage: &StorageStatus) -> String {
+fn reclaimable_space(storage: &StorageStatus) -> String {
     if is_unwritable(storage) {
         return String::new();
     }
@@ -270,15 +276,15 @@ fn returning(storage: &StorageStatus) -> String {
             false => String::new(),
         };
     };
-    let next = match space.writes_in_s {
-        Some(seconds) => format!("; new data will be accepted in about {}", span(seconds)),
+    let next_step = match space.writes_in_s {
+        Some(seconds) => format!("; new data will be accepted in about {}", format_duration(seconds)),
         None if is_full => "; that is not enough for new data: delete more data or add capacity".to_owned(),
         None => String::new(),
     };
     format!(
-        "\n         {} of deleted data will be reclaimed within {}{next}",
+        "\n         {} of deleted data will be reclaimed within {}{next_step}",
         bytes(space.bytes),
-        span(space.all_in_s.max(1))
+        format_duration(space.all_in_s.max(1))
     )
 }
 
@@ -287,14 +293,15 @@ fn is_unwritable(storage: &StorageStatus) -> bool {
     storage.taking == WriteAdmission::Nothing && storage.free_bytes > storage.min_free_bytes
 }
 
-/// The writes that the node accepts. `data` is the state of its data directory, which can show a fault before the row
-/// store meets it.
-fn taking(storage: &StorageStatus, data: Option<DiskState>) -> &'static str {
-    let is_unusable = |folder: &BlockFolderStatus| folder.how != FolderState::InUse || folder.free_bytes == Some(0);
+/// The writes that the node accepts. `data_dir_state` is the state of its data directory, which can show a fault before
+/// the row store meets it.
+fn accepted_writes(storage: &StorageStatus, data_dir_state: Option<DiskState>) -> &'static str {
+    let is_unusable =
+        |directory: &BlockFolderStatus| directory.how != FolderState::InUse || directory.free_bytes == Some(0);
     let rejects_blocks = !storage.block_folders.is_empty() && storage.block_folders.iter().all(is_unusable);
     match storage.taking {
-        _ if is_unwritable(storage) || data == Some(DiskState::ReadOnly) => "NOT WRITABLE: only reads",
-        WriteAdmission::Everything if data == Some(DiskState::Full) => "OUT OF INODES: writes can fail",
+        _ if is_unwritable(storage) || data_dir_state == Some(DiskState::ReadOnly) => "NOT WRITABLE: only reads",
+        WriteAdmission::Everything if data_dir_state == Some(DiskState::Full) => "OUT OF INODES: writes can fail",
         WriteAdmission::Everything if rejects_blocks => "NO NEW BLOCKS: only small objects, reads and deletes",
         WriteAdmission::Everything => "accepting writes",
         WriteAdmission::Upkeep => "NEARLY FULL: only reads and deletes",
@@ -311,29 +318,29 @@ fn background_limit(bytes_per_s: u64) -> String {
 
 fn node_row(node: &NodeStatus, uplink: &Uplink) -> [String; 10] {
     let link = uplink.to(&node.id);
-    let none = || "-".to_owned();
+    let dash = || "-".to_owned();
     [
-        short(&node.id).to_owned(),
+        short_id(&node.id).to_owned(),
         match node.role {
             NodeRole::Storage | NodeRole::Gateway | NodeRole::Absent => node.zone.clone(),
-            NodeRole::None => none(),
+            NodeRole::None => dash(),
         },
-        node.host.clone().unwrap_or_else(none),
-        node.address.clone().unwrap_or_else(none),
+        node.host.clone().unwrap_or_else(dash),
+        node.address.clone().unwrap_or_else(dash),
         state(node).to_owned(),
-        node.round_trip_ms.map_or_else(none, |time| format!("{time:.1} ms")),
-        node.last_heard_ms.map_or_else(none, |time| format!("{time} ms ago")),
+        node.round_trip_ms.map_or_else(dash, |time| format!("{time:.1} ms")),
+        node.last_heard_ms.map_or_else(dash, |time| format!("{time} ms ago")),
         node.connections_lost.to_string(),
-        link.map_or_else(none, |link| bit_rate(link.sent_bytes_per_s)),
-        link.map_or_else(none, |link| bit_rate(link.received_bytes_per_s)),
+        link.map_or_else(dash, |link| bit_rate(link.sent_bytes_per_s)),
+        link.map_or_else(dash, |link| bit_rate(link.received_bytes_per_s)),
     ]
 }
 
 /// The state of the connection to a node. A lost connection is highlighted only if the node has a role.
 pub(super) fn state(node: &NodeStatus) -> &'static str {
-    let is_missed = matches!(node.role, NodeRole::Storage | NodeRole::Gateway);
+    let has_role = matches!(node.role, NodeRole::Storage | NodeRole::Gateway);
     match node.state {
-        LinkState::Lost | LinkState::Failing if !is_missed => "offline",
+        LinkState::Lost | LinkState::Failing if !has_role => "offline",
         LinkState::ThisNode => "this node",
         LinkState::Connected => "connected",
         LinkState::Connecting => "connecting",
@@ -344,24 +351,24 @@ pub(super) fn state(node: &NodeStatus) -> &'static str {
 }
 
 fn problem(node: &NodeStatus, nodes: &[NodeStatus], names: &Names<'_>, options: &str) -> Option<String> {
-    if let Some(elsewhere) = describe_address_conflict(node, nodes, options) {
-        return Some(format!("\n{elsewhere}"));
+    if let Some(conflict) = describe_address_conflict(node, nodes, options) {
+        return Some(format!("\n{conflict}"));
     }
-    let (id, problem) = (short(&node.id), node.problem.as_ref()?);
-    let is_done_with = matches!(
+    let (id, problem) = (short_id(&node.id), node.problem.as_ref()?);
+    let is_unneeded = matches!(
         node.no_role,
         Some(NoRole::New | NoRole::Removed | NoRole::Kept | NoRole::Lost)
     );
-    let next = match is_done_with && node.differs.is_none() {
+    let next_step = match is_unneeded && node.differs.is_none() {
         true => format!("; if it has been removed permanently, run: trellis node forget {id}{options}"),
         false => String::new(),
     };
-    Some(format!("\n{}: {problem}{next}", names.with_id(&node.id)))
+    Some(format!("\n{}: {problem}{next_step}", names.with_id(&node.id)))
 }
 
 /// Explains why a node has no role, and the next step.
 fn without_role(node: &NodeStatus, options: &str) -> Option<String> {
-    Some(node.no_role?.advice(short(&node.id), options))
+    Some(node.no_role?.advice(short_id(&node.id), options))
 }
 
 #[cfg(test)]
@@ -377,7 +384,7 @@ mod tests {
                 transition,
                 ..LayoutStatus::default()
             };
-            moving(&layout, &Names::of(&[]), "")
+            migration_summary(&layout, &Names::of(&[]), "")
         };
         let nodes = vec!["0123abcd".to_owned()];
         assert_eq!(output(Transition::Done), "");
@@ -389,7 +396,7 @@ mod tests {
     #[test]
     fn full_disk_shows_when_it_will_accept_writes_again() {
         let output = |writes_in_s| {
-            returning(&StorageStatus {
+            reclaimable_space(&StorageStatus {
                 start_counter: 1,
                 commit_counter: 1,
                 log_bytes: 0,

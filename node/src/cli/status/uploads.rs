@@ -2,20 +2,20 @@
 
 use trellis_admin::UploadsStatus;
 
-use crate::cli::terminal::output::{bytes, span};
+use crate::cli::terminal::output::{bytes, format_duration};
 
 /// Formats the number, size and age of the uploads.
-pub(super) fn uploads(seen: Option<&UploadsStatus>) -> String {
-    let Some(seen) = seen else {
+pub(super) fn uploads(status: Option<&UploadsStatus>) -> String {
+    let Some(status) = status else {
         return "not counted yet; the first count runs a minute after the node starts".to_owned();
     };
-    let counted = format!("counted {} ago", span(seen.seen_seconds_ago));
-    match seen.oldest_seconds {
+    let counted = format!("counted {} ago", format_duration(status.seen_seconds_ago));
+    match status.oldest_seconds {
         Some(oldest) => format!(
             "{} incomplete, using {}; the oldest was initiated {} ago ({counted})",
-            seen.unfinished,
-            bytes(seen.bytes),
-            span(oldest)
+            status.unfinished,
+            bytes(status.bytes),
+            format_duration(oldest)
         ),
         None => format!("none incomplete ({counted})"),
     }
@@ -34,14 +34,14 @@ mod tests {
             seen_seconds_ago: 61,
         };
         assert_eq!(uploads(Some(&none)), "none incomplete (counted 1 min 1 s ago)");
-        let some = UploadsStatus {
+        let several = UploadsStatus {
             unfinished: 3,
             bytes: 3 << 30,
             oldest_seconds: Some(5 * 86_400),
             ..none
         };
         assert_eq!(
-            uploads(Some(&some)),
+            uploads(Some(&several)),
             "3 incomplete, using 3.0 GiB; the oldest was initiated 5 d 0 h ago (counted 1 min 1 s ago)"
         );
         assert!(uploads(None).contains("not counted yet"));

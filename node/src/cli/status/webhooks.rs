@@ -5,35 +5,35 @@ use trellis_cluster::events::WebhookStatus;
 use crate::cli::terminal::output::{counted, utc_time};
 
 /// One or two lines for each webhook.
-pub(super) fn webhooks(seen: &[WebhookStatus]) -> String {
-    seen.iter().map(webhook).collect()
+pub(super) fn webhooks(statuses: &[WebhookStatus]) -> String {
+    statuses.iter().map(webhook).collect()
 }
 
-fn webhook(seen: &WebhookStatus) -> String {
+fn webhook(status: &WebhookStatus) -> String {
     let events = |count| counted(count, "event", "events");
     let buckets = |count| counted(count, "bucket", "buckets");
-    let mut parts = vec![match (seen.waiting, seen.waiting_since_ms) {
+    let mut parts = vec![match (status.waiting, status.waiting_since_ms) {
         (0, _) => "no events queued".to_owned(),
         (count, Some(since_ms)) => format!("{} queued, the oldest from {}", events(count), utc_time(since_ms)),
         (count, None) => format!("{} queued", events(count)),
     }];
-    if seen.full_buckets > 0 {
+    if status.full_buckets > 0 {
         parts.push(format!(
             "QUEUE FULL: new events of {} are lost",
-            buckets(seen.full_buckets)
+            buckets(status.full_buckets)
         ));
     }
-    if seen.lost > 0 {
-        parts.push(format!("{} lost since the node started", events(seen.lost)));
+    if status.lost > 0 {
+        parts.push(format!("{} lost since the node started", events(status.lost)));
     }
-    if seen.dropped > 0 {
-        parts.push(format!("{} dropped by an operator", events(seen.dropped)));
+    if status.dropped > 0 {
+        parts.push(format!("{} dropped by an operator", events(status.dropped)));
     }
-    let failure = match (&seen.problem, seen.failing_since_ms) {
+    let failure = match (&status.problem, status.failing_since_ms) {
         (Some(problem), Some(since_ms)) => {
-            let bucket = seen.failing_bucket.as_ref();
+            let bucket = status.failing_bucket.as_ref();
             let bucket = bucket.map_or_else(String::new, |bucket| format!(" for bucket {bucket}"));
-            let others = match seen.failing_buckets.saturating_sub(1) {
+            let others = match status.failing_buckets.saturating_sub(1) {
                 0 => String::new(),
                 others => format!(" (and for {})", counted(others, "other bucket", "other buckets")),
             };
@@ -42,7 +42,7 @@ fn webhook(seen: &WebhookStatus) -> String {
         }
         _ => String::new(),
     };
-    format!("\nwebhook  {}: {}{failure}", seen.name, parts.join("; "))
+    format!("\nwebhook  {}: {}{failure}", status.name, parts.join("; "))
 }
 
 #[cfg(test)]
@@ -51,16 +51,16 @@ mod tests {
 
     #[test]
     fn status_shows_queued_events_and_the_failing_bucket() {
-        let well = WebhookStatus {
+        let idle = WebhookStatus {
             name: "audit".to_owned(),
             queue_max: 3,
             ..WebhookStatus::default()
         };
         assert_eq!(
-            webhooks(std::slice::from_ref(&well)),
+            webhooks(std::slice::from_ref(&idle)),
             "\nwebhook  audit: no events queued"
         );
-        let dead = WebhookStatus {
+        let failing = WebhookStatus {
             waiting: 3,
             waiting_since_ms: Some(1_000),
             lost: 2,
@@ -70,9 +70,9 @@ mod tests {
             failing_buckets: 3,
             full_buckets: 1,
             dropped: 1,
-            ..well
+            ..idle
         };
-        let output = webhooks(&[dead]);
+        let output = webhooks(&[failing]);
         for part in [
             "3 events queued, the oldest from 1970",
             "FULL",

@@ -4,7 +4,7 @@ use trellis_admin::NodeWork;
 use trellis_cluster::WorkProgress;
 
 use crate::cli::names::Names;
-use crate::cli::terminal::output::{bytes, percent, span};
+use crate::cli::terminal::output::{bytes, format_duration, percent};
 
 /// One line for each busy worker, with its progress and the time left.
 pub(super) fn work(nodes: &[NodeWork], names: &Names<'_>) -> String {
@@ -34,7 +34,7 @@ fn line(node: &str, work: &WorkProgress) -> String {
         "{node}: {} {}{steps}{rate}, about {} left",
         worker_description(&work.worker),
         percent(work.steps_done, work.steps.max(1)),
-        span(work.seconds_left)
+        format_duration(work.seconds_left)
     )
 }
 

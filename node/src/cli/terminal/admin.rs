@@ -54,15 +54,16 @@ impl AdminArgs {
         self.with_node_boxed(Box::new(|client| Box::pin(work(client))))
     }
 
-    /// Not generic, so that the binary contains this code only once instead of once per command.
+    /// Implements [`Self::with_node`]. It is not generic, so that the binary contains this code only once instead of
+    /// once per command.
     fn with_node_boxed(&self, work: Work<'_>) -> CliResult {
-        let folder = self.folder()?;
+        let data_dir = self.data_dir()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
-            match Client::connect(&folder).await {
-                Err(ClientError::NotRunning { .. }) if self.has_installed_node(&folder) => Err(format!(
+            match Client::connect(&data_dir).await {
+                Err(ClientError::NotRunning { .. }) if self.has_installed_node(&data_dir) => Err(format!(
                     "no node of `trellis dev` is running in {}; to query this machine's node, add `--config {SYSTEM_CONFIG}`",
-                    folder.display()
+                    data_dir.display()
                 )
                 .into()),
                 connected => work(connected?).await,
@@ -70,33 +71,33 @@ impl AdminArgs {
         })
     }
 
-    /// Whether `folder` is the default of `trellis dev`, was not chosen explicitly, and the machine also has an
+    /// Whether `data_dir` is the default of `trellis dev`, was not chosen explicitly, and the machine also has an
     /// installed node.
-    fn has_installed_node(&self, folder: &Path) -> bool {
-        let is_named = self.data.is_some()
+    fn has_installed_node(&self, data_dir: &Path) -> bool {
+        let is_explicit = self.data.is_some()
             || [DATA_VARIABLE, DATA_DIR, CONFIG_VARIABLE]
                 .into_iter()
                 .any(|name| path_variable(name).is_some());
-        let is_of_dev = !is_named && default_data().is_ok_and(|data| data == folder);
-        is_of_dev && self.config.is_none() && Path::new(SYSTEM_CONFIG).exists()
+        let is_dev_default = !is_explicit && default_data().is_ok_and(|data| data == data_dir);
+        is_dev_default && self.config.is_none() && Path::new(SYSTEM_CONFIG).exists()
     }
 
     /// The data directory, from the options, the variables or the defaults, in that order.
-    pub(crate) fn folder(&self) -> Result<PathBuf, Box<dyn Error + Send + Sync>> {
-        let of = |config: &Path| Config::load(config).map(|config| config.data_folder);
+    pub(crate) fn data_dir(&self) -> Result<PathBuf, Box<dyn Error + Send + Sync>> {
+        let data_dir_of = |config: &Path| Config::load(config).map(|config| config.data_folder);
         Ok(match (&self.data, &self.config) {
             (Some(data), _) => data.clone(),
-            (None, Some(config)) => of(config)?,
+            (None, Some(config)) => data_dir_of(config)?,
             (None, None) => match (
                 path_variable(DATA_VARIABLE).or_else(|| path_variable(DATA_DIR)),
                 path_variable(CONFIG_VARIABLE),
             ) {
                 (Some(data), _) => data,
-                (None, Some(config)) => of(&config)?,
+                (None, Some(config)) => data_dir_of(&config)?,
                 (None, None) => match default_data() {
                     Ok(data) if data.exists() => data,
-                    _ if Path::new(SYSTEM_CONFIG).exists() => of(Path::new(SYSTEM_CONFIG))?,
-                    none_yet => none_yet?,
+                    _ if Path::new(SYSTEM_CONFIG).exists() => data_dir_of(Path::new(SYSTEM_CONFIG))?,
+                    not_created_yet => not_created_yet?,
                 },
             },
         })
@@ -124,8 +125,8 @@ impl AdminArgs {
 
 /// The path in an environment variable. An empty variable counts as unset.
 pub(crate) fn path_variable(variable: &str) -> Option<PathBuf> {
-    let named = std::env::var_os(variable).filter(|named| !named.is_empty());
-    named.map(PathBuf::from)
+    let value = std::env::var_os(variable).filter(|value| !value.is_empty());
+    value.map(PathBuf::from)
 }
 
 /// The configuration file of a command that can also be configured only by variables. Exits if there is neither.
@@ -146,29 +147,29 @@ pub(crate) fn exit_with_usage_error(message: &str) -> ! {
 
 /// Parses a duration such as `90m` or `12h` into seconds.
 pub(crate) fn seconds(text: &str) -> Result<u64, String> {
-    let wrong = || "expected a number followed by s, m, h or d, such as 90m, 12h or 30d".to_owned();
-    let (number, unit) = text.split_at_checked(text.len().saturating_sub(1)).ok_or_else(wrong)?;
+    let error = || "expected a number followed by s, m, h or d, such as 90m, 12h or 30d".to_owned();
+    let (number, unit) = text.split_at_checked(text.len().saturating_sub(1)).ok_or_else(error)?;
     let unit_seconds = match unit {
         "s" => 1,
         "m" => 60,
         "h" => 3_600,
         "d" => 86_400,
-        _ => return Err(wrong()),
+        _ => return Err(error()),
     };
-    let number: u32 = number.parse().map_err(|_| wrong())?;
+    let number: u32 = number.parse().map_err(|_| error())?;
     Ok(u64::from(number) * unit_seconds)
 }
 
 /// The default data directory: `trellis-dev` in the user's XDG data directory.
 pub(crate) fn default_data() -> Result<PathBuf, NoHome> {
-    let set = |name| {
+    let variable = |name| {
         std::env::var_os(name)
             .filter(|value| !value.is_empty())
             .map(PathBuf::from)
     };
     // The XDG specification requires relative paths to be ignored.
-    let data = set("XDG_DATA_HOME").filter(|path| path.is_absolute());
-    let data = data.or_else(|| Some(set("HOME")?.join(".local/share")));
+    let data = variable("XDG_DATA_HOME").filter(|path| path.is_absolute());
+    let data = data.or_else(|| Some(variable("HOME")?.join(".local/share")));
     data.map(|data| data.join("trellis-dev")).ok_or(NoHome)
 }
 

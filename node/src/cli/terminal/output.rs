@@ -43,9 +43,9 @@ pub(crate) fn print_error(error: &(dyn Error + 'static)) {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(inner) = cause {
-        let more = inner.to_string();
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
+        let message = inner.to_string();
+        if !text.contains(&message) {
+            text = format!("{text}: {message}");
         }
         cause = inner.source();
     }
@@ -106,12 +106,12 @@ pub(crate) fn amount(amount: &Amount) -> String {
     let counted = [(amount.rows, "row"), (amount.blocks, "block")];
     let counted = counted.iter().filter(|(count, _)| *count > 0);
     let counted: Vec<String> = counted
-        .map(|(count, what)| format!("{count} {what}{}", if *count == 1 { "" } else { "s" }))
+        .map(|(count, noun)| format!("{count} {noun}{}", if *count == 1 { "" } else { "s" }))
         .collect();
     match (counted.is_empty(), amount.bytes) {
         (true, 0) => "nothing".to_owned(),
         // Two replicas can have the same number of rows, but of different sizes.
-        (true, more) => bytes(more),
+        (true, size) => bytes(size),
         (false, _) => format!("{} ({})", counted.join(" and "), bytes(amount.bytes)),
     }
 }
@@ -119,14 +119,14 @@ pub(crate) fn amount(amount: &Amount) -> String {
 /// Formats a time in UTC, to the second.
 pub(crate) fn utc_time(unix_ms: u64) -> String {
     let seconds = i64::try_from(unix_ms / 1000).unwrap_or(i64::MAX);
-    let form = format_description!("[year]-[month]-[day] [hour]:[minute]:[second]Z");
+    let format = format_description!("[year]-[month]-[day] [hour]:[minute]:[second]Z");
     let utc_time = OffsetDateTime::from_unix_timestamp(seconds).ok();
-    let text = utc_time.and_then(|utc_time| utc_time.format(form).ok());
+    let text = utc_time.and_then(|utc_time| utc_time.format(format).ok());
     text.unwrap_or_else(|| format!("{unix_ms} ms after 1970"))
 }
 
 /// Formats a duration in its two largest units.
-pub(crate) fn span(seconds: u64) -> String {
+pub(crate) fn format_duration(seconds: u64) -> String {
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{seconds} s"),
@@ -139,20 +139,21 @@ pub(crate) fn span(seconds: u64) -> String {
 /// The length of an ID prefix that is sufficient to distinguish nodes.
 const ID_DIGITS: usize = 16;
 
-pub(crate) fn short(id: &str) -> &str {
+/// Abbreviates a node ID.
+pub(crate) fn short_id(id: &str) -> &str {
     id.get(..ID_DIGITS).unwrap_or(id)
 }
 
 /// A percentage, rounded down so that only a finished task shows 100%.
-pub(crate) fn percent(done: u64, all: u64) -> String {
-    format!("{}%", (u128::from(done) * 100).checked_div(all.into()).unwrap_or(100))
+pub(crate) fn percent(done: u64, total: u64) -> String {
+    format!("{}%", (u128::from(done) * 100).checked_div(total.into()).unwrap_or(100))
 }
 
 /// Formats a count with the singular or the plural of a noun.
-pub(crate) fn counted(count: u64, one: &str, more: &str) -> String {
+pub(crate) fn counted(count: u64, singular: &str, plural: &str) -> String {
     match count {
-        1 => format!("1 {one}"),
-        count => format!("{count} {more}"),
+        1 => format!("1 {singular}"),
+        count => format!("{count} {plural}"),
     }
 }
 
@@ -175,18 +176,18 @@ mod tests {
         assert_eq!(bytes(u64::MAX), "15.9 EiB");
         assert_eq!(utc_time(1_735_689_600_999), "2025-01-01 00:00:00Z");
         assert_eq!([percent(1535, 1536), percent(0, 0)], ["99%", "100%"]);
-        assert_eq!(span(59), "59 s");
-        assert_eq!(span(3 * 3600 + 61), "3 h 1 min");
-        assert_eq!(span(50 * 3600), "2 d 2 h");
+        assert_eq!(format_duration(59), "59 s");
+        assert_eq!(format_duration(3 * 3600 + 61), "3 h 1 min");
+        assert_eq!(format_duration(50 * 3600), "2 d 2 h");
     }
 
     #[test]
     fn amount_omits_zero_counts() {
-        let of = |rows, blocks, bytes| amount(&Amount { rows, blocks, bytes });
-        assert_eq!(of(0, 0, 0), "nothing");
-        assert_eq!(of(0, 0, 512), "512 B");
-        assert_eq!(of(1, 0, 512), "1 row (512 B)");
-        assert_eq!(of(2, 1, 2048), "2 rows and 1 block (2.0 KiB)");
+        let format = |rows, blocks, bytes| amount(&Amount { rows, blocks, bytes });
+        assert_eq!(format(0, 0, 0), "nothing");
+        assert_eq!(format(0, 0, 512), "512 B");
+        assert_eq!(format(1, 0, 512), "1 row (512 B)");
+        assert_eq!(format(2, 1, 2048), "2 rows and 1 block (2.0 KiB)");
     }
 
     #[test]

@@ -5,20 +5,20 @@ use std::time::Duration;
 
 use trellis_cluster::Amount;
 
-use super::output::{bytes, span};
+use super::output::{bytes, format_duration};
 
 /// The interval between two polls of a node.
-pub(crate) const POLL: Duration = Duration::from_millis(500);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Without a terminal, a line is printed once per this many polls, which is every 10 seconds.
 const LINE_EVERY_POLLS: u64 = 20;
 /// The width of the progress bar, in characters.
-const BAR: u64 = 24;
+const BAR_WIDTH: u64 = 24;
 
 /// A progress display. On a terminal, its line is erased when it is dropped.
 pub(crate) struct Progress {
-    place: Sink,
+    sink: Sink,
     width: usize,
-    shown: u64,
+    updates: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,9 +32,9 @@ enum Sink {
 pub(crate) struct Step<'a> {
     pub(crate) done: u64,
     /// The total number of steps, or 0 if it is unknown.
-    pub(crate) of: u64,
+    pub(crate) total: u64,
     /// The unit of the steps.
-    pub(crate) what: &'a str,
+    pub(crate) unit: &'a str,
     pub(crate) copied: Amount,
     pub(crate) bytes_per_s: u64,
     pub(crate) seconds_left: Option<u64>,
@@ -42,14 +42,14 @@ pub(crate) struct Step<'a> {
 
 impl Progress {
     pub(crate) fn new() -> Self {
-        let place = match io::stderr().is_terminal() {
+        let sink = match io::stderr().is_terminal() {
             true => Sink::Terminal,
             false => Sink::Log,
         };
         Progress {
-            place,
+            sink,
             width: 0,
-            shown: 0,
+            updates: 0,
         }
     }
 
@@ -62,18 +62,18 @@ impl Progress {
     pub(crate) fn show_text(&mut self, line: &str) {
         let mut out = io::stderr().lock();
         let width = line.chars().count();
-        let _ = match self.place {
+        let _ = match self.sink {
             Sink::Terminal => write!(out, "\r{line:0$}", self.width.max(width)).and_then(|()| out.flush()),
-            Sink::Log if self.shown.is_multiple_of(LINE_EVERY_POLLS) => writeln!(out, "{line}"),
+            Sink::Log if self.updates.is_multiple_of(LINE_EVERY_POLLS) => writeln!(out, "{line}"),
             Sink::Log => Ok(()),
         };
         self.width = width;
-        self.shown += 1;
+        self.updates += 1;
     }
 
     /// Erases the changing line, so that other text can be printed.
     pub(crate) fn clear(&mut self) {
-        if self.place == Sink::Terminal && self.width > 0 {
+        if self.sink == Sink::Terminal && self.width > 0 {
             let _ = write!(io::stderr(), "\r{:1$}\r", "", self.width);
         }
         self.width = 0;
@@ -89,18 +89,18 @@ impl Drop for Progress {
 fn line(step: &Step<'_>) -> String {
     let Step {
         done,
-        of,
-        what,
+        total,
+        unit,
         copied,
         bytes_per_s,
         seconds_left,
     } = *step;
-    let mut line = match of {
-        0 => format!("{done} {what}"),
-        of => {
-            let full = usize::try_from(BAR * done.min(of) / of).unwrap_or(0);
-            let empty = usize::try_from(BAR).unwrap_or(0) - full;
-            format!("[{}{}] {done} of {of} {what}", "#".repeat(full), ".".repeat(empty))
+    let mut line = match total {
+        0 => format!("{done} {unit}"),
+        total => {
+            let filled = usize::try_from(BAR_WIDTH * done.min(total) / total).unwrap_or(0);
+            let empty = usize::try_from(BAR_WIDTH).unwrap_or(0) - filled;
+            format!("[{}{}] {done} of {total} {unit}", "#".repeat(filled), ".".repeat(empty))
         }
     };
     if copied.bytes > 0 {
@@ -110,7 +110,7 @@ fn line(step: &Step<'_>) -> String {
         line += &format!(", {}/s", bytes(bytes_per_s));
     }
     if let Some(left) = seconds_left.filter(|left| *left > 0) {
-        line += &format!(", about {} left", span(left));
+        line += &format!(", about {} left", format_duration(left));
     }
     line
 }
@@ -123,8 +123,8 @@ mod tests {
     fn line_shows_progress_rate_and_time_left() {
         let step = Step {
             done: 3,
-            of: 12,
-            what: "partitions",
+            total: 12,
+            unit: "partitions",
             copied: Amount::block(2048),
             bytes_per_s: 1024,
             seconds_left: Some(61),
@@ -133,13 +133,17 @@ mod tests {
         assert_eq!(line(&step), expected);
         let unknown = Step {
             done: 7,
-            what: "blocks",
+            unit: "blocks",
             ..Step::default()
         };
         assert_eq!(line(&unknown), "7 blocks");
-        let over = Step { done: 9, of: 8, ..step };
+        let overshoot = Step {
+            done: 9,
+            total: 8,
+            ..step
+        };
         assert!(
-            line(&over).starts_with("[########################] 9 of 8"),
+            line(&overshoot).starts_with("[########################] 9 of 8"),
             "progress can exceed an outdated total"
         );
     }

@@ -11,8 +11,8 @@ use trellis_cluster::Amount;
 use trellis_env::Env;
 
 use super::admin::{AdminArgs, seconds};
-use super::output::{Exit, note, print, span};
-use super::progress::{POLL, Progress, Step};
+use super::output::{Exit, format_duration, note, print};
+use super::progress::{POLL_INTERVAL, Progress, Step};
 use crate::cli::CliResult;
 
 /// Wait until all replicas are in sync. Use this in scripts that restart or change one node at a time.
@@ -56,23 +56,23 @@ struct WaitOutput {
 
 impl Wait {
     pub(crate) fn run(self) -> CliResult {
-        let folder = self.admin.folder()?;
+        let data_dir = self.admin.data_dir()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
             let (clock, timeout) = (Env::real().clock, Duration::from_secs(self.timeout));
             let started = clock.monotonic();
             let mut progress = Progress::new();
             loop {
-                let response = async { Client::connect(&folder).await?.get::<Status>("/v1/status").await };
+                let response = async { Client::connect(&data_dir).await?.get::<Status>("/v1/status").await };
                 let response = response.await;
                 let elapsed = clock.monotonic().saturating_sub(started);
                 let is_expired = elapsed >= timeout;
                 match response {
                     Ok(status) => {
-                        let is_full = is_full(&status);
-                        if is_full || is_expired {
+                        let in_sync = is_in_sync(&status);
+                        if in_sync || is_expired {
                             drop(progress);
-                            return self.end(&status, is_full, elapsed);
+                            return self.finish(&status, in_sync, elapsed);
                         }
                         progress.show(&step(&status));
                     }
@@ -80,24 +80,24 @@ impl Wait {
                     Err(ClientError::NotRunning { .. } | ClientError::NoAnswer { .. }) if !is_expired => {}
                     Err(error) => return Err(error.into()),
                 }
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         })
     }
 
-    fn end(&self, status: &Status, full: bool, elapsed: Duration) -> CliResult {
+    fn finish(&self, status: &Status, full: bool, elapsed: Duration) -> CliResult {
         let copies = &status.copies;
-        let waited = WaitOutput {
+        let output = WaitOutput {
             full,
             seconds: elapsed.as_secs(),
             partitions_below: copies.partitions_below,
             missing_bytes: copies.missing.at_most.bytes,
         };
-        print(self.admin.is_json(), &waited, || match full {
-            true => format!("all replicas are in sync after {}", span(waited.seconds)),
+        print(self.admin.is_json(), &output, || match full {
+            true => format!("all replicas are in sync after {}", format_duration(output.seconds)),
             false => format!(
                 "timed out after {}: {} of {} partitions are not in sync",
-                span(waited.seconds),
+                format_duration(output.seconds),
                 copies.count_partitions(|_| true),
                 copies.layout_partitions()
             ),
@@ -113,7 +113,7 @@ impl Wait {
     }
 }
 
-fn is_full(status: &Status) -> bool {
+fn is_in_sync(status: &Status) -> bool {
     status.copies.state == CopiesState::Full && status.layout.transition == Transition::Done
 }
 
@@ -123,8 +123,8 @@ fn step(status: &Status) -> Step<'static> {
         done: copies
             .layout_partitions()
             .saturating_sub(copies.count_partitions(|_| true)),
-        of: copies.layout_partitions(),
-        what: "partitions",
+        total: copies.layout_partitions(),
+        unit: "partitions",
         copied: Amount::default(),
         bytes_per_s: 0,
         seconds_left: copies.seconds_left,

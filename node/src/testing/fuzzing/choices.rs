@@ -11,8 +11,14 @@ pub struct Choices(Generator);
 
 impl Choices {
     /// A generator that consumes one of these bytes for each choice.
+    pub fn from_bytes(bytes: Vec<u8>) -> Self {
+        Self(Generator::from_bytes(bytes))
+    }
+
+    /// The released name of [`Self::from_bytes`].
+    #[doc(hidden)]
     pub fn of(bytes: Vec<u8>) -> Self {
-        Self(Generator::of(bytes))
+        Self::from_bytes(bytes)
     }
 
     /// Any value of the type.
@@ -23,12 +29,18 @@ impl Choices {
     /// One value of the sequence in which `next` computes each value from the previous one.
     pub fn one_of<T>(&mut self, next: impl Fn(Option<&T>, &mut Self) -> Option<T>) -> T {
         self.0
-            .one_of(|last, generator| wrapped(generator, |choices| next(last, choices)))
+            .one_of(|last, generator| with_wrapper(generator, |choices| next(last, choices)))
     }
 
-    /// A short list of the values that `of` generates.
-    pub fn some<T>(&mut self, of: impl Fn(&mut Self) -> T) -> Vec<T> {
-        self.0.some(|generator| wrapped(generator, &of))
+    /// A short list of the values that `generate` returns.
+    pub fn list_of<T>(&mut self, generate: impl Fn(&mut Self) -> T) -> Vec<T> {
+        self.0.list_of(|generator| with_wrapper(generator, &generate))
+    }
+
+    /// The released name of [`Self::list_of`].
+    #[doc(hidden)]
+    pub fn some<T>(&mut self, generate: impl Fn(&mut Self) -> T) -> Vec<T> {
+        self.list_of(generate)
     }
 
     /// Any node name.
@@ -38,8 +50,8 @@ impl Choices {
 }
 
 /// Calls `generate` with the generator in its wrapper.
-fn wrapped<T>(generator: &mut Generator, generate: impl FnOnce(&mut Choices) -> T) -> T {
-    let mut choices = Choices(mem::replace(generator, Generator::of(Vec::new())));
+fn with_wrapper<T>(generator: &mut Generator, generate: impl FnOnce(&mut Choices) -> T) -> T {
+    let mut choices = Choices(mem::replace(generator, Generator::from_bytes(Vec::new())));
     let value = generate(&mut choices);
     *generator = choices.0;
     value

@@ -3,32 +3,33 @@
 //! Concurrent syncs share disk flushes and journal commits. However, a sync that follows a failed one may succeed
 //! without writing anything, so it must not return before that failure has been recorded.
 
-use crate::fault::StorageFault;
-use crate::files::Files;
-use crate::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+
+use crate::fault::StorageFault;
+use crate::files::Files;
+use crate::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 /// Serialises the syncs of each directory. After one sync has failed, all later ones fail.
 #[derive(Default)]
 pub(super) struct DirSyncs {
     state: Mutex<State>,
-    ended: Condvar,
+    sync_finished: Condvar,
 }
 
 #[derive(Default)]
 struct State {
     running: BTreeSet<PathBuf>,
     /// The first permanent error.
-    failed: Option<String>,
+    failure: Option<String>,
 }
 
 impl DirSyncs {
     pub(super) fn sync(&self, files: &dyn Files, dir: &Path) -> io::Result<()> {
         let mut state = self.state();
         while !state.running.insert(dir.to_owned()) {
-            state = self.ended.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.sync_finished.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         drop(state);
         // A directory that was removed externally does not indicate a disk failure.
@@ -41,11 +42,11 @@ impl DirSyncs {
             .as_ref()
             .filter(|error| StorageFault::temporary(error).is_none())
         {
-            state.failed.get_or_insert_with(|| error.to_string());
+            state.failure.get_or_insert_with(|| error.to_string());
         }
-        self.ended.notify_all();
+        self.sync_finished.notify_all();
         state
-            .failed
+            .failure
             .clone()
             .map(io::Error::other)
             .or(failure)

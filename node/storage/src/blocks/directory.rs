@@ -1,9 +1,9 @@
 //! A block directory, with one file per block at `ab/c/abc…`: 256 directories of 16 subdirectories each.
 //!
-//! A file contains only the block's data and is named after its hash, so `b2sum -l 256` can verify it on any machine.
-//! If [compression](super::packing) saves enough space, the file is a single zstd frame instead, with the suffix
-//! `.zst`. Data is verified after decompression, so callers see no difference. Per-chunk checksums are stored in an
-//! extended attribute ([`chunks`]).
+//! A file contains only the block's data and is named after its hash (its [`BlockName`]), so `b2sum -l 256` can verify
+//! it on any machine. If [compression](super::packing) saves enough space, the file is a single zstd frame instead,
+//! with the suffix `.zst`. Data is verified after decompression, so callers see no difference. Per-chunk checksums are
+//! stored in an extended attribute ([`chunks`]).
 //!
 //! A new block is written to `incoming/`, synced and renamed, and then its directory is synced. A block file is
 //! therefore always complete, and a crash leaves partial files only in `incoming/`, which the next start empties. A
@@ -34,7 +34,7 @@ use crate::fault::StorageFault;
 use crate::files::{Files, OpenFor, force_dir_sync, is_temporary, parent, touch_dir};
 use cached::Buffers;
 pub(crate) use chunks::CHUNK_BYTES;
-use faults::unreadable;
+use faults::read_error;
 use recent::RecentBlocks;
 
 const INCOMING_DIR: &str = "incoming";
@@ -53,9 +53,9 @@ pub(crate) struct BlockDir {
     min_free_bytes: u64,
     packing: Packing,
     /// The first-level directories that are known to be durable, together with their subdirectories.
-    ready: Mutex<BTreeSet<u8>>,
-    /// Whether a missing file has shown that `ready` may be out of date.
-    is_ready_outdated: AtomicBool,
+    durable_dirs: Mutex<BTreeSet<u8>>,
+    /// Whether a missing file has shown that `durable_dirs` may be out of date.
+    is_durable_dirs_stale: AtomicBool,
     syncs: DirSyncs,
     /// Buffers for reads from the page cache.
     buffers: Arc<Buffers>,
@@ -65,9 +65,9 @@ pub(crate) struct BlockDir {
     counter: AtomicU64,
     /// The blocks that failed to read since the last successful read. This is a set because repeated failures of one
     /// block do not indicate a failed disk.
-    unreadable: Mutex<BTreeSet<BlockName>>,
-    /// See [`BlockDir::unread`].
-    unread: Mutex<BTreeSet<BlockName>>,
+    failed_reads: Mutex<BTreeSet<BlockName>>,
+    /// See [`BlockDir::pending_repair`].
+    pending_repair: Mutex<BTreeSet<BlockName>>,
     /// See [`BlockDir::unsynced`].
     unsynced: Mutex<BTreeSet<BlockName>>,
     /// The I/O error that permanently closed the directory for writing.
@@ -85,29 +85,29 @@ impl BlockDir {
         min_free_bytes: u64,
         packing: Packing,
     ) -> Result<Self, OpenError> {
-        let opened = Self {
+        let block_dir = Self {
             files,
             dir: dir.to_owned(),
             min_free_bytes,
             packing,
-            ready: Mutex::default(),
-            is_ready_outdated: AtomicBool::new(false),
+            durable_dirs: Mutex::default(),
+            is_durable_dirs_stale: AtomicBool::new(false),
             syncs: DirSyncs::default(),
             buffers: Arc::default(),
             recent: RecentBlocks::default(),
             direct: DirectWriter::default(),
             counter: AtomicU64::new(0),
-            unreadable: Mutex::default(),
-            unread: Mutex::default(),
+            failed_reads: Mutex::default(),
+            pending_repair: Mutex::default(),
             unsynced: Mutex::default(),
             closed: OnceLock::new(),
             is_read_only: AtomicBool::new(false),
         };
-        match opened.prepare() {
-            Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => opened.enter_read_only(),
+        match block_dir.prepare() {
+            Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => block_dir.enter_read_only(),
             prepared => prepared.map_err(OpenError::io(dir))?,
         }
-        Ok(opened)
+        Ok(block_dir)
     }
 
     fn prepare(&self) -> io::Result<()> {
@@ -130,17 +130,17 @@ impl BlockDir {
 
     /// The number of distinct blocks that failed to read since the last successful read.
     pub(crate) fn consecutive_read_failures(&self) -> usize {
-        self.unreadable().len()
+        self.failed_reads().len()
     }
 
-    fn unreadable(&self) -> MutexGuard<'_, BTreeSet<BlockName>> {
-        self.unreadable.lock().unwrap_or_else(PoisonError::into_inner)
+    fn failed_reads(&self) -> MutexGuard<'_, BTreeSet<BlockName>> {
+        self.failed_reads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The blocks whose files exist but could not be read or quarantined at the last attempt. They are not reported as
     /// present, or repair would never replace them.
-    fn unread(&self) -> MutexGuard<'_, BTreeSet<BlockName>> {
-        self.unread.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pending_repair(&self) -> MutexGuard<'_, BTreeSet<BlockName>> {
+        self.pending_repair.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The blocks whose files may be visible although their directory entries are not durable. They are reported as
@@ -161,13 +161,13 @@ impl BlockDir {
                 return Ok(());
             }
         }
-        if self.files.free_bytes(&self.dir).map_err(unreadable)? < self.min_free_bytes || self.is_out_of_inodes() {
-            return Err(self.full());
+        if self.files.free_bytes(&self.dir).map_err(read_error)? < self.min_free_bytes || self.is_out_of_inodes() {
+            return Err(self.full_error());
         }
         self.write(block)?;
         self.sync_new(block.name())?;
         self.unsynced().remove(&block.name());
-        self.unread().remove(&block.name());
+        self.pending_repair().remove(&block.name());
         Ok(())
     }
 
@@ -175,20 +175,20 @@ impl BlockDir {
     /// rewritten, so storing a block again repairs it.
     fn has_intact_copy(&self, block: &Block, form: Form) -> Result<bool, BlocksError> {
         let path = self.path(block.name(), form);
-        if self.files.size(&path).map_err(unreadable)?.is_none() {
+        if self.files.size(&path).map_err(read_error)?.is_none() {
             return Ok(false);
         }
-        let found = match self.read(&path) {
-            Ok(found) => found.and_then(|found| form.unpack(found)),
+        let content = match self.read(&path) {
+            Ok(content) => content.and_then(|content| form.unpack(content)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             // The file may be intact, and a rewrite that fails would remove it.
-            Err(error) if StorageFault::temporary(&error).is_some() => return Err(self.failed(error)),
+            Err(error) if StorageFault::temporary(&error).is_some() => return Err(self.handle_write_error(error)),
             Err(error) => {
                 tracing::error!(name = %block.name(), %error, "cannot read an existing block; rewriting it");
                 return Ok(false);
             }
         };
-        if found.as_deref() == Some(block.data()) {
+        if content.as_deref() == Some(block.data()) {
             return Ok(true);
         }
         match self.quarantine(block.name(), form) {
@@ -201,37 +201,37 @@ impl BlockDir {
     fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         let file = self.files.open(path, OpenFor::Read)?;
         let bytes = usize::try_from(file.size()?).unwrap_or(usize::MAX);
-        let is_short = bytes <= BLOCK_MAX_BYTES;
-        is_short.then(|| file.read_at(0, bytes)).transpose()
+        let is_within_limit = bytes <= BLOCK_MAX_BYTES;
+        is_within_limit.then(|| file.read_at(0, bytes)).transpose()
     }
 
     fn write(&self, block: &Block) -> Result<(), BlocksError> {
         let (form, data) = self.packing.pack(block.data());
         let incoming = self.unique_path(INCOMING_DIR, block.name(), form);
         let written = self.files.open(&incoming, OpenFor::Create).and_then(|file| {
-            match self.recent.bypasses(block.name(), data.len()) {
+            match self.recent.record_write(block.name(), data.len()) {
                 true => file.write_uncached(&data, &self.direct)?,
                 false => file.write_at(0, &data)?,
             }
             // The checksums only speed up reads, so a failure is harmless.
-            let _ = file.set_checksums(&chunks::sums(block.data()));
+            let _ = file.set_checksums(&chunks::checksums(block.data()));
             file.sync_data()?;
             self.unsynced().insert(block.name());
             self.files.rename(&incoming, &self.path(block.name(), form))?;
             // An unreadable file may exist in the other form.
-            self.remove_if_there(&self.path(block.name(), form.other()))
+            self.remove_if_exists(&self.path(block.name(), form.other()))
         });
         match written {
             Ok(()) => Ok(()),
             // The next attempt writes a new file, so it does not depend on the state of this one.
             Err(error) if is_temporary(&error) => {
-                Err(self.failed(self.remove_if_there(&incoming).err().unwrap_or(error)))
+                Err(self.handle_write_error(self.remove_if_exists(&incoming).err().unwrap_or(error)))
             }
-            Err(error) => Err(self.failed(error)),
+            Err(error) => Err(self.handle_write_error(error)),
         }
     }
 
-    fn remove_if_there(&self, path: &Path) -> io::Result<()> {
+    fn remove_if_exists(&self, path: &Path) -> io::Result<()> {
         match self.files.remove(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed,
@@ -239,60 +239,63 @@ impl BlockDir {
     }
 
     pub(crate) fn get(&self, name: BlockName) -> Result<Option<Bytes>, BlocksError> {
-        let found = self.load(name);
-        match &found {
+        let result = self.load(name);
+        match &result {
             Ok(Some(_)) => self.record_read(name),
             Err(error @ BlocksError::Unreadable(_)) if error.fault() == Some(StorageFault::NoDescriptors) => {}
             Err(BlocksError::Unreadable(_)) => {
-                self.unreadable().insert(name);
-                self.unread().insert(name);
+                self.failed_reads().insert(name);
+                self.pending_repair().insert(name);
             }
-            Err(BlocksError::Closed(_)) => _ = self.unread().insert(name),
-            Ok(None) | Err(_) => _ = self.unread().remove(&name),
+            Err(BlocksError::Closed(_)) => _ = self.pending_repair().insert(name),
+            Ok(None) | Err(_) => _ = self.pending_repair().remove(&name),
         }
-        found
+        result
     }
 
     fn record_read(&self, name: BlockName) {
         self.recent.record_read(name);
-        self.unreadable().clear();
-        self.unread().remove(&name);
+        self.failed_reads().clear();
+        self.pending_repair().remove(&name);
     }
 
     fn load(&self, name: BlockName) -> Result<Option<Bytes>, BlocksError> {
         if self.unsynced().contains(&name) {
             return Ok(None);
         }
-        let mut failed = None;
+        let mut first_error = None;
         for form in Form::ALL {
             match self.read(&self.path(name, form)) {
-                Ok(found) => match found.and_then(|found| form.unpack(found)) {
+                Ok(content) => match content.and_then(|content| form.unpack(content)) {
                     Some(data) if hash_block(&data) == name => return Ok(Some(Bytes::from(data))),
                     Some(_) | None => return self.quarantine(name, form),
                 },
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => failed = failed.or(Some(unreadable(error))),
+                Err(error) => first_error = first_error.or(Some(read_error(error))),
             }
         }
-        failed.map_or(Ok(None), Err)
+        first_error.map_or(Ok(None), Err)
     }
 
     /// Moves a corrupt file to `damaged/`, from which it is never served.
     fn quarantine(&self, name: BlockName, form: Form) -> Result<Option<Bytes>, BlocksError> {
         self.check_open()?;
-        let (path, kept) = (self.path(name, form), self.unique_path(QUARANTINE_DIR, name, form));
+        let (path, quarantined) = (self.path(name, form), self.unique_path(QUARANTINE_DIR, name, form));
         // An operator may have removed that directory.
-        let ready = self.files.create_dir(parent(&kept));
-        match ready.and_then(|()| self.files.rename(&path, &kept)) {
+        let created = self.files.create_dir(parent(&quarantined));
+        match created.and_then(|()| self.files.rename(&path, &quarantined)) {
             // Another reader has already moved it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(self.failed(error)),
+            Err(error) => return Err(self.handle_write_error(error)),
             Ok(()) => {}
         }
-        self.sync(parent(&kept))?;
+        self.sync(parent(&quarantined))?;
         self.sync(parent(&path))?;
-        tracing::error!(%name, kept = %kept.display(), "corrupt block found on disk");
-        Err(BlocksError::Damaged { name, kept })
+        tracing::error!(%name, kept = %quarantined.display(), "corrupt block found on disk");
+        Err(BlocksError::Damaged {
+            name,
+            kept: quarantined,
+        })
     }
 
     pub(crate) fn has(&self, name: BlockName) -> Result<bool, BlocksError> {
@@ -300,7 +303,7 @@ impl BlockDir {
     }
 
     pub(crate) fn size(&self, name: BlockName) -> Result<Option<u64>, BlocksError> {
-        if self.unread().contains(&name) {
+        if self.pending_repair().contains(&name) {
             return Err(BlocksError::Unreadable(
                 "an earlier read of the block failed".to_owned(),
             ));
@@ -311,10 +314,10 @@ impl BlockDir {
         for form in Form::ALL {
             match self.files.size(&self.path(name, form)) {
                 Ok(None) => {}
-                Ok(found) => return Ok(found),
+                Ok(size) => return Ok(size),
                 Err(error) => {
-                    self.unreadable().insert(name);
-                    return Err(unreadable(error));
+                    self.failed_reads().insert(name);
+                    return Err(read_error(error));
                 }
             }
         }
@@ -324,39 +327,42 @@ impl BlockDir {
     pub(crate) fn remove(&self, name: BlockName) -> Result<(), BlocksError> {
         self.check_open()?;
         // Creating directories for a block that was never stored would use up the reserve of inodes.
-        if self.is_out_of_inodes() && self.files.size(&self.leaf(name)).map_err(unreadable)?.is_none() {
+        if self.is_out_of_inodes() && self.files.size(&self.leaf(name)).map_err(read_error)?.is_none() {
             return Ok(());
         }
         // Sync even if the file is absent: an earlier process may have removed it and crashed before syncing.
         self.ensure_dirs(name)?;
         for form in Form::ALL {
-            let removed = self.remove_if_there(&self.path(name, form));
-            removed.map_err(|error| self.failed(error))?;
+            let removed = self.remove_if_exists(&self.path(name, form));
+            removed.map_err(|error| self.handle_write_error(error))?;
         }
         self.sync(&self.leaf(name))
     }
 
     pub(crate) fn list(&self, after: Option<BlockName>, limit: usize) -> BlockNames {
-        let (mut found, mut unread) = (Vec::new(), None);
+        let (mut listed, mut list_error) = (Vec::new(), None);
         let first = after.map_or(0, |name| name.0[0]);
         for (byte, leaf) in (first..=u8::MAX).flat_map(|byte| LEAVES.iter().map(move |leaf| (byte, leaf))) {
-            if found.len() >= limit {
+            if listed.len() >= limit {
                 break;
             }
             let names = match self.files.list(&self.dir.join(format!("{byte:02x}")).join(leaf)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => {
-                    unread = Some(unreadable(error));
+                    list_error = Some(read_error(error));
                     continue;
                 }
                 Ok(names) => names,
             };
             let names = names.iter().filter_map(|name| Form::parse(name));
-            found.extend(names.filter(|name| after.is_none_or(|after| *name > after)));
-            found.dedup();
+            listed.extend(names.filter(|name| after.is_none_or(|after| *name > after)));
+            listed.dedup();
         }
-        found.truncate(limit);
-        BlockNames { found, unread }
+        listed.truncate(limit);
+        BlockNames {
+            found: listed,
+            unread: list_error,
+        }
     }
 
     /// The space for new blocks, which is 0 without inodes for them.
@@ -367,7 +373,7 @@ impl BlockDir {
         Ok(self
             .files
             .free_bytes(&self.dir)
-            .map_err(unreadable)?
+            .map_err(read_error)?
             .saturating_sub(self.min_free_bytes))
     }
 
@@ -383,9 +389,9 @@ impl BlockDir {
     }
 
     fn unique_path(&self, dir: &str, name: BlockName, form: Form) -> PathBuf {
-        let kind = self.dir.join(dir);
+        let parent_dir = self.dir.join(dir);
         loop {
-            let path = kind.join(format!(
+            let path = parent_dir.join(format!(
                 "{name}{}-{}",
                 form.suffix(),
                 self.counter.fetch_add(1, Ordering::Relaxed)
@@ -398,39 +404,40 @@ impl BlockDir {
     }
 
     /// The first bytes of the hashes whose directories are durable.
-    fn ready(&self) -> MutexGuard<'_, BTreeSet<u8>> {
-        self.ready.lock().unwrap_or_else(PoisonError::into_inner)
+    fn durable_dirs(&self) -> MutexGuard<'_, BTreeSet<u8>> {
+        self.durable_dirs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Ensures that the block's directory and its fifteen siblings exist durably. If they were removed externally, they
     /// are recreated so that the lost blocks can be stored again.
     fn ensure_dirs(&self, name: BlockName) -> Result<(), BlocksError> {
-        let mut ready = self.ready();
-        if self.is_ready_outdated.swap(false, Ordering::Relaxed) {
-            ready.clear();
+        let mut durable_dirs = self.durable_dirs();
+        if self.is_durable_dirs_stale.swap(false, Ordering::Relaxed) {
+            durable_dirs.clear();
         }
         let exists = self
             .files
             .size(&self.leaf(name))
-            .map_err(|error| self.failed(error))?
+            .map_err(|error| self.handle_write_error(error))?
             .is_some();
-        if exists && ready.contains(&name.0[0]) {
+        if exists && durable_dirs.contains(&name.0[0]) {
             return Ok(());
         }
         if !exists && self.is_out_of_inodes() {
-            return Err(self.full());
+            return Err(self.full_error());
         }
         let dir = self.dir.join(format!("{:02x}", name.0[0]));
-        self.create_leaf_dirs(&dir).map_err(|error| self.failed(error))?;
+        self.create_leaf_dirs(&dir)
+            .map_err(|error| self.handle_write_error(error))?;
         self.sync(&dir)?;
         self.sync(&self.dir)?;
-        ready.insert(name.0[0]);
+        durable_dirs.insert(name.0[0]);
         Ok(())
     }
 
     fn create_leaf_dirs(&self, dir: &Path) -> io::Result<()> {
-        for kind in [INCOMING_DIR, QUARANTINE_DIR] {
-            self.files.create_dir(&self.dir.join(kind))?;
+        for name in [INCOMING_DIR, QUARANTINE_DIR] {
+            self.files.create_dir(&self.dir.join(name))?;
         }
         self.files.create_dir(dir)?;
         for leaf in LEAVES {
@@ -443,11 +450,11 @@ impl BlockDir {
     fn sync_block(&self, name: BlockName) -> Result<(), BlocksError> {
         self.sync(&self.leaf(name))?;
         for form in Form::ALL {
-            if self.files.size(&self.path(name, form)).map_err(unreadable)?.is_some() {
+            if self.files.size(&self.path(name, form)).map_err(read_error)?.is_some() {
                 return Ok(());
             }
         }
-        Err(self.failed(io::ErrorKind::NotFound.into()))
+        Err(self.handle_write_error(io::ErrorKind::NotFound.into()))
     }
 
     /// Like [`Self::sync_block`], for a new block. On failure the file is removed, because the next process could not
@@ -455,7 +462,7 @@ impl BlockDir {
     fn sync_new(&self, name: BlockName) -> Result<(), BlocksError> {
         self.sync_block(name).inspect_err(|_| {
             for form in Form::ALL {
-                if let Err(error) = self.remove_if_there(&self.path(name, form)) {
+                if let Err(error) = self.remove_if_exists(&self.path(name, form)) {
                     tracing::warn!(%name, %error, "cannot remove a block that failed to sync");
                 }
             }
@@ -465,6 +472,6 @@ impl BlockDir {
     fn sync(&self, dir: &Path) -> Result<(), BlocksError> {
         self.syncs
             .sync(self.files.as_ref(), dir)
-            .map_err(|error| self.failed(error))
+            .map_err(|error| self.handle_write_error(error))
     }
 }

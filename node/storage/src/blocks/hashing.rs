@@ -101,14 +101,14 @@ impl Shared {
 
     /// Waits for a batch and hashes it. Returns `false` once the queue is closed.
     fn hash_next_batch(&self) -> bool {
-        let waited = self
+        let guard = self
             .changed
             .wait_while(self.queue(), |queue| queue.blocks.is_empty() && !queue.is_closed);
-        let queue = waited.unwrap_or_else(PoisonError::into_inner);
-        let waited = self
+        let queue = guard.unwrap_or_else(PoisonError::into_inner);
+        let guard = self
             .changed
             .wait_timeout_while(queue, BATCH_DELAY, |queue| queue.may_wait());
-        let (mut queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let (mut queue, _) = guard.unwrap_or_else(PoisonError::into_inner);
         let count = queue.blocks.len().min(MAX_DEGREE);
         let jobs: Vec<Job> = queue.blocks.drain(..count).collect();
         let is_open = !queue.is_closed;
@@ -152,7 +152,7 @@ mod tests {
             let data: Vec<Bytes> = data.map(Bytes::from).collect();
             let result = data.iter().map(|data| hasher.hash(data.clone(), Urgency::WithOthers));
             for (data, block) in data.iter().zip(join_all(result).await) {
-                assert_eq!(block.unwrap(), Block::named(data.clone()));
+                assert_eq!(block.unwrap(), Block::from_data(data.clone()));
             }
         }
     }

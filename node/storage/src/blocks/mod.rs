@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+
 use trellis_env::Boxed;
 pub use trellis_spec::row::BlockName;
 
@@ -38,12 +39,17 @@ enum HashedBy {
 
 impl Block {
     /// Creates a block, and computes its hash.
-    pub fn named(data: Bytes) -> Self {
+    pub fn from_data(data: Bytes) -> Self {
         Self {
             name: hash_block(&data),
             data,
             hashed_by: HashedBy::ThisNode,
         }
+    }
+
+    #[doc(hidden)]
+    pub fn named(data: Bytes) -> Self {
+        Self::from_data(data)
     }
 
     /// Creates a block with a hash supplied by another node. [`Blocks::put`] verifies it.
@@ -158,10 +164,10 @@ impl BlocksError {
     pub fn fault(&self) -> Option<StorageFault> {
         match self {
             // A temporary fault is at the end of the text, because these public variants cannot gain a field.
-            BlocksError::Closed(why) | BlocksError::Unreadable(why) => {
+            BlocksError::Closed(reason) | BlocksError::Unreadable(reason) => {
                 let mut temporary = [StorageFault::ReadOnly, StorageFault::NoDescriptors].into_iter();
-                let found = temporary.find(|fault| why.ends_with(&fault.to_string()));
-                Some(found.unwrap_or(StorageFault::DiskFailed))
+                let fault_in_text = temporary.find(|fault| reason.ends_with(&fault.to_string()));
+                Some(fault_in_text.unwrap_or(StorageFault::DiskFailed))
             }
             BlocksError::Away { .. } => Some(StorageFault::DiskMissing),
             BlocksError::Mismatch { .. }
@@ -193,8 +199,8 @@ pub trait Blocks: Send + Sync {
     /// the hash.
     fn read_within(&self, name: BlockName, within: Range<usize>) -> Boxed<'_, Result<Option<Bytes>, BlocksError>> {
         Box::pin(async move {
-            let found = self.get(name).await?;
-            Ok(found.map(|data| data.slice(within.start.min(data.len())..within.end.min(data.len()))))
+            let data = self.get(name).await?;
+            Ok(data.map(|data| data.slice(within.start.min(data.len())..within.end.min(data.len()))))
         })
     }
     /// Returns the block if the range `within` can be read without disk I/O. `length` is the size of the entire block.

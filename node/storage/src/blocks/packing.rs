@@ -120,6 +120,7 @@ pub enum Form {
 impl Form {
     pub(super) const ALL: [Form; 2] = [Form::Raw, Form::Zstd];
 
+    /// The other encoding, in which an older file of the same block may exist.
     pub fn other(self) -> Form {
         match self {
             Form::Raw => Form::Zstd,
@@ -156,10 +157,11 @@ impl Form {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::{ProptestConfig, any, prop_assert_eq, proptest};
 
     use trellis_strategies::any_value;
+
+    use super::*;
 
     const ZSTD: Packing = Packing::Zstd { level: 1 };
 
@@ -232,24 +234,28 @@ mod tests {
         let bomb = bulk::compress(&vec![0; 4 * BLOCK_MAX_BYTES], 1).unwrap();
         assert!(bomb.len() < 10_000);
         assert_eq!(Form::Zstd.unpack(bomb), None, "larger than the maximum block size");
-        let two = [
+        let two_frames = [
             bulk::compress(&[1; 100], 1).unwrap(),
             bulk::compress(&[2; 100], 1).unwrap(),
         ]
         .concat();
-        assert_eq!(Form::Zstd.unpack(two), None, "larger than the first frame declares");
+        assert_eq!(
+            Form::Zstd.unpack(two_frames),
+            None,
+            "larger than the first frame declares"
+        );
         let good = ZSTD.pack(&text(1 << 20)).1.into_owned();
         for length in [0, 1, 5, good.len() / 2, good.len() - 1] {
             assert_eq!(Form::Zstd.unpack(good[..length].to_vec()), None, "cut to {length}");
         }
         assert_eq!(Form::Zstd.unpack(noise(1000)), None);
         for bit in 0..64 {
-            let mut wrong = good.clone();
-            wrong[bit / 8] ^= 1 << (bit % 8);
+            let mut corrupt = good.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
             // The result is no larger than a block, and the hash check would detect the corruption.
             assert!(
                 Form::Zstd
-                    .unpack(wrong)
+                    .unpack(corrupt)
                     .is_none_or(|data| data.len() <= BLOCK_MAX_BYTES)
             );
         }

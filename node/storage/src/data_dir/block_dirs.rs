@@ -1,9 +1,13 @@
 //! The identity of block directories, and the errors that prevent a node from using them.
+//!
+//! Each block directory holds a *marker* file with its ID, and the data directory *records* the IDs of the node's block
+//! directories. See `disks/claim.rs`. Type names call a directory a "folder".
 
 use std::path::PathBuf;
 use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
+
 use trellis_env::advice::advice;
 use trellis_env::hex::{hex, unhex};
 use trellis_env::size::SizeTooSmall;

@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::stat;
+
 use trellis_env::advice::advice;
 use trellis_env::ownership::{create_dirs, inherit_owner};
 
@@ -86,6 +87,7 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    /// Returns a function that converts an I/O error in `dir`.
     pub fn io(dir: &Path) -> impl FnOnce(io::Error) -> Self {
         let dir = dir.to_owned();
         move |error| Self::Io { folder: dir, error }
@@ -154,16 +156,16 @@ pub fn check_format(dir: &Path) -> Result<bool, OpenError> {
     let Some(text) = read_file(&RealFiles, &path).map_err(OpenError::io(dir))? else {
         return Ok(false);
     };
-    match read_format(&text) {
+    match parse_format(&text) {
         Some(FIRST_FORMAT..=FOLDER_FORMAT) => Ok(true),
-        Some(found) if found < FIRST_FORMAT => Err(OpenError::Older {
+        Some(format) if format < FIRST_FORMAT => Err(OpenError::Older {
             folder: dir.to_owned(),
-            found,
+            found: format,
             known: FIRST_FORMAT,
         }),
-        Some(found) => Err(OpenError::Newer {
+        Some(format) => Err(OpenError::Newer {
             folder: dir.to_owned(),
-            found,
+            found: format,
             known: FOLDER_FORMAT,
         }),
         None => Err(OpenError::Damaged {
@@ -178,7 +180,7 @@ pub fn check_format(dir: &Path) -> Result<bool, OpenError> {
 /// The directory's format, or the oldest supported one if it has no format file.
 pub(crate) fn format_of(dir: &Path) -> io::Result<u32> {
     let text = read_file(&RealFiles, &dir.join(FORMAT_FILE))?;
-    Ok(text.and_then(|text| read_format(&text)).unwrap_or(FIRST_FORMAT))
+    Ok(text.and_then(|text| parse_format(&text)).unwrap_or(FIRST_FORMAT))
 }
 
 /// Durably upgrades the directory's format. Older versions reject it from then on.
@@ -191,7 +193,7 @@ fn format_text(format: u32) -> String {
     format!("{FORMAT_PREFIX}{format}\n")
 }
 
-fn read_format(text: &[u8]) -> Option<u32> {
+fn parse_format(text: &[u8]) -> Option<u32> {
     let number = text.strip_prefix(FORMAT_PREFIX.as_bytes())?;
     std::str::from_utf8(number).ok()?.trim().parse().ok()
 }
@@ -224,7 +226,7 @@ mod tests {
     proptest! {
         #[test]
         fn format_file_round_trips(format in any::<u32>()) {
-            prop_assert_eq!(read_format(format_text(format).as_bytes()), Some(format));
+            prop_assert_eq!(parse_format(format_text(format).as_bytes()), Some(format));
         }
     }
 
@@ -243,21 +245,21 @@ mod tests {
     #[test]
     fn unsupported_format_is_rejected_and_left_unchanged() {
         let home = tempfile::tempdir().unwrap();
-        let opened_as = |format: u32| {
+        let open_with_format = |format: u32| {
             let text = format_text(format);
             fs::write(home.path().join(FORMAT_FILE), &text).unwrap();
             let opened = DataFolder::open(home.path());
             assert_eq!(fs::read_to_string(home.path().join(FORMAT_FILE)).unwrap(), text);
             opened
         };
-        let Err(OpenError::Newer { found, known, .. }) = opened_as(FOLDER_FORMAT + 1) else {
+        let Err(OpenError::Newer { found, known, .. }) = open_with_format(FOLDER_FORMAT + 1) else {
             panic!("a newer format was not rejected");
         };
         assert_eq!((found, known), (FOLDER_FORMAT + 1, FOLDER_FORMAT));
-        let older = opened_as(FIRST_FORMAT - 1);
+        let older = open_with_format(FIRST_FORMAT - 1);
         assert!(matches!(older, Err(OpenError::Older { found: 2, known: 3, .. })));
-        for known in FIRST_FORMAT..=FOLDER_FORMAT {
-            assert!(opened_as(known).is_ok());
+        for format in FIRST_FORMAT..=FOLDER_FORMAT {
+            assert!(open_with_format(format).is_ok());
         }
     }
 

@@ -1,4 +1,5 @@
-//! The row store on real files: an [`Engine`] with one thread for each of its three steps.
+//! The row store on real files: an [`Engine`] with one thread for each of its three workers (the writer, the indexer
+//! and the cleaner).
 
 mod sled_index;
 
@@ -8,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{Builder, JoinHandle};
 
 use bytes::Bytes;
+
 use trellis_env::{Boxed, Random};
 
 use crate::data_dir::{self, DataFolder, OpenError, format_of};
@@ -41,7 +43,7 @@ impl DiskRows {
         RealFiles.create_dir(&rows).map_err(OpenError::io(&rows))?;
         RealFiles.sync_dir(dir.path()).map_err(OpenError::io(&rows))?;
         sled_index::convert(&rows, &config)?;
-        let (engine, opened) = Engine::open(Arc::new(RealFiles), &rows, config, random)?;
+        let (engine, report) = Engine::open(Arc::new(RealFiles), &rows, config, random)?;
         let store = Self {
             engine: Arc::new(engine),
             dir: dir.path().to_owned(),
@@ -49,12 +51,12 @@ impl DiskRows {
             threads: Mutex::new(Vec::new()),
         };
         store.start_threads(&rows)?;
-        Ok((store, opened))
+        Ok((store, report))
     }
 
     fn start_threads(&self, dir: &Path) -> Result<(), OpenError> {
         self.start("rows-write", dir, Engine::run_writer)?;
-        self.start("rows-settle", dir, Engine::run_settler)?;
+        self.start("rows-index", dir, Engine::run_indexer)?;
         self.start("rows-clean", dir, Engine::run_cleaner)
     }
 
@@ -86,8 +88,13 @@ impl DiskRows {
     }
 
     /// Which writes the store currently accepts, given its free space.
+    pub fn write_admission(&self) -> WriteAdmission {
+        self.engine.admission()
+    }
+
+    #[doc(hidden)]
     pub fn taking(&self) -> WriteAdmission {
-        self.engine.taking()
+        self.write_admission()
     }
 
     /// The free space that a write of this kind requires.
@@ -118,7 +125,7 @@ impl Drop for DiskRows {
 
 impl Rows for DiskRows {
     fn taking(&self) -> WriteAdmission {
-        self.engine.taking()
+        self.engine.admission()
     }
 
     fn fault(&self) -> Option<StorageFault> {
@@ -130,8 +137,8 @@ impl Rows for DiskRows {
     }
 
     fn enter_format(&self, format: u32) -> Result<(), RowsError> {
-        let mut now = self.format.lock().unwrap_or_else(PoisonError::into_inner);
-        if *now < format {
+        let mut current = self.format.lock().unwrap_or_else(PoisonError::into_inner);
+        if *current < format {
             data_dir::enter_format(&self.dir, format).map_err(|error| {
                 let dir = self.dir.display();
                 RowsError::Closed(format!("cannot record the new format of {dir}: {error}"))
@@ -140,7 +147,7 @@ impl Rows for DiskRows {
                 format,
                 "data directory upgraded to a new format; older versions can no longer read it"
             );
-            *now = format;
+            *current = format;
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
 use bytes::Bytes;
+
 use trellis_env::{Boxed, Random};
 
 use super::pool::Pool;
@@ -59,18 +60,23 @@ impl BlockFiles {
     }
 
     /// The status of each block directory. This queries the file systems, so it blocks.
-    pub fn folders(&self) -> Vec<BlockDirectoryInfo> {
+    pub fn directories(&self) -> Vec<BlockDirectoryInfo> {
         self.disks.statuses()
     }
 
-    /// Starts monitoring the disks. `changed` is called when one goes offline or returns.
-    pub fn watch(&self, changed: impl Fn() + Send + 'static) -> io::Result<DiskWatch> {
+    #[doc(hidden)]
+    pub fn folders(&self) -> Vec<BlockDirectoryInfo> {
+        self.directories()
+    }
+
+    /// Starts monitoring the disks. `on_change` is called when one goes offline or returns.
+    pub fn watch(&self, on_change: impl Fn() + Send + 'static) -> io::Result<DiskWatch> {
         let (disks, stop) = (self.disks.clone(), Arc::new(StopSignal::default()));
-        let stopped = stop.clone();
+        let signal = stop.clone();
         let watch = move || {
-            while !stopped.within(POLL_INTERVAL) {
+            while !signal.wait(POLL_INTERVAL) {
                 if disks.poll() {
-                    changed();
+                    on_change();
                 }
             }
         };
@@ -88,9 +94,9 @@ impl BlockFiles {
             return Ok(block);
         }
         let name = block.name();
-        let named = self.name(block.into_data(), Urgency::Now).await?;
-        (named.name() == name)
-            .then_some(named)
+        let hashed = self.name(block.into_data(), Urgency::Now).await?;
+        (hashed.name() == name)
+            .then_some(hashed)
             .ok_or(BlocksError::Mismatch { name })
     }
 
@@ -100,9 +106,10 @@ impl BlockFiles {
         job: impl FnOnce(&Disks) -> Result<T, BlocksError> + Send + 'static,
     ) -> impl Future<Output = Result<T, BlocksError>> + Send {
         let disks = self.disks.clone();
-        let done = pool.run(move || job(&disks));
+        let result = pool.run(move || job(&disks));
         async move {
-            done.await
+            result
+                .await
                 .map_err(|unfinished| BlocksError::Closed(unfinished.to_string()))?
         }
     }
@@ -110,9 +117,9 @@ impl BlockFiles {
 
 impl Blocks for BlockFiles {
     fn name(&self, data: Bytes, urgency: Urgency) -> Boxed<'_, Result<Block, BlocksError>> {
-        let named = self.hasher.hash(data, urgency);
+        let hashed = self.hasher.hash(data, urgency);
         Box::pin(async move {
-            named
+            hashed
                 .await
                 .map_err(|_| BlocksError::Closed("block hashing has stopped".to_owned()))
         })
@@ -206,10 +213,10 @@ impl StopSignal {
     }
 
     /// Waits up to `time`, and returns whether a stop was requested.
-    fn within(&self, time: Duration) -> bool {
-        let waited = self
+    fn wait(&self, time: Duration) -> bool {
+        let guard = self
             .changed
             .wait_timeout_while(self.requested(), time, |requested| !*requested);
-        *waited.unwrap_or_else(PoisonError::into_inner).0
+        *guard.unwrap_or_else(PoisonError::into_inner).0
     }
 }

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
+
 use trellis_env::Random;
 use trellis_env::size::Capacity;
 
@@ -58,10 +59,11 @@ pub struct Record {
     folders: BTreeMap<FolderId, PathBuf>,
     /// The directories that were declared lost. They are never accepted again, because their blocks may since have been
     /// deleted.
-    given_up: BTreeSet<FolderId>,
+    #[serde(rename = "given_up")]
+    declared_lost: BTreeSet<FolderId>,
     /// The default block directory, if it is in use and on the same mount as the data directory.
-    #[serde(default)]
-    beside_rows: Option<FolderId>,
+    #[serde(default, rename = "beside_rows")]
+    in_data_dir: Option<FolderId>,
 }
 
 /// A block directory that has been verified as belonging to this node.
@@ -97,25 +99,25 @@ pub fn claim(
     random: &dyn Random,
 ) -> Result<Vec<ClaimedDir>, BlockFolderError> {
     let mut record = read::<Record>(&RealFiles, &data.join(RECORD_FILE))?;
-    let found = inspect_all(data, node, configured, record.as_ref())?;
-    for emptied in found.iter().filter(|found| found.was_emptied) {
-        tracing::error!(path = %emptied.path.display(), "{EMPTIED}");
+    let inspected = inspect_all(data, node, configured, record.as_ref())?;
+    for emptied in inspected.iter().filter(|inspected| inspected.was_emptied) {
+        tracing::error!(path = %emptied.path.display(), "{EMPTIED_MESSAGE}");
     }
-    let location = match configured.is_empty() && is_on_disk_of(&data.join(DEFAULT_BLOCK_DIR), data) {
+    let location = match configured.is_empty() && is_on_same_mount(&data.join(DEFAULT_BLOCK_DIR), data) {
         true => Location::InDataDir(data.to_owned()),
         false => Location::Disk,
     };
-    let claims: Vec<ClaimedDir> = found
+    let claims: Vec<ClaimedDir> = inspected
         .into_iter()
-        .map(|found| found.claimed(FolderId(node), location.clone(), random))
+        .map(|inspected| inspected.into_claimed(FolderId(node), location.clone(), random))
         .collect();
     let record = record.get_or_insert_default();
-    record.beside_rows = None;
+    record.in_data_dir = None;
     for claimed in &claims {
         ensure_marker(claimed)?;
         record.folders.insert(claimed.marker.folder, claimed.path.clone());
         if claimed.location != Location::Disk {
-            record.beside_rows = Some(claimed.marker.folder);
+            record.in_data_dir = Some(claimed.marker.folder);
         }
     }
     write(&RealFiles, &data.join(RECORD_FILE), record)?;
@@ -135,20 +137,23 @@ pub enum AllowedLoss {
 pub fn declare_block_directory_lost(
     data: &Path,
     path: &Path,
-    losing: AllowedLoss,
+    allowed_loss: AllowedLoss,
 ) -> Result<FolderId, BlockFolderError> {
     let file = data.join(RECORD_FILE);
     let (mut record, path) = (read::<Record>(&RealFiles, &file)?.unwrap_or_default(), absolute(path)?);
-    let Some(id) = record.at(&path) else {
-        let known: Vec<String> = record.folders.values().map(|path| path.display().to_string()).collect();
-        let known = known.join(", ");
-        return Err(BlockFolderError::NotOnRecord { path, known });
+    let Some(id) = record.id_at(&path) else {
+        let recorded_paths: Vec<String> = record.folders.values().map(|path| path.display().to_string()).collect();
+        let recorded_paths = recorded_paths.join(", ");
+        return Err(BlockFolderError::NotOnRecord {
+            path,
+            known: recorded_paths,
+        });
     };
-    if losing == AllowedLoss::Nothing && may_hold_blocks(&path, id) {
+    if allowed_loss == AllowedLoss::Nothing && may_hold_blocks(&path, id) {
         return Err(BlockFolderError::HoldsBlocks { path });
     }
     record.folders.remove(&id);
-    record.given_up.insert(id);
+    record.declared_lost.insert(id);
     write(&RealFiles, &file, &record)?;
     Ok(id)
 }
@@ -187,7 +192,7 @@ struct InspectedDir {
 }
 
 impl InspectedDir {
-    fn claimed(self, node: FolderId, location: Location, random: &dyn Random) -> ClaimedDir {
+    fn into_claimed(self, node: FolderId, location: Location, random: &dyn Random) -> ClaimedDir {
         let new_marker = || {
             let mut id = FolderId([0; 16]);
             random.fill(&mut id.0);
@@ -209,9 +214,9 @@ impl ClaimedDir {
             return Ok(());
         };
         // If the record is missing, the data directory itself is unavailable.
-        if data.join(RECORD_FILE).exists() && is_on_disk_of(&self.path, data) {
+        if data.join(RECORD_FILE).exists() && is_on_same_mount(&self.path, data) {
             ensure_marker(self)?;
-            tracing::error!(path = %self.path.display(), "{EMPTIED}");
+            tracing::error!(path = %self.path.display(), "{EMPTIED_MESSAGE}");
         }
         Ok(())
     }
@@ -219,16 +224,16 @@ impl ClaimedDir {
     /// Rewrites the marker of a directory that was emptied while in use.
     pub(super) fn mark_emptied(&self, files: &dyn Files) -> Result<(), BlockFolderError> {
         write(files, &self.path.join(MARKER_FILE), &self.marker)?;
-        tracing::error!(path = %self.path.display(), "{EMPTIED}");
+        tracing::error!(path = %self.path.display(), "{EMPTIED_MESSAGE}");
         Ok(())
     }
 }
 
-const EMPTIED: &str = "block directory was emptied; it is back in use, and its blocks are being copied from other \
+const EMPTIED_MESSAGE: &str = "block directory was emptied; it is back in use, and its blocks are being copied from other \
     nodes";
 
 /// Whether `path` is on the same mount as its data directory, or will be once it is created.
-fn is_on_disk_of(path: &Path, data: &Path) -> bool {
+fn is_on_same_mount(path: &Path, data: &Path) -> bool {
     match (mount_of(path), mount_of(data)) {
         (Ok(path), Ok(data)) => path == data,
         (Err(Errno::NOENT), Ok(_)) => true,
@@ -239,22 +244,22 @@ fn is_on_disk_of(path: &Path, data: &Path) -> bool {
 /// The device and the mount ID, which distinguishes bind mounts of the same disk. Kernels before 5.8 report no mount
 /// ID.
 fn mount_of(path: &Path) -> Result<(u32, u32, u64), Errno> {
-    let wanted = StatxFlags::BASIC_STATS | StatxFlags::MNT_ID;
-    let seen = statx(CWD, path, AtFlags::empty(), wanted)?;
-    Ok((seen.stx_dev_major, seen.stx_dev_minor, seen.stx_mnt_id))
+    let fields = StatxFlags::BASIC_STATS | StatxFlags::MNT_ID;
+    let status = statx(CWD, path, AtFlags::empty(), fields)?;
+    Ok((status.stx_dev_major, status.stx_dev_minor, status.stx_mnt_id))
 }
 
 impl Record {
-    fn at(&self, path: &Path) -> Option<FolderId> {
-        let mut folders = self.folders.iter();
-        folders.find(|(_, known)| *known == path).map(|(id, _)| *id)
+    fn id_at(&self, path: &Path) -> Option<FolderId> {
+        let mut dirs = self.folders.iter();
+        dirs.find(|(_, recorded)| *recorded == path).map(|(id, _)| *id)
     }
 
     /// Given that `path` has no marker, returns the ID of the directory there if it was emptied or deleted rather than
     /// unmounted.
-    fn emptied(&self, path: &Path, data: &Path) -> Option<FolderId> {
-        let id = self.beside_rows.filter(|id| self.at(path) == Some(*id))?;
-        is_on_disk_of(path, data).then_some(id)
+    fn id_if_emptied(&self, path: &Path, data: &Path) -> Option<FolderId> {
+        let id = self.in_data_dir.filter(|id| self.id_at(path) == Some(*id))?;
+        is_on_same_mount(path, data).then_some(id)
     }
 }
 
@@ -265,45 +270,50 @@ fn inspect_all(
     configured: &[BlockFolderConfig],
     record: Option<&Record>,
 ) -> Result<Vec<InspectedDir>, BlockFolderError> {
-    let none = Record::default();
-    let (default_dir, known) = (absolute(&data.join(DEFAULT_BLOCK_DIR))?, record.unwrap_or(&none));
-    let mut found = Vec::new();
+    let empty_record = Record::default();
+    let (default_dir, current_record) = (
+        absolute(&data.join(DEFAULT_BLOCK_DIR))?,
+        record.unwrap_or(&empty_record),
+    );
+    let mut inspected = Vec::new();
     if configured.is_empty() {
-        let mut in_data = inspect(default_dir.clone(), None)?;
-        if in_data.marker.is_none() {
-            let (node, emptied) = (FolderId(node), known.emptied(&default_dir, data));
-            in_data.marker = emptied.map(|id| Marker { node, folder: id });
-            in_data.was_emptied = emptied.is_some();
+        let mut default = inspect(default_dir.clone(), None)?;
+        if default.marker.is_none() {
+            let (node, emptied_id) = (FolderId(node), current_record.id_if_emptied(&default_dir, data));
+            default.marker = emptied_id.map(|id| Marker { node, folder: id });
+            default.was_emptied = emptied_id.is_some();
         }
-        found.push(in_data);
+        inspected.push(default);
     }
     for dir in configured {
-        found.push(inspect(absolute(&dir.path)?, Some(dir.capacity.0))?);
+        inspected.push(inspect(absolute(&dir.path)?, Some(dir.capacity.0))?);
     }
-    let present: BTreeSet<FolderId> = found
+    let present: BTreeSet<FolderId> = inspected
         .iter()
-        .filter_map(|found| found.marker)
+        .filter_map(|inspected| inspected.marker)
         .map(|marker| marker.folder)
         .collect();
     let data = || data.to_owned();
-    for (position, seen) in found.iter().enumerate() {
-        let InspectedDir { path, marker, .. } = seen;
+    for (position, dir) in inspected.iter().enumerate() {
+        let InspectedDir { path, marker, .. } = dir;
         let is_same = |other: &&InspectedDir| other.path == *path || marker.is_some() && other.marker == *marker;
-        let (path, other) = (path.clone(), found[..position].iter().find(is_same));
+        let (path, other) = (path.clone(), inspected[..position].iter().find(is_same));
         if let Some(other) = other.map(|other| other.path.clone()) {
             return Err(BlockFolderError::Twice { path, other });
         }
         match *marker {
             Some(marker) if marker.node.0 != node => return Err(BlockFolderError::Foreign { path }),
-            Some(marker) if known.given_up.contains(&marker.folder) => return Err(BlockFolderError::GivenUp { path }),
+            Some(marker) if current_record.declared_lost.contains(&marker.folder) => {
+                return Err(BlockFolderError::GivenUp { path });
+            }
             Some(_) => {}
-            None => match known.at(&path).filter(|id| !present.contains(id)) {
+            None => match current_record.id_at(&path).filter(|id| !present.contains(id)) {
                 Some(id) => return Err(BlockFolderError::NotMounted { path, id, data: data() }),
                 // A node from a version without markers has its blocks in the default directory.
                 None if path == default_dir && record.is_none() => {}
                 None => {
                     check_new(path.clone(), &default_dir)?;
-                    let capacity = Capacity(seen.capacity_bytes.unwrap_or_default());
+                    let capacity = Capacity(dir.capacity_bytes.unwrap_or_default());
                     capacity
                         .check()
                         .map_err(|error| BlockFolderError::Capacity { path, error })?;
@@ -311,10 +321,10 @@ fn inspect_all(
             },
         }
     }
-    let missing = known.folders.iter().find(|(id, _)| !present.contains(id));
+    let missing = current_record.folders.iter().find(|(id, _)| !present.contains(id));
     match missing.map(|(id, path)| (*id, path.clone())) {
         Some((id, path)) => Err(BlockFolderError::NotConfigured { path, id, data: data() }),
-        None => Ok(found),
+        None => Ok(inspected),
     }
 }
 
@@ -363,8 +373,8 @@ fn ensure_marker(claimed: &ClaimedDir) -> Result<(), BlockFolderError> {
     }
     let file = path.join(MARKER_FILE);
     match read::<Marker>(&RealFiles, &file)? {
-        Some(found) if found == claimed.marker => Ok(()),
-        Some(found) if found.node != claimed.marker.node => Err(BlockFolderError::Foreign { path: path.clone() }),
+        Some(existing) if existing == claimed.marker => Ok(()),
+        Some(existing) if existing.node != claimed.marker.node => Err(BlockFolderError::Foreign { path: path.clone() }),
         // The marker was just written through another path to the same directory.
         Some(_) => Err(BlockFolderError::Twice {
             path: path.clone(),
@@ -380,8 +390,8 @@ pub(super) fn read_marker(files: &dyn Files, dir: &Path) -> Result<Option<Marker
 }
 
 fn read<T: for<'de> Deserialize<'de>>(files: &dyn Files, path: &Path) -> Result<Option<T>, BlockFolderError> {
-    let found = read_file(files, path).map_err(io_error(path))?;
-    let parsed = found.map(|text| serde_json::from_slice(&text)).transpose();
+    let content = read_file(files, path).map_err(io_error(path))?;
+    let parsed = content.map(|text| serde_json::from_slice(&text)).transpose();
     parsed.map_err(|_| BlockFolderError::Damaged { path: path.to_owned() })
 }
 
@@ -403,11 +413,12 @@ fn io_error(path: &Path) -> impl FnOnce(io::Error) -> BlockFolderError {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::{any, proptest};
 
-    use trellis_env::choices::{Choices, is_kept_as_json};
+    use trellis_env::choices::{Choices, assert_json_round_trip};
     use trellis_strategies::from_choices;
+
+    use super::*;
 
     fn id(choices: &mut Choices) -> FolderId {
         FolderId(choices.any())
@@ -421,11 +432,11 @@ mod tests {
     }
 
     fn record(choices: &mut Choices) -> Record {
-        let folders = choices.some(|choices| (id(choices), choices.any()));
+        let dirs = choices.list_of(|choices| (id(choices), choices.any()));
         Record {
-            folders: folders.into_iter().collect(),
-            given_up: choices.some(id).into_iter().collect(),
-            beside_rows: choices.some(id).pop(),
+            folders: dirs.into_iter().collect(),
+            declared_lost: choices.list_of(id).into_iter().collect(),
+            in_data_dir: choices.list_of(id).pop(),
         }
     }
 
@@ -436,8 +447,8 @@ mod tests {
             record in from_choices(record),
             cut in any::<usize>(),
         ) {
-            is_kept_as_json(&marker, cut);
-            is_kept_as_json(&record, cut);
+            assert_json_round_trip(&marker, cut);
+            assert_json_round_trip(&record, cut);
         }
     }
 }

@@ -6,6 +6,8 @@
 //! After read failures, or an I/O error that closed the directory for writing, the disk must be remounted first,
 //! because the kernel's cache of a failed file system is unreliable until then. A directory that was merely mounted
 //! read-only accepts writes as soon as it is writable.
+//!
+//! A directory's *marker* is the file that identifies it; see [`super::claim`].
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -26,9 +28,9 @@ use crate::files::Files;
 const UNREADABLE_MAX: usize = 8;
 
 /// The number of polls for which a partly emptied directory must stay unchanged before it is used again.
-const QUIET_POLLS: u32 = 60;
+const UNCHANGED_POLLS_MIN: u32 = 60;
 
-const DETACHED: &str = "its disk was unmounted or replaced on the host, but this service still sees it through a \
+const DETACHED_REASON: &str = "its disk was unmounted or replaced on the host, but this service still sees it through a \
     bind mount of systemd. Restart the node before you remove the disk, and list the disk's mount point, not a \
     directory on it, in the service's `ReadWritePaths=`";
 
@@ -56,7 +58,7 @@ enum State {
 /// Why a disk is not in use.
 #[derive(Clone)]
 struct Outage {
-    why: String,
+    reason: String,
     /// The old directory, which requests in flight may still be using.
     old_dir: Weak<BlockDir>,
     return_condition: ReturnCondition,
@@ -70,7 +72,7 @@ enum ReturnCondition {
     /// Once it has been absent and is present again.
     AfterRemount,
     /// Once the external deletion of its contents has finished.
-    OnceEmptied(Emptied),
+    AfterDeletion(Emptied),
 }
 
 /// A directory whose marker was deleted while it was in use. The deletion of its contents may still be in progress.
@@ -81,13 +83,13 @@ struct Emptied {
     /// Its entries at the last poll.
     names: Vec<String>,
     /// The number of consecutive polls that found no change.
-    quiet: u32,
+    unchanged_polls: u32,
 }
 
 /// Why a directory cannot be confirmed as the claimed one.
 enum MountError {
     /// The path leads to another directory, or to none.
-    Gone(String),
+    Missing(String),
     /// The marker is missing: the disk is not mounted, or the directory was emptied.
     Unmarked,
     /// The check itself failed.
@@ -121,8 +123,8 @@ impl Disk {
     pub(super) fn open(claimed: ClaimedDir, open: Arc<OpenFiles>, setup: &BlockSetup) -> Result<Self, OpenError> {
         let files = open(&claimed.path).map_err(OpenError::io(&claimed.path))?;
         // The claim was checked by path. Check it again through the handle, which is used from now on.
-        if let Err(problem) = check(&claimed, &files) {
-            return Err(OpenError::io(&claimed.path)(io::Error::other(problem.to_string())));
+        if let Err(mount_error) = check(&claimed, &files) {
+            return Err(OpenError::io(&claimed.path)(io::Error::other(mount_error.to_string())));
         }
         let is_host_mount = claimed.location == Location::Disk && files.matches_host_mount() == Some(true);
         let (min_free_bytes, packing) = (setup.min_free_bytes, Packing::from(&setup.config));
@@ -162,15 +164,17 @@ impl Disk {
 
     pub(super) fn dir_state(&self) -> FolderState {
         match &*self.state() {
-            State::InUse(dir) => match dir.closed() {
-                Some(why) => FolderState::ReadOnly(why),
+            State::InUse(dir) => match dir.closed_reason() {
+                Some(reason) => FolderState::ReadOnly(reason),
                 None => FolderState::InUse,
             },
             State::Offline(Outage {
-                why, return_condition, ..
+                reason,
+                return_condition,
+                ..
             }) => match return_condition {
-                ReturnCondition::OnceEmptied(_) => FolderState::Emptied(why.clone()),
-                ReturnCondition::WhenPresent | ReturnCondition::AfterRemount => FolderState::Away(why.clone()),
+                ReturnCondition::AfterDeletion(_) => FolderState::Emptied(reason.clone()),
+                ReturnCondition::WhenPresent | ReturnCondition::AfterRemount => FolderState::Away(reason.clone()),
             },
         }
     }
@@ -179,11 +183,11 @@ impl Disk {
     pub(super) fn poll(&self) -> PollOutcome {
         let before = self.state().clone();
         let after = match &before {
-            State::InUse(dir) => self.outage(dir).map(State::Offline),
+            State::InUse(dir) => self.detect_outage(dir).map(State::Offline),
             State::Offline(outage) => self.try_reopen(outage),
         };
         let Some(after) = after else {
-            let has_resumed = matches!(&before, State::InUse(dir) if dir.follow_mount());
+            let has_resumed = matches!(&before, State::InUse(dir) if dir.refresh_mount_state());
             return if has_resumed {
                 PollOutcome::Changed
             } else {
@@ -203,31 +207,31 @@ impl Disk {
     }
 
     /// Why a directory in use must go offline, if it must.
-    fn outage(&self, dir: &Arc<BlockDir>) -> Option<Outage> {
+    fn detect_outage(&self, dir: &Arc<BlockDir>) -> Option<Outage> {
         let path = self.path().display();
         let is_unreadable = dir.consecutive_read_failures() >= UNREADABLE_MAX;
         // If the check itself fails, only failing reads take the disk offline.
-        let (why, return_condition) = match self.check(dir.files()) {
-            Err(MountError::Gone(why)) => (why, ReturnCondition::WhenPresent),
-            Err(MountError::Unmarked) if dir.closed().is_none() && !is_unreadable => {
+        let (reason, return_condition) = match self.check(dir.files()) {
+            Err(MountError::Missing(reason)) => (reason, ReturnCondition::WhenPresent),
+            Err(MountError::Unmarked) if dir.closed_reason().is_none() && !is_unreadable => {
                 let emptied = Emptied {
                     files: dir.files().clone(),
                     names: Vec::new(),
-                    quiet: 0,
+                    unchanged_polls: 0,
                 };
-                let why = "it was emptied, and will be used again once its contents stop changing".to_owned();
-                (why, ReturnCondition::OnceEmptied(emptied))
+                let reason = "it was emptied, and will be used again once its contents stop changing".to_owned();
+                (reason, ReturnCondition::AfterDeletion(emptied))
             }
-            Err(problem @ MountError::Unmarked) => (problem.to_string(), ReturnCondition::AfterRemount),
+            Err(mount_error @ MountError::Unmarked) => (mount_error.to_string(), ReturnCondition::AfterRemount),
             Ok(()) | Err(MountError::Unknown(_)) if is_unreadable => {
-                let why = format!("{UNREADABLE_MAX} consecutive blocks could not be read; check the kernel log");
-                (why, ReturnCondition::AfterRemount)
+                let reason = format!("{UNREADABLE_MAX} consecutive blocks could not be read; check the kernel log");
+                (reason, ReturnCondition::AfterRemount)
             }
             Ok(()) | Err(MountError::Unknown(_)) => return None,
         };
-        tracing::error!(%path, %why, "block directory is out of use; its blocks are unavailable on this node");
+        tracing::error!(%path, why = %reason, "block directory is out of use; its blocks are unavailable on this node");
         Some(Outage {
-            why,
+            reason,
             old_dir: Arc::downgrade(dir),
             return_condition,
         })
@@ -236,14 +240,18 @@ impl Disk {
     /// The new state of an offline disk, or `None` if it is unchanged.
     fn try_reopen(&self, outage: &Outage) -> Option<State> {
         let opened = (self.open)(self.path()).map_err(|error| {
-            let is_gone = error.kind() == io::ErrorKind::NotFound;
-            let problem = if is_gone { MountError::Gone } else { MountError::Unknown };
-            problem(error.to_string())
+            let is_missing = error.kind() == io::ErrorKind::NotFound;
+            let mount_error = if is_missing {
+                MountError::Missing
+            } else {
+                MountError::Unknown
+            };
+            mount_error(error.to_string())
         });
         let files = match opened.and_then(|files| self.check(&files).map(|()| files)) {
             Ok(files) => files,
             Err(MountError::Unknown(_)) => return None,
-            Err(problem) => return self.update_outage(outage, &problem).map(State::Offline),
+            Err(mount_error) => return self.update_outage(outage, &mount_error).map(State::Offline),
         };
         if matches!(outage.return_condition, ReturnCondition::AfterRemount) || outage.old_dir.strong_count() > 0 {
             return None;
@@ -262,30 +270,32 @@ impl Disk {
     }
 
     /// Updates the reason for a disk that is still offline. Returns `None` if there is no new information.
-    fn update_outage(&self, outage: &Outage, problem: &MountError) -> Option<Outage> {
+    fn update_outage(&self, outage: &Outage, mount_error: &MountError) -> Option<Outage> {
         // The disk of the data directory cannot be remounted while the node runs, so it remains failed.
         if matches!(outage.return_condition, ReturnCondition::AfterRemount) && self.claimed.location != Location::Disk {
             return None;
         }
-        let (why, return_condition) = match (&outage.return_condition, problem) {
-            (ReturnCondition::OnceEmptied(emptied), MountError::Unmarked) if emptied.files.is_at_its_path().ok()? => {
-                self.after_emptying(outage, emptied)?
+        let (reason, return_condition) = match (&outage.return_condition, mount_error) {
+            (ReturnCondition::AfterDeletion(emptied), MountError::Unmarked)
+                if emptied.files.is_at_its_path().ok()? =>
+            {
+                self.poll_emptied(outage, emptied)?
             }
             // If the directory is recreated, the next poll finds it.
             (return_condition, _) => match (self.claimed.recreate(), return_condition) {
-                (Err(error), _) => (unusable(&error), ReturnCondition::WhenPresent),
-                (Ok(()), ReturnCondition::OnceEmptied(_)) => (problem.to_string(), ReturnCondition::WhenPresent),
+                (Err(error), _) => (unusable_reason(&error), ReturnCondition::WhenPresent),
+                (Ok(()), ReturnCondition::AfterDeletion(_)) => (mount_error.to_string(), ReturnCondition::WhenPresent),
                 (Ok(()), ReturnCondition::WhenPresent | ReturnCondition::AfterRemount) => {
-                    (outage.why.clone(), ReturnCondition::WhenPresent)
+                    (outage.reason.clone(), ReturnCondition::WhenPresent)
                 }
             },
         };
-        if why != outage.why {
-            tracing::error!(path = %self.path().display(), %why, "block directory remains out of use");
+        if reason != outage.reason {
+            tracing::error!(path = %self.path().display(), why = %reason, "block directory remains out of use");
         }
         let old_dir = outage.old_dir.clone();
         Some(Outage {
-            why,
+            reason,
             old_dir,
             return_condition,
         })
@@ -293,25 +303,36 @@ impl Disk {
 
     /// Rewrites the marker of an emptied directory once the deletion appears to have finished, so that the next poll
     /// accepts it. A directory with entries waits longer, because deleting one subdirectory can take a long time.
-    fn after_emptying(&self, outage: &Outage, emptied: &Emptied) -> Option<(String, ReturnCondition)> {
+    fn poll_emptied(&self, outage: &Outage, emptied: &Emptied) -> Option<(String, ReturnCondition)> {
         let files = emptied.files.clone();
         let mut names = files.list(self.path()).ok()?;
         names.retain(|name| name != LOST_AND_FOUND);
-        let quiet = if names == emptied.names { emptied.quiet + 1 } else { 0 };
-        let enough = if names.is_empty() { 1 } else { QUIET_POLLS };
-        let is_done = quiet >= enough && outage.old_dir.strong_count() == 0;
-        let why = match is_done.then(|| self.claimed.mark_emptied(files.as_ref())) {
-            Some(Err(error)) => unusable(&error),
-            Some(Ok(())) | None => outage.why.clone(),
+        let unchanged_polls = if names == emptied.names {
+            emptied.unchanged_polls + 1
+        } else {
+            0
         };
-        Some((why, ReturnCondition::OnceEmptied(Emptied { files, names, quiet })))
+        let required_polls = if names.is_empty() { 1 } else { UNCHANGED_POLLS_MIN };
+        let is_done = unchanged_polls >= required_polls && outage.old_dir.strong_count() == 0;
+        let reason = match is_done.then(|| self.claimed.mark_emptied(files.as_ref())) {
+            Some(Err(error)) => unusable_reason(&error),
+            Some(Ok(())) | None => outage.reason.clone(),
+        };
+        Some((
+            reason,
+            ReturnCondition::AfterDeletion(Emptied {
+                files,
+                names,
+                unchanged_polls,
+            }),
+        ))
     }
 
     /// Checks that `files` is the claimed directory, and that the host still has it mounted at the same path.
     fn check(&self, files: &Arc<dyn Files>) -> Result<(), MountError> {
         check(&self.claimed, files)?;
         match self.is_host_mount && files.matches_host_mount() == Some(false) {
-            true => Err(MountError::Gone(DETACHED.to_owned())),
+            true => Err(MountError::Missing(DETACHED_REASON.to_owned())),
             false => Ok(()),
         }
     }
@@ -321,7 +342,7 @@ impl Disk {
     }
 }
 
-fn unusable(error: &BlockFolderError) -> String {
+fn unusable_reason(error: &BlockFolderError) -> String {
     format!("it cannot be used again: {error}")
 }
 
@@ -329,13 +350,13 @@ fn unusable(error: &BlockFolderError) -> String {
 fn check(claimed: &ClaimedDir, files: &Arc<dyn Files>) -> Result<(), MountError> {
     let is_at_its_path = files.is_at_its_path();
     if !is_at_its_path.map_err(|error| MountError::Unknown(error.to_string()))? {
-        return Err(MountError::Gone(
+        return Err(MountError::Missing(
             "its file system is no longer mounted at its path".to_owned(),
         ));
     }
     match read_marker(files.as_ref(), &claimed.path) {
         Ok(Some(marker)) if marker == claimed.marker => Ok(()),
-        Ok(Some(_)) => Err(MountError::Gone(
+        Ok(Some(_)) => Err(MountError::Missing(
             "a different block directory is at its path".to_owned(),
         )),
         Ok(None) => Err(MountError::Unmarked),
@@ -346,7 +367,7 @@ fn check(claimed: &ClaimedDir, files: &Arc<dyn Files>) -> Result<(), MountError>
 impl fmt::Display for MountError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            MountError::Gone(why) | MountError::Unknown(why) => f.write_str(why),
+            MountError::Missing(reason) | MountError::Unknown(reason) => f.write_str(reason),
             MountError::Unmarked => f.write_str("its marker file is missing; it is not mounted, or was emptied"),
         }
     }
@@ -356,8 +377,8 @@ impl fmt::Display for FolderState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             FolderState::InUse => f.write_str("in use"),
-            FolderState::ReadOnly(why) => write!(f, "READ-ONLY: {why}"),
-            FolderState::Away(why) | FolderState::Emptied(why) => write!(f, "MISSING: {why}"),
+            FolderState::ReadOnly(reason) => write!(f, "READ-ONLY: {reason}"),
+            FolderState::Away(reason) | FolderState::Emptied(reason) => write!(f, "MISSING: {reason}"),
         }
     }
 }

@@ -24,6 +24,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+
 use trellis_env::Random;
 
 use crate::blocks::directory::{BlockDir, CHUNK_BYTES};
@@ -31,21 +32,20 @@ use crate::blocks::{Block, BlockName, BlockNames, BlocksError, CachedBlock};
 use crate::data_dir::OpenError;
 use crate::files::Files;
 use block_files::BlockSetup;
+pub use claim::check as check_block_dirs;
+pub use claim::{AllowedLoss, BlockFolderConfig, declare_block_directory_lost};
+pub use disk::{BlockDirectoryInfo, FolderState};
 use disk::{Disk, OpenFiles, PollOutcome};
 use open_blocks::OpenBlocks;
 use order::{WeightedDisk, order};
 use rooted::RootedFiles;
-
-pub use claim::check as check_block_dirs;
-pub use claim::{AllowedLoss, BlockFolderConfig, declare_block_directory_lost};
-pub use disk::{BlockDirectoryInfo, FolderState};
 
 /// All block directories of a node.
 pub(crate) struct Disks {
     disks: Vec<Disk>,
     /// The ID and weight of each disk, in the same order.
     weighted_disks: Vec<WeightedDisk>,
-    open: OpenBlocks,
+    open_blocks: OpenBlocks,
 }
 
 impl Disks {
@@ -64,16 +64,16 @@ impl Disks {
     ) -> Result<Self, OpenError> {
         let claimed = claim::claim(data, setup.node, &setup.folders, random)?;
         let disk = |claimed| Disk::open(claimed, open.clone(), setup);
-        Ok(Disks::of(claimed.into_iter().map(disk).collect::<Result<_, _>>()?))
+        Ok(Disks::new(claimed.into_iter().map(disk).collect::<Result<_, _>>()?))
     }
 
-    fn of(disks: Vec<Disk>) -> Self {
+    fn new(disks: Vec<Disk>) -> Self {
         let weighted_disks = disks.iter().map(Disk::weighted).collect();
-        let open = OpenBlocks::new();
+        let open_blocks = OpenBlocks::new();
         Disks {
             disks,
             weighted_disks,
-            open,
+            open_blocks,
         }
     }
 
@@ -100,8 +100,8 @@ impl Disks {
 
     /// The online directories with a nonzero capacity, in the block's order of preference.
     fn targets(&self, name: BlockName) -> Vec<Arc<BlockDir>> {
-        let taking = self.ordered(name).filter(|disk| disk.weighted().weight > 0);
-        taking.filter_map(Disk::dir).collect()
+        let with_capacity = self.ordered(name).filter(|disk| disk.weighted().weight > 0);
+        with_capacity.filter_map(Disk::dir).collect()
     }
 
     pub(crate) fn put(&self, block: &Block) -> Result<(), BlocksError> {
@@ -121,9 +121,9 @@ impl Disks {
         let targets = self.disks.iter().filter(|disk| disk.weighted().weight > 0);
         let targets: Vec<Arc<BlockDir>> = targets.filter_map(Disk::dir).collect();
         // `None` sorts first, so the result is `None` if any directory is open.
-        let closed = targets.iter().map(|target| target.closed()).min().flatten();
+        let closed = targets.iter().map(|target| target.closed_reason()).min().flatten();
         match closed {
-            Some(why) => Err(BlocksError::Closed(why)),
+            Some(reason) => Err(BlocksError::Closed(reason)),
             None if targets.is_empty() => Err(BlocksError::Away {
                 folder: self
                     .disks
@@ -136,11 +136,11 @@ impl Disks {
     }
 
     pub(crate) fn get(&self, name: BlockName) -> Result<Option<Bytes>, BlocksError> {
-        self.first(name, |dir| dir.get(name))
+        self.search(name, |dir| dir.get(name))
     }
 
     pub(crate) fn read_within(&self, name: BlockName, within: &Range<usize>) -> Result<Option<Bytes>, BlocksError> {
-        self.first(name, |dir| dir.read_within(name, within.clone()))
+        self.search(name, |dir| dir.read_within(name, within.clone()))
     }
 
     /// Looks for the block in the page cache. This never waits for a disk.
@@ -150,7 +150,7 @@ impl Disks {
             dirs.find_map(|dir| dir.cached(name, length, within))
         };
         match within.len() <= CHUNK_BYTES {
-            true => self.open.get_or(name, open),
+            true => self.open_blocks.get_or_open(name, open),
             false => open(),
         }
     }
@@ -160,28 +160,28 @@ impl Disks {
     }
 
     pub(crate) fn size(&self, name: BlockName) -> Result<Option<u64>, BlocksError> {
-        self.first(name, |dir| dir.size(name))
+        self.search(name, |dir| dir.size(name))
     }
 
     /// Returns the result from the first disk that has the block. A failed or offline disk causes an error only if no
     /// other disk has it, because the block cannot then be reported as absent.
-    fn first<T>(
+    fn search<T>(
         &self,
         name: BlockName,
         read: impl Fn(&BlockDir) -> Result<Option<T>, BlocksError>,
     ) -> Result<Option<T>, BlocksError> {
         let dirs = self.dirs(name);
-        let mut failed = None;
+        let mut failure = None;
         // With several disks, search twice: a concurrent move can add the block to a disk that was already searched,
         // and then remove it from the next.
         for dir in dirs.iter().chain(dirs.iter().filter(|_| self.count() > 1)) {
             match read(dir) {
                 Ok(None) => {}
-                Ok(found) => return Ok(found),
-                Err(error) => failed = failed.or(Some(error)),
+                Ok(value) => return Ok(value),
+                Err(error) => failure = failure.or(Some(error)),
             }
         }
-        match failed {
+        match failure {
             Some(error) => Err(error),
             None if dirs.len() < self.count() => Err(self.offline_error(name)),
             None => Ok(None),
@@ -192,7 +192,7 @@ impl Disks {
     pub(crate) fn remove(&self, name: BlockName) -> Result<(), BlocksError> {
         for dir in self.dirs(name) {
             // Remove it even if it appears absent: an earlier process may have removed it and crashed before syncing.
-            if dir.closed().is_none() || !matches!(dir.has(name), Ok(false)) {
+            if dir.closed_reason().is_none() || !matches!(dir.has(name), Ok(false)) {
                 dir.remove(name)?;
             }
         }
@@ -203,19 +203,22 @@ impl Disks {
     }
 
     pub(crate) fn list(&self, after: Option<BlockName>, limit: usize) -> BlockNames {
-        let (mut found, mut unread) = (BTreeSet::new(), None);
+        let (mut listed, mut list_error) = (BTreeSet::new(), None);
         for disk in &self.disks {
             let Some(dir) = disk.dir() else {
                 let dir = disk.path().to_owned();
-                unread = Some(BlocksError::Away { folder: dir });
+                list_error = Some(BlocksError::Away { folder: dir });
                 continue;
             };
             let names = dir.list(after, limit);
-            found.extend(names.found);
-            unread = names.unread.or(unread);
+            listed.extend(names.found);
+            list_error = names.unread.or(list_error);
         }
-        let found = found.into_iter().take(limit).collect();
-        BlockNames { found, unread }
+        let listed = listed.into_iter().take(limit).collect();
+        BlockNames {
+            found: listed,
+            unread: list_error,
+        }
     }
 
     /// Moves a block to the most preferred disk that has space, and removes it from all others.
@@ -239,14 +242,14 @@ impl Disks {
         let Some(data) = self.get(name)? else { return Ok(None) };
         // The read has verified the hash.
         let block = Block::verified(name, data);
-        let mut failed = None;
+        let mut failure = None;
         for target in targets {
             match target.put(&block) {
                 Ok(()) => return Ok(Some(target.clone())),
-                Err(error) => failed = Some(error),
+                Err(error) => failure = Some(error),
             }
         }
-        failed.map_or(Ok(None), Err)
+        failure.map_or(Ok(None), Err)
     }
 
     /// The directories that report the block as present.
@@ -258,7 +261,7 @@ impl Disks {
 
     /// Returns whether any disk went offline or returned. Also closes the cached block files.
     pub(crate) fn poll(&self) -> bool {
-        self.open.close();
+        self.open_blocks.close();
         let outcomes: Vec<PollOutcome> = self.disks.iter().map(Disk::poll).collect();
         outcomes.contains(&PollOutcome::Changed)
     }
@@ -285,13 +288,13 @@ impl Disks {
 /// Tries each directory in turn. If all fail, a full disk takes precedence over other errors. Returns `None` if there
 /// are no directories.
 fn put_into_first(candidates: &[Arc<BlockDir>], block: &Block) -> Option<Result<(), BlocksError>> {
-    let mut failed = None;
+    let mut failure = None;
     for target in candidates {
-        match (target.put(block), &failed) {
+        match (target.put(block), &failure) {
             (Ok(()), _) => return Some(Ok(())),
-            (Err(error @ BlocksError::Full { .. }), _) | (Err(error), None) => failed = Some(error),
+            (Err(error @ BlocksError::Full { .. }), _) | (Err(error), None) => failure = Some(error),
             (Err(_), Some(_)) => {}
         }
     }
-    failed.map(Err)
+    failure.map(Err)
 }

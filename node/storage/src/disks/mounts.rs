@@ -29,28 +29,28 @@ struct Mount<'a> {
     device: &'a str,
     /// The directory of that file system which is mounted.
     root: PathBuf,
-    at: PathBuf,
+    mount_point: PathBuf,
 }
 
 impl<'a> Mount<'a> {
     fn parse(line: &'a str) -> Option<Self> {
-        let mut words = line.split(' ');
+        let mut fields = line.split(' ');
         Some(Mount {
-            id: words.next()?,
-            parent: words.next()?,
-            device: words.next()?,
-            root: path(words.next()?),
-            at: path(words.next()?),
+            id: fields.next()?,
+            parent: fields.next()?,
+            device: fields.next()?,
+            root: decode_path(fields.next()?),
+            mount_point: decode_path(fields.next()?),
         })
     }
 }
 
 /// Decodes the octal escapes for spaces, tabs, newlines and backslashes in a path.
-fn path(word: &str) -> PathBuf {
-    let plain = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-    let text = plain
-        .iter()
-        .fold(word.to_owned(), |text, (octal, sign)| text.replace(octal, sign));
+fn decode_path(field: &str) -> PathBuf {
+    let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
+    let text = escapes.iter().fold(field.to_owned(), |text, (octal, character)| {
+        text.replace(octal, character)
+    });
     PathBuf::from(text)
 }
 
@@ -58,24 +58,24 @@ fn path(word: &str) -> PathBuf {
 /// on the way.
 fn resolve(mountinfo: &str, path: &Path) -> Option<(String, PathBuf)> {
     let mounts: Vec<Mount<'_>> = mountinfo.lines().filter_map(Mount::parse).collect();
-    let is_top = |mount: &&Mount<'_>| {
+    let is_root = |mount: &&Mount<'_>| {
         mounts
             .iter()
             .all(|other| other.id != mount.parent || other.id == mount.id)
     };
-    let mut here = mounts.iter().find(is_top)?;
+    let mut current = mounts.iter().find(is_root)?;
     // Each step descends one mount. The bound protects against a cyclic list.
     for _ in 0..mounts.len() {
-        let above = mounts
-            .iter()
-            .filter(|mount| mount.parent == here.id && mount.id != here.id && path.starts_with(&mount.at));
-        match above.min_by_key(|mount| mount.at.components().count()) {
-            Some(next) => here = next,
+        let children = mounts.iter().filter(|mount| {
+            mount.parent == current.id && mount.id != current.id && path.starts_with(&mount.mount_point)
+        });
+        match children.min_by_key(|mount| mount.mount_point.components().count()) {
+            Some(next) => current = next,
             None => break,
         }
     }
-    let below = path.strip_prefix(&here.at).ok()?;
-    Some((here.device.to_owned(), here.root.join(below)))
+    let relative = path.strip_prefix(&current.mount_point).ok()?;
+    Some((current.device.to_owned(), current.root.join(relative)))
 }
 
 #[cfg(test)]
@@ -94,33 +94,33 @@ mod tests {
 92 91 8:17 /blocks /mnt/a/blocks rw master:9 - ext4 /dev/sdb1 rw
 ";
 
-    fn at(mountinfo: &str, path: &str) -> (String, PathBuf) {
+    fn resolved(mountinfo: &str, path: &str) -> (String, PathBuf) {
         resolve(mountinfo, Path::new(path)).unwrap()
     }
 
-    fn on(device: &str, path: &str) -> (String, PathBuf) {
+    fn on_device(device: &str, path: &str) -> (String, PathBuf) {
         (device.to_owned(), PathBuf::from(path))
     }
 
     #[test]
     fn path_resolves_through_mounts_and_bind_mounts() {
-        assert_eq!(at(HOST, "/mnt/a/blocks"), on("8:17", "/blocks"));
-        assert_eq!(at(SERVICE, "/mnt/a/blocks"), on("8:17", "/blocks"));
-        assert_eq!(at(SERVICE, "/mnt/a/blocks/ab"), on("8:17", "/blocks/ab"));
-        assert_eq!(at(HOST, "/mnt/my disk/blocks"), on("8:33", "/blocks"));
-        assert_eq!(at(HOST, "/mnt/ab"), on("8:1", "/mnt/ab"));
+        assert_eq!(resolved(HOST, "/mnt/a/blocks"), on_device("8:17", "/blocks"));
+        assert_eq!(resolved(SERVICE, "/mnt/a/blocks"), on_device("8:17", "/blocks"));
+        assert_eq!(resolved(SERVICE, "/mnt/a/blocks/ab"), on_device("8:17", "/blocks/ab"));
+        assert_eq!(resolved(HOST, "/mnt/my disk/blocks"), on_device("8:33", "/blocks"));
+        assert_eq!(resolved(HOST, "/mnt/ab"), on_device("8:1", "/mnt/ab"));
     }
 
     #[test]
     fn unmounted_or_covered_path_resolves_to_another_device() {
         let unmounted = HOST.replace("40 22 8:17 / /mnt/a ", "40 22 8:17 / /mnt/elsewhere ");
-        assert_eq!(at(&unmounted, "/mnt/a/blocks"), on("8:1", "/mnt/a/blocks"));
+        assert_eq!(resolved(&unmounted, "/mnt/a/blocks"), on_device("8:1", "/mnt/a/blocks"));
         let covered = format!("{HOST}50 40 8:49 / /mnt/a rw - ext4 /dev/sdd1 rw\n");
-        assert_eq!(at(&covered, "/mnt/a/blocks"), on("8:49", "/blocks"));
+        assert_eq!(resolved(&covered, "/mnt/a/blocks"), on_device("8:49", "/blocks"));
         let hidden = format!("{HOST}50 22 8:49 / /mnt rw - ext4 /dev/sdd1 rw\n");
         assert_eq!(
-            at(&hidden, "/mnt/a/blocks"),
-            on("8:49", "/a/blocks"),
+            resolved(&hidden, "/mnt/a/blocks"),
+            on_device("8:49", "/a/blocks"),
             "a mount hides all earlier mounts below it"
         );
     }

@@ -31,10 +31,14 @@ impl OpenBlocks {
 
     /// Returns the cached block unless its file was removed. Otherwise calls `open`, and caches the result if there is
     /// space.
-    pub(super) fn get_or(&self, name: BlockName, open: impl FnOnce() -> Option<CachedBlock>) -> Option<CachedBlock> {
-        let kept = self.blocks().get(&name).cloned();
-        if let Some(kept) = kept.filter(|kept| !kept.is_removed()) {
-            return Some(kept);
+    pub(super) fn get_or_open(
+        &self,
+        name: BlockName,
+        open: impl FnOnce() -> Option<CachedBlock>,
+    ) -> Option<CachedBlock> {
+        let cached = self.blocks().get(&name).cloned();
+        if let Some(cached) = cached.filter(|cached| !cached.is_removed()) {
+            return Some(cached);
         }
         let opened = open()?;
         let mut blocks = self.blocks();
@@ -71,23 +75,23 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let files = Arc::new(RootedFiles::open(home.path()).unwrap());
         let dir = BlockDir::open(files, home.path(), 0, Packing::Uncompressed).unwrap();
-        let [first, second] = ["first", "other"].map(|data| Block::named(data.into()));
+        let [first, second] = ["first", "other"].map(|data| Block::from_data(data.into()));
         let blocks = OpenBlocks {
             capacity: 1,
             ..OpenBlocks::new()
         };
-        let open = |block: &Block| blocks.get_or(block.name(), || dir.cached(block.name(), 5, &(0..5)));
-        let read_kept = |block: &Block| blocks.get_or(block.name(), || None)?.read(1..4);
+        let open = |block: &Block| blocks.get_or_open(block.name(), || dir.cached(block.name(), 5, &(0..5)));
+        let read_cached = |block: &Block| blocks.get_or_open(block.name(), || None)?.read(1..4);
         for block in [&first, &second] {
             dir.put(block).unwrap();
             // Some kernels and file systems do not support cache-only reads.
             let Some(_) = open(block) else { return };
         }
-        assert_eq!((read_kept(&first), read_kept(&second)), (Some("irs".into()), None));
+        assert_eq!((read_cached(&first), read_cached(&second)), (Some("irs".into()), None));
         blocks.close();
         open(&second);
-        assert_eq!((read_kept(&first), read_kept(&second)), (None, Some("the".into())));
+        assert_eq!((read_cached(&first), read_cached(&second)), (None, Some("the".into())));
         dir.remove(second.name()).unwrap();
-        assert_eq!(read_kept(&second), None);
+        assert_eq!(read_cached(&second), None);
     }
 }

@@ -22,7 +22,7 @@ pub(crate) fn order(name: BlockName, weighted_disks: &[WeightedDisk]) -> Vec<usi
         .enumerate()
         .map(|(position, weighted)| (score(name, weighted), position))
         .collect();
-    scores.sort_by(|(one, _), (other, _)| other.total_cmp(one));
+    scores.sort_by(|(left, _), (right, _)| right.total_cmp(left));
     scores.into_iter().map(|(_, position)| position).collect()
 }
 
@@ -30,20 +30,20 @@ pub(crate) fn order(name: BlockName, weighted_disks: &[WeightedDisk]) -> Vec<usi
 /// weight.
 fn score(name: BlockName, weighted: &WeightedDisk) -> f64 {
     const BITS: u32 = 53;
-    let hashed = mix(word(&name.0[24..]) ^ mix(word(&weighted.id.0[..8]) ^ mix(word(&weighted.id.0[8..]))));
+    let hashed = mix(to_u64(&name.0[24..]) ^ mix(to_u64(&weighted.id.0[..8]) ^ mix(to_u64(&weighted.id.0[8..]))));
     let unit = ((hashed >> (u64::BITS - BITS)) as f64 + 0.5) / (1_u64 << BITS) as f64;
     weighted.weight as f64 / -unit.ln()
 }
 
-fn word(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0, |word, byte| word << 8 | u64::from(*byte))
+fn to_u64(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
 /// The finaliser of SplitMix64. Hashes and IDs are already uniform, so it only has to combine them.
-fn mix(word: u64) -> u64 {
-    let word = (word ^ (word >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    let word = (word ^ (word >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    word ^ (word >> 31)
+fn mix(value: u64) -> u64 {
+    let value = (value ^ (value >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    let value = (value ^ (value >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+    value ^ (value >> 31)
 }
 
 #[cfg(test)]

@@ -138,9 +138,14 @@ mod tests {
 
     use super::*;
 
-    /// Runs `jobs` jobs that each wait until `together` of them are running. Returns the result of `probe` in each.
-    async fn run_together<T: Send + 'static>(pool: &Pool, jobs: usize, together: usize, probe: fn() -> T) -> Vec<T> {
-        let barrier = Arc::new(Barrier::new(together));
+    /// Runs `jobs` jobs that each wait until `concurrency` of them are running. Returns the result of `probe` in each.
+    async fn run_concurrently<T: Send + 'static>(
+        pool: &Pool,
+        jobs: usize,
+        concurrency: usize,
+        probe: fn() -> T,
+    ) -> Vec<T> {
+        let barrier = Arc::new(Barrier::new(concurrency));
         let job = |_| {
             let barrier = barrier.clone();
             pool.run(move || {
@@ -148,14 +153,14 @@ mod tests {
                 probe()
             })
         };
-        let seen = join_all((0..jobs).map(job)).await;
-        seen.into_iter().map(Result::unwrap).collect()
+        let results = join_all((0..jobs).map(job)).await;
+        results.into_iter().map(Result::unwrap).collect()
     }
 
     #[tokio::test]
     async fn concurrency_reaches_but_never_exceeds_limit() {
         let pool = Pool::new("limit", 5).unwrap();
-        let threads = run_together(&pool, 100, 5, || thread::current().id()).await;
+        let threads = run_concurrently(&pool, 100, 5, || thread::current().id()).await;
         assert_eq!(HashSet::<_>::from_iter(threads).len(), 5);
     }
 
@@ -166,7 +171,7 @@ mod tests {
         let caller = move || {
             nice(1).unwrap();
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-            runtime.block_on(run_together(&pool, 3, 3, niceness))
+            runtime.block_on(run_concurrently(&pool, 3, 3, niceness))
         };
         assert_eq!(thread::spawn(caller).join().unwrap(), [niceness(); 3]);
     }
@@ -177,7 +182,7 @@ mod tests {
         for _ in 0..3 {
             assert_eq!(pool.run::<()>(|| panic!("deliberate panic")).await, Err(Unfinished));
         }
-        assert_eq!(run_together(&pool, 2, 2, || 7).await, [7, 7]);
+        assert_eq!(run_concurrently(&pool, 2, 2, || 7).await, [7, 7]);
     }
 
     #[test]

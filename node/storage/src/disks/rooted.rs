@@ -14,6 +14,7 @@ use rustix::fs::{
     renameat, stat, statat, unlinkat,
 };
 use rustix::io::Errno;
+
 use trellis_env::ownership::inherit_owner;
 
 use super::mounts;
@@ -41,24 +42,24 @@ impl RootedFiles {
         })
     }
 
-    fn below<'a>(&self, path: &'a Path) -> io::Result<&'a Path> {
-        let below = path.strip_prefix(&self.root).map_err(io::Error::other)?;
-        let is_root = below.as_os_str().is_empty();
-        Ok(if is_root { Path::new(".") } else { below })
+    fn relative<'a>(&self, path: &'a Path) -> io::Result<&'a Path> {
+        let relative = path.strip_prefix(&self.root).map_err(io::Error::other)?;
+        let is_root = relative.as_os_str().is_empty();
+        Ok(if is_root { Path::new(".") } else { relative })
     }
 
     fn dir(&self, path: &Path) -> io::Result<OwnedFd> {
-        Ok(openat(&self.handle, self.below(path)?, DIR_FLAGS, Mode::empty())?)
+        Ok(openat(&self.handle, self.relative(path)?, DIR_FLAGS, Mode::empty())?)
     }
 }
 
-fn identity(found: &Stat) -> (u64, u64) {
-    (found.st_dev, found.st_ino)
+fn identity(status: &Stat) -> (u64, u64) {
+    (status.st_dev, status.st_ino)
 }
 
 impl Files for RootedFiles {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        match mkdirat(&self.handle, self.below(path)?, DIR_MODE) {
+        match mkdirat(&self.handle, self.relative(path)?, DIR_MODE) {
             Err(Errno::EXIST) => Ok(()),
             created => {
                 created?;
@@ -86,7 +87,7 @@ impl Files for RootedFiles {
             OpenFor::Write => OFlags::RDWR,
             OpenFor::Create => OFlags::RDWR | OFlags::CREATE | OFlags::EXCL,
         };
-        let file = openat(&self.handle, self.below(path)?, flags | OFlags::CLOEXEC, FILE_MODE)?;
+        let file = openat(&self.handle, self.relative(path)?, flags | OFlags::CLOEXEC, FILE_MODE)?;
         if mode == OpenFor::Create {
             inherit_owner(&file, || fstat(&self.handle));
         }
@@ -95,7 +96,7 @@ impl Files for RootedFiles {
 
     fn open_cached(&self, path: &Path) -> Option<Arc<dyn FileHandle>> {
         let (flags, cached) = (OFlags::RDONLY | OFlags::CLOEXEC, ResolveFlags::CACHED);
-        let opened = openat2(&self.handle, self.below(path).ok()?, flags, Mode::empty(), cached);
+        let opened = openat2(&self.handle, self.relative(path).ok()?, flags, Mode::empty(), cached);
         if matches!(opened, Err(Errno::NOSYS)) {
             static WARNING: Once = Once::new();
             WARNING.call_once(|| {
@@ -108,8 +109,8 @@ impl Files for RootedFiles {
     }
 
     fn size(&self, path: &Path) -> io::Result<Option<u64>> {
-        match statat(&self.handle, self.below(path)?, AtFlags::empty()) {
-            Ok(found) => Ok(Some(u64::try_from(found.st_size).unwrap_or(0))),
+        match statat(&self.handle, self.relative(path)?, AtFlags::empty()) {
+            Ok(status) => Ok(Some(u64::try_from(status.st_size).unwrap_or(0))),
             Err(Errno::NOENT) => Ok(None),
             Err(error) => Err(error.into()),
         }
@@ -118,14 +119,14 @@ impl Files for RootedFiles {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         Ok(renameat(
             &self.handle,
-            self.below(from)?,
+            self.relative(from)?,
             &self.handle,
-            self.below(to)?,
+            self.relative(to)?,
         )?)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        Ok(unlinkat(&self.handle, self.below(path)?, AtFlags::empty())?)
+        Ok(unlinkat(&self.handle, self.relative(path)?, AtFlags::empty())?)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
@@ -133,8 +134,8 @@ impl Files for RootedFiles {
     }
 
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {
-        let found = fstatvfs(&self.handle)?;
-        Ok(found.f_bavail.saturating_mul(found.f_frsize))
+        let status = fstatvfs(&self.handle)?;
+        Ok(status.f_bavail.saturating_mul(status.f_frsize))
     }
 
     fn inodes(&self) -> Option<Inodes> {
@@ -142,12 +143,12 @@ impl Files for RootedFiles {
     }
 
     fn is_read_only(&self) -> bool {
-        fstatvfs(&self.handle).is_ok_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY))
+        fstatvfs(&self.handle).is_ok_and(|status| status.f_flag.contains(StatVfsMountFlags::RDONLY))
     }
 
     fn is_at_its_path(&self) -> io::Result<bool> {
         match stat(&self.root) {
-            Ok(found) => Ok(identity(&found) == identity(&fstat(&self.handle)?)),
+            Ok(status) => Ok(identity(&status) == identity(&fstat(&self.handle)?)),
             Err(Errno::NOENT | Errno::NOTDIR) => Ok(false),
             Err(error) => Err(error.into()),
         }
@@ -160,8 +161,9 @@ impl Files for RootedFiles {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::fs;
+
+    use super::*;
 
     #[test]
     fn operations_follow_opened_directory_after_its_path_is_replaced() {
@@ -177,19 +179,19 @@ mod tests {
         assert!(!files.is_at_its_path().unwrap(), "another directory has the same path");
         let file = files.open(&path.join("file"), OpenFor::Create).unwrap();
         file.write_at(0, b"data").unwrap();
-        files.create_dir(&path.join("folder")).unwrap();
-        files.create_dir(&path.join("folder")).unwrap();
+        files.create_dir(&path.join("dir")).unwrap();
+        files.create_dir(&path.join("dir")).unwrap();
         files
-            .rename(&path.join("file"), &path.join("folder").join("file"))
+            .rename(&path.join("file"), &path.join("dir").join("file"))
             .unwrap();
-        files.sync_dir(&path.join("folder")).unwrap();
+        files.sync_dir(&path.join("dir")).unwrap();
         files.sync_dir(&path).unwrap();
         assert_eq!(fs::read_dir(&path).unwrap().count(), 0);
-        assert_eq!(fs::read(moved.join("folder/file")).unwrap(), b"data");
-        assert_eq!(files.list(&path).unwrap(), ["folder"]);
-        assert_eq!(files.size(&path.join("folder/file")).unwrap(), Some(4));
-        files.remove(&path.join("folder/file")).unwrap();
-        assert_eq!(files.size(&path.join("folder/file")).unwrap(), None);
+        assert_eq!(fs::read(moved.join("dir/file")).unwrap(), b"data");
+        assert_eq!(files.list(&path).unwrap(), ["dir"]);
+        assert_eq!(files.size(&path.join("dir/file")).unwrap(), Some(4));
+        files.remove(&path.join("dir/file")).unwrap();
+        assert_eq!(files.size(&path.join("dir/file")).unwrap(), None);
         assert!(files.free_bytes(&path).unwrap() > 0);
         let elsewhere = files.size(home.path());
         assert!(elsewhere.is_err(), "paths outside the root are rejected");

@@ -1,9 +1,10 @@
-//! The cleaner, which reclaims space at the old end of the log.
+//! The cleaner, which compacts the commit log: it reclaims space at the old end. [`crate::log::format`] defines
+//! segments and groups, and [`crate::dirty`] the stages of a batch.
 //!
 //! Once more than half of the log is garbage, the cleaner reads the oldest segment, and appends each row that the index
-//! still points to as an ordinary batch. It then records the newest assigned position as a *fence*: every write that
-//! supersedes a row of the segment is at or before it. Once the fence is settled, nothing points to the segment, and it
-//! is removed. Removals need not be copied, because no older segment can hold the removed rows.
+//! still points to as an ordinary batch. It then records the newest assigned position as a *barrier*: every write that
+//! supersedes a row of the segment is at or before it. Once the barrier is indexed, nothing points to the segment, and
+//! it is removed. Removals need not be copied, because no older segment can hold the removed rows.
 //!
 //! From the first corrupt group on, the rows of a segment are [found through the index](super::corrupt) instead.
 //!
@@ -18,7 +19,7 @@ use super::{Engine, Position, RowsError, SpaceClass, State, Step, Table, WriteAd
 use crate::fault::StorageFault;
 use crate::index::{Index, IndexError};
 use crate::log::format::{self, GROUP_HEADER_BYTES, GroupHeader, GroupKind};
-use crate::log::{LogPosition, Segment, is_bad_sector};
+use crate::log::{RecordLocation, Segment, is_bad_sector};
 use crate::rows::{Batch, Change};
 use crate::sync::PoisonError;
 
@@ -33,12 +34,12 @@ pub(super) enum Cleaning {
     Idle,
     /// Reading a segment.
     Copying(Copying),
-    /// All live rows of the segment have been appended again, at or before the fence.
-    Fenced {
+    /// All live rows of the segment have been appended again, at or before the barrier.
+    Copied {
         /// The segment to remove.
         segment: Arc<Segment>,
-        /// The position that must be settled first.
-        fence: Position,
+        /// The position that must be indexed first.
+        barrier: Position,
     },
 }
 
@@ -54,18 +55,18 @@ pub(super) struct Copying {
     /// The position of the latest batch of copies.
     copied: Position,
     /// The next key to look up in the index, once a group was found corrupt.
-    sweep: Option<Bytes>,
+    sweep_key: Option<Bytes>,
 }
 
 /// The change that moves a row, and the row's current location.
-pub(super) type Candidate = (Bytes, Change, LogPosition);
+pub(super) type Candidate = (Bytes, Change, RecordLocation);
 
 impl Engine {
     /// Runs the cleaner until the store closes.
     pub(crate) fn run_cleaner(&self) {
-        let mut seen = (self.settled(), self.index.merge_budget());
-        while self.clean_step() == Step::Worked || self.await_clean(seen) {
-            seen = (self.settled(), self.index.merge_budget());
+        let mut last_progress = (self.indexed(), self.index.merge_budget());
+        while self.clean_step() == Step::Worked || self.await_cleaner_work(last_progress) {
+            last_progress = (self.indexed(), self.index.merge_budget());
         }
     }
 
@@ -75,24 +76,24 @@ impl Engine {
             return Step::Idle;
         }
         let mut cleaning = locked(&self.cleaning);
-        let Ok(merged) = self.with_index(Index::merge_step) else {
+        let Ok(has_merged) = self.with_index(Index::merge_step) else {
             return Step::Idle;
         };
         // Merge first on a nearly full disk: copies add garbage to the index, which could use up the space before they
         // free any.
-        let copies_wait = merged && locked(&self.table).taking != WriteAdmission::Everything;
+        let must_defer_copies = has_merged && locked(&self.table).admission != WriteAdmission::Everything;
         let next = match cleaning.clone() {
-            Cleaning::Idle => Ok(self.choose()),
-            Cleaning::Copying(copying) if copies_wait && copying.segment.live() > 0 => Ok(None),
+            Cleaning::Idle => Ok(self.choose_segment()),
+            Cleaning::Copying(copying) if must_defer_copies && copying.segment.live() > 0 => Ok(None),
             Cleaning::Copying(copying) => self.copy(copying),
-            Cleaning::Fenced { segment, fence } => self.finish(segment, fence),
+            Cleaning::Copied { segment, barrier } => self.remove_segment(segment, barrier),
         };
         match next {
             Ok(Some(next)) => {
                 *cleaning = next;
                 Step::Worked
             }
-            Ok(None) | Err(_) if merged => Step::Worked,
+            Ok(None) | Err(_) if has_merged => Step::Worked,
             // A full disk is retried later. Any other error has closed the store.
             Ok(None) | Err(_) => Step::Idle,
         }
@@ -107,20 +108,20 @@ impl Engine {
         wasted.sum()
     }
 
-    /// Starts cleaning the oldest segment, if there is enough garbage and all of its batches are settled.
-    fn choose(&self) -> Option<Cleaning> {
+    /// Starts cleaning the oldest segment, if there is enough garbage and all of its batches are indexed.
+    fn choose_segment(&self) -> Option<Cleaning> {
         let segments = self.log.segments();
         let [oldest, second, ..] = segments.as_slice() else {
             return None;
         };
         let total: u64 = segments.iter().map(|segment| segment.used()).sum();
         let live: u64 = segments.iter().map(|segment| segment.live()).sum();
-        let (settled, taking) = {
+        let (indexed, admission) = {
             let table = locked(&self.table);
-            (table.dirty.settled(), table.taking)
+            (table.dirty.indexed(), table.admission)
         };
         let wasted = total.saturating_sub(live);
-        let is_worthwhile = match taking {
+        let is_worthwhile = match admission {
             WriteAdmission::Everything => wasted > live.max(self.config.waste_bytes),
             // Space is scarce, so copy up to four bytes for each byte that is freed.
             WriteAdmission::Upkeep | WriteAdmission::Nothing => {
@@ -129,7 +130,7 @@ impl Engine {
         };
         let next = oldest.header.first;
         let end = second.header.first;
-        (is_worthwhile && end <= settled.0 + 1).then(|| {
+        (is_worthwhile && end <= indexed.0 + 1).then(|| {
             let offset = format::SEGMENT_HEADER_BYTES as u64;
             Cleaning::Copying(Copying {
                 segment: oldest.clone(),
@@ -137,20 +138,20 @@ impl Engine {
                 next,
                 end,
                 copied: Position::default(),
-                sweep: None,
+                sweep_key: None,
             })
         })
     }
 
-    /// Reads the next groups, and appends their live rows. Does nothing until earlier copies are settled, so that
+    /// Reads the next groups, and appends their live rows. Does nothing until earlier copies are indexed, so that
     /// client writes never queue behind more than one batch of copies.
     fn copy(&self, mut copying: Copying) -> Result<Option<Cleaning>, RowsError> {
-        if locked(&self.table).dirty.settled() < copying.copied {
+        if locked(&self.table).dirty.indexed() < copying.copied {
             return Ok(None);
         }
-        if let Some(from) = &copying.sweep {
-            let (candidates, next) = self.rescue(copying.segment.header.segment, from)?;
-            return self.continue_with(copying, candidates, next).map(Some);
+        if let Some(from) = &copying.sweep_key {
+            let (candidates, next) = self.rescue_rows(copying.segment.header.segment, from)?;
+            return self.rewrite_and_continue(copying, candidates, next).map(Some);
         }
         let mut candidates = Vec::new();
         let (mut bytes, start) = (0, copying.offset);
@@ -161,34 +162,37 @@ impl Engine {
             };
             let Some((header, payload)) = group.filter(|(header, _)| header.kind != GroupKind::Seal) else {
                 // The segment is complete only if its positions reach the start of the next segment.
-                let sweep = (copying.next != copying.end).then(Bytes::new);
-                return self.continue_with(copying, candidates, sweep).map(Some);
+                let sweep_key = (copying.next != copying.end).then(Bytes::new);
+                return self.rewrite_and_continue(copying, candidates, sweep_key).map(Some);
             };
-            let found = self.live_rows(&copying, header, payload)?;
-            bytes += found.iter().map(|(.., place)| place.bytes as usize).sum::<usize>();
-            candidates.extend(found);
+            let group_rows = self.live_rows(&copying, header, payload)?;
+            bytes += group_rows
+                .iter()
+                .map(|(.., location)| location.bytes as usize)
+                .sum::<usize>();
+            candidates.extend(group_rows);
             copying.offset += GROUP_HEADER_BYTES as u64 + u64::from(header.payload_bytes);
             copying.next = header.last() + 1;
         }
-        copying.copied = self.append_again(candidates)?;
+        copying.copied = self.rewrite_rows(candidates)?;
         Ok(Some(Cleaning::Copying(copying)))
     }
 
-    /// Appends the candidates, and continues through the index at `sweep`. Without that key, the segment is done.
-    fn continue_with(
+    /// Appends the candidates, and continues through the index at `sweep_key`. Without that key, the segment is done.
+    fn rewrite_and_continue(
         &self,
         mut copying: Copying,
         candidates: Vec<Candidate>,
-        sweep: Option<Bytes>,
+        sweep_key: Option<Bytes>,
     ) -> Result<Cleaning, RowsError> {
-        copying.copied = self.append_again(candidates)?;
-        if sweep.is_some() {
-            return Ok(Cleaning::Copying(Copying { sweep, ..copying }));
+        copying.copied = self.rewrite_rows(candidates)?;
+        if sweep_key.is_some() {
+            return Ok(Cleaning::Copying(Copying { sweep_key, ..copying }));
         }
-        let fence = locked(&self.table).dirty.visible();
-        Ok(Cleaning::Fenced {
+        let barrier = locked(&self.table).dirty.visible();
+        Ok(Cleaning::Copied {
             segment: copying.segment,
-            fence,
+            barrier,
         })
     }
 
@@ -204,13 +208,14 @@ impl Engine {
         let mut live_rows = Vec::new();
         for row in rows {
             let Change::Put(value) = row.change else { continue };
-            let place = LogPosition::new(segment, start, row.offset, row.bytes).map_err(|error| self.fail(error))?;
+            let location =
+                RecordLocation::new(segment, start, row.offset, row.bytes).map_err(|error| self.fail(error))?;
             if self
                 .with_index(|index| index.get(&row.key))?
-                .is_some_and(|entry| entry.place == place)
+                .is_some_and(|entry| entry.location == location)
             {
                 let change = Change::Put(Bytes::copy_from_slice(&value));
-                live_rows.push((Bytes::copy_from_slice(&row.key), change, place));
+                live_rows.push((Bytes::copy_from_slice(&row.key), change, location));
             }
         }
         Ok(live_rows)
@@ -218,7 +223,7 @@ impl Engine {
 
     /// Appends the rows again, unless they have changed. The table's lock excludes new writes, and every change that is
     /// not in the table is in the index, so a row that passes the check is current.
-    pub(super) fn append_again(&self, candidates: Vec<Candidate>) -> Result<Position, RowsError> {
+    pub(super) fn rewrite_rows(&self, candidates: Vec<Candidate>) -> Result<Position, RowsError> {
         if candidates.is_empty() {
             return Ok(Position::default());
         }
@@ -227,7 +232,7 @@ impl Engine {
             return Err(self.full_error(SpaceClass::Upkeep));
         }
         let mut table = self.open_table()?;
-        let batch = match self.unchanged(&table, candidates) {
+        let batch = match self.filter_unchanged(&table, candidates) {
             Ok(batch) => batch,
             Err(error) => {
                 drop(table);
@@ -244,21 +249,21 @@ impl Engine {
         Ok(position)
     }
 
-    fn unchanged(&self, table: &Table, candidates: Vec<Candidate>) -> Result<Batch, IndexError> {
+    fn filter_unchanged(&self, table: &Table, candidates: Vec<Candidate>) -> Result<Batch, IndexError> {
         let mut batch = Batch::new();
-        for (key, change, place) in candidates {
-            let newest =
-                table.dirty.get(&key).is_none() && self.index.get(&key)?.is_some_and(|entry| entry.place == place);
-            if newest {
+        for (key, change, location) in candidates {
+            let is_current = table.dirty.get(&key).is_none()
+                && self.index.get(&key)?.is_some_and(|entry| entry.location == location);
+            if is_current {
                 batch.push((key, change));
             }
         }
         Ok(batch)
     }
 
-    /// Removes the segment once everything up to the fence is settled (and hence durable).
-    fn finish(&self, segment: Arc<Segment>, fence: Position) -> Result<Option<Cleaning>, RowsError> {
-        if locked(&self.table).dirty.settled() < fence {
+    /// Removes the segment once everything up to the barrier is indexed (and hence durable).
+    fn remove_segment(&self, segment: Arc<Segment>, barrier: Position) -> Result<Option<Cleaning>, RowsError> {
+        if locked(&self.table).dirty.indexed() < barrier {
             return Ok(None);
         }
         let number = segment.header.segment;
@@ -274,18 +279,18 @@ impl Engine {
         }
     }
 
-    /// Waits until the settled position or the merge budget differs from `seen`. Returns whether there may be more to
-    /// do.
-    fn await_clean(&self, seen: (Position, u64)) -> bool {
+    /// Waits until the indexed position or the merge budget differs from `last_progress`. Returns whether there may be
+    /// more to do.
+    fn await_cleaner_work(&self, last_progress: (Position, u64)) -> bool {
         let mut table = locked(&self.table);
-        while table.state == State::Open && (table.dirty.settled(), self.index.merge_budget()) == seen {
+        while table.state == State::Open && (table.dirty.indexed(), self.index.merge_budget()) == last_progress {
             table = self.to_clean.wait(table).unwrap_or_else(PoisonError::into_inner);
         }
         table.state == State::Open
     }
 
     /// The position up to which all batches are in the index.
-    fn settled(&self) -> Position {
-        locked(&self.table).dirty.settled()
+    fn indexed(&self) -> Position {
+        locked(&self.table).dirty.indexed()
     }
 }

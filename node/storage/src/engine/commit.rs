@@ -1,4 +1,6 @@
-//! The writer, which makes visible batches durable, and the settler, which adds durable rows to the index.
+//! The writer, which makes visible batches durable, and the indexer, which adds durable rows to the index.
+//!
+//! The [parent module](super) describes the stages of a batch, and [`crate::log::format`] defines segments and groups.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,17 +12,17 @@ use super::{AppendedRow, Engine, Position, State, Step, Table, locked};
 use crate::dirty::Group;
 use crate::fault::StorageFault;
 use crate::index::{Checkpoint, Entry, Index, IndexError};
-use crate::log::{AppendError, Log, LogPosition};
+use crate::log::{AppendError, Log, RecordLocation};
 use crate::rows::RowsError;
 use crate::sync::PoisonError;
 
 /// The maximum bytes of keys and values in a group. This amortises the disk's latency without delaying the next group
 /// much.
 const GROUP_MAX_BYTES: usize = 4 << 20;
-/// One step of the settler takes groups until it has this many rows.
-const SETTLE_MAX_ROWS: usize = 4096;
+/// One step of the indexer takes groups until it has this many rows.
+const INDEX_STEP_MAX_ROWS: usize = 4096;
 /// The maximum number of rows that are added to the index while scans are locked out.
-const SETTLE_CHUNK_ROWS: usize = 64;
+const INDEX_CHUNK_ROWS: usize = 64;
 /// A checkpoint is due when the log has grown by this many segments, however few rows they hold, because a start
 /// replays them.
 const CHECKPOINT_SEGMENTS: u64 = 4;
@@ -28,17 +30,17 @@ const CHECKPOINT_SEGMENTS: u64 = 4;
 impl Engine {
     /// Runs the writer until the store closes.
     pub(crate) fn run_writer(&self) {
-        while self.await_write() {
+        while self.await_batches() {
             if self.write_step() == Step::Stalled {
                 self.await_space();
             }
         }
     }
 
-    /// Runs the settler until the store closes.
-    pub(crate) fn run_settler(&self) {
-        while self.await_settle() {
-            self.settle_step();
+    /// Runs the indexer until the store closes.
+    pub(crate) fn run_indexer(&self) {
+        while self.await_durable_groups() {
+            self.index_step();
         }
     }
 
@@ -63,9 +65,9 @@ impl Engine {
         };
         let appended = locked(&self.tail).append(&self.log, &group);
         match appended {
-            Ok(placed) => {
+            Ok(appended_rows) => {
                 if self.check_log_exists().is_ok() {
-                    self.flushed(last, group.len(), placed);
+                    self.record_durable(last, group.len(), appended_rows);
                 }
             }
             Err(AppendError::Temporary(error)) => return self.stall(group, &error),
@@ -108,12 +110,14 @@ impl Engine {
         Step::Stalled
     }
 
+    /// Marks the last group as durable with a [seal](crate::log::format::GroupKind::Seal), unless another group
+    /// follows.
     fn seal_when_idle(&self) {
-        let idle = {
+        let is_idle = {
             let table = locked(&self.table);
             table.dirty.is_idle() && !matches!(table.state, State::Closed(_))
         };
-        if idle
+        if is_idle
             && let Err(error) = locked(&self.tail).seal(&self.log)
             && StorageFault::temporary(&error).is_none()
         {
@@ -121,83 +125,90 @@ impl Engine {
         }
     }
 
-    fn flushed(&self, last: Position, batches: usize, placed: Vec<AppendedRow>) {
+    fn record_durable(&self, last: Position, batches: usize, appended_rows: Vec<AppendedRow>) {
         let free = self.free_bytes();
         let mut table = locked(&self.table);
         let Table { dirty, gather, .. } = &mut *table;
-        dirty.flushed(last);
-        gather.synced(batches, dirty);
-        table.to_settle.push_back((last, placed));
+        dirty.mark_durable(last);
+        gather.record_sync(batches, dirty);
+        table.to_index.push_back((last, appended_rows));
         table.is_stalled = false;
         if let Ok(free) = free {
             self.update_admission(&mut table, free);
         }
         self.record_fault(&mut table, None);
         drop(table);
-        self.progress.durable(last);
-        self.to_settle.notify_one();
+        self.progress.record_durable(last);
+        self.to_index.notify_one();
     }
 
     /// Moves durable rows from the table to the index.
-    pub(crate) fn settle_step(&self) -> Step {
-        let Some((upto, rows)) = locked(&self.table).take_to_settle() else {
+    pub(crate) fn index_step(&self) -> Step {
+        let Some((last_position, rows)) = locked(&self.table).take_rows_to_index() else {
             return Step::Idle;
         };
         if let Err(error) = self
             .add_to_index(&rows)
-            .and_then(|()| self.checkpoint_if_due(upto, &rows))
+            .and_then(|()| self.checkpoint_if_due(last_position, &rows))
         {
             self.fail(error);
             return Step::Idle;
         }
-        locked(&self.table).dirty.settle(upto, rows.keys());
+        locked(&self.table).dirty.mark_indexed(last_position, rows.keys());
         self.capacity_changed.notify_all();
         self.memory_freed.notify_waiters();
         self.to_clean.notify_one();
         Step::Worked
     }
 
-    /// Writes a checkpoint if one is due. The index must be complete up to `upto`, and `rows` are its latest additions.
-    fn checkpoint_if_due(&self, upto: Position, rows: &Rows) -> Result<(), IndexError> {
-        let due = self.index.checkpoint_segment() + CHECKPOINT_SEGMENTS;
-        if self.index.is_memtable_full() || rows.values().flatten().any(|(place, _)| place.segment >= due) {
-            self.index.checkpoint(self.checkpoint_at(upto))?;
+    /// Writes a checkpoint if one is due. The index must be complete up to `last_position`, and `rows` are its latest
+    /// additions.
+    fn checkpoint_if_due(&self, last_position: Position, rows: &RowsToIndex) -> Result<(), IndexError> {
+        let due_segment = self.index.checkpoint_segment() + CHECKPOINT_SEGMENTS;
+        if self.index.is_memtable_full()
+            || rows
+                .values()
+                .flatten()
+                .any(|(location, _)| location.segment >= due_segment)
+        {
+            self.index.checkpoint(self.checkpoint_at(last_position))?;
         }
         Ok(())
     }
 
-    /// Builds a checkpoint. Call this only between steps of the settler, when the segments' live counts match a
+    /// Builds a checkpoint. Call this only between steps of the indexer, when the segments' live counts match a
     /// position.
-    pub(super) fn checkpoint_at(&self, settled: Position) -> Checkpoint {
+    pub(super) fn checkpoint_at(&self, indexed: Position) -> Checkpoint {
         let segments = self.log.segments();
         let live = segments.iter().map(|segment| (segment.header.segment, segment.live()));
-        let next = segments.iter().rfind(|segment| segment.header.first <= settled.0 + 1);
+        let next = segments.iter().rfind(|segment| segment.header.first <= indexed.0 + 1);
         let next = next.expect("a segment is removed only when the index is past it");
-        Checkpoint::new(settled.0, &next.header, live.collect())
+        Checkpoint::new(indexed.0, &next.header, live.collect())
     }
 
-    fn add_to_index(&self, rows: &Rows) -> Result<(), IndexError> {
+    fn add_to_index(&self, rows: &RowsToIndex) -> Result<(), IndexError> {
         let mut rows = rows.iter();
         while rows.len() > 0 {
-            let _scans_wait = self.scan_lock.write().unwrap_or_else(PoisonError::into_inner);
-            for (key, row) in rows.by_ref().take(SETTLE_CHUNK_ROWS) {
-                set(&self.index, &self.log, key, row.as_ref())?;
+            let _scan_guard = self.scan_lock.write().unwrap_or_else(PoisonError::into_inner);
+            for (key, row) in rows.by_ref().take(INDEX_CHUNK_ROWS) {
+                update_entry(&self.index, &self.log, key, row.as_ref())?;
             }
         }
         Ok(())
     }
 
     /// Waits for batches to write. Returns `false` if there will be no more.
-    fn await_write(&self) -> bool {
+    fn await_batches(&self) -> bool {
         let mut table = locked(&self.table);
         while table.state == State::Open && table.dirty.is_idle() {
             table = self.to_write.wait(table).unwrap_or_else(PoisonError::into_inner);
         }
-        let gathers = |table: &mut Table| table.state == State::Open && !table.gather.is_enough(&table.dirty);
-        let waited = self.to_write.wait_timeout_while(table, GATHER_MAX, gathers);
-        let (mut table, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let needs_more_batches =
+            |table: &mut Table| table.state == State::Open && !table.gather.is_enough(&table.dirty);
+        let guard = self.to_write.wait_timeout_while(table, GATHER_MAX, needs_more_batches);
+        let (mut table, _) = guard.unwrap_or_else(PoisonError::into_inner);
         let Table { dirty, gather, .. } = &mut *table;
-        gather.waited(dirty);
+        gather.record_wait(dirty);
         match table.state {
             State::Open => true,
             State::Closing => !table.dirty.is_idle(),
@@ -205,51 +216,56 @@ impl Engine {
         }
     }
 
-    /// Waits for groups to settle. Returns `false` if there will be no more.
-    fn await_settle(&self) -> bool {
+    /// Waits for durable groups to index. Returns `false` if there will be no more.
+    fn await_durable_groups(&self) -> bool {
         let mut table = locked(&self.table);
-        while table.to_settle.is_empty() {
-            let done = match table.state {
+        while table.to_index.is_empty() {
+            let is_finished = match table.state {
                 State::Open => false,
-                State::Closing => table.dirty.settled() == table.dirty.visible(),
+                State::Closing => table.dirty.indexed() == table.dirty.visible(),
                 State::Closed(_) => true,
             };
-            if done {
+            if is_finished {
                 return false;
             }
-            table = self.to_settle.wait(table).unwrap_or_else(PoisonError::into_inner);
+            table = self.to_index.wait(table).unwrap_or_else(PoisonError::into_inner);
         }
         !matches!(table.state, State::Closed(_))
     }
 }
 
-/// The latest version of each row to settle, in key order, which is efficient for the index.
-type Rows = BTreeMap<Bytes, Option<(LogPosition, Bytes)>>;
+/// The latest version of each row to index, in key order, which is efficient for the index.
+type RowsToIndex = BTreeMap<Bytes, Option<(RecordLocation, Bytes)>>;
 
 impl Table {
-    fn take_to_settle(&mut self) -> Option<(Position, Rows)> {
-        let mut upto = None;
-        let mut rows = Rows::new();
-        while rows.len() < SETTLE_MAX_ROWS {
-            let Some((position, placed)) = self.to_settle.pop_front() else {
+    fn take_rows_to_index(&mut self) -> Option<(Position, RowsToIndex)> {
+        let mut last_position = None;
+        let mut rows = RowsToIndex::new();
+        while rows.len() < INDEX_STEP_MAX_ROWS {
+            let Some((position, appended_rows)) = self.to_index.pop_front() else {
                 break;
             };
-            upto = Some(position);
-            rows.extend(placed.into_iter().map(|placed| (placed.key, placed.row)));
+            last_position = Some(position);
+            rows.extend(appended_rows.into_iter().map(|appended| (appended.key, appended.row)));
         }
-        Some((upto?, rows))
+        Some((last_position?, rows))
     }
 }
 
 /// Points the index to the row, and updates the segments' counts of live bytes.
-fn set(index: &Index, log: &Log, key: &Bytes, row: Option<&(LogPosition, Bytes)>) -> Result<(), IndexError> {
-    let entry = row.map(|(place, value)| Entry::new(key, *place, value));
+fn update_entry(
+    index: &Index,
+    log: &Log,
+    key: &Bytes,
+    row: Option<&(RecordLocation, Bytes)>,
+) -> Result<(), IndexError> {
+    let entry = row.map(|(location, value)| Entry::new(key, *location, value));
     let old = index.set(key, entry.as_ref())?;
     if let Some(entry) = entry {
-        log.add_live(entry.place);
+        log.add_live(entry.location);
     }
     if let Some(old) = old {
-        log.lost(old.place);
+        log.remove_live(old.location);
     }
     Ok(())
 }

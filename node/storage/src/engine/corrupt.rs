@@ -1,11 +1,12 @@
 //! Corrupt records in the log: finding them, rewriting those that can be recovered, and listing the others.
 //!
 //! The index knows the key of every record that is still needed, so corruption affects only the rows that it hits. A
-//! small value is recovered from the index, and others from the parity of their group if possible. The key of a value
-//! that cannot be recovered is listed in the table [`CORRUPT_KEYS`](trellis_env::tags::table::CORRUPT_KEYS), from which
-//! the replica repairs it.
+//! small value is recovered from the index, and others from the parity record of their group (`log/parity.rs`) if
+//! possible. The key of a value that cannot be recovered is listed in the table
+//! [`CORRUPT_KEYS`](trellis_env::tags::table::CORRUPT_KEYS), from which the replica repairs it.
 
 use bytes::Bytes;
+
 use trellis_env::tags::table::INLINE_BODIES;
 
 use super::clean::{COPY_BYTES, Candidate};
@@ -15,7 +16,7 @@ use crate::log::format::{GROUP_HEADER_BYTES, GroupKind, SEGMENT_HEADER_BYTES};
 use crate::log::{LogRead, Segment};
 use crate::rows::{CORRUPT_VALUE, Change, KEYS_END, Verification, corrupt_key};
 
-/// Index entries that are examined in one step.
+/// The number of index entries that one step examines. A *sweep* searches the index for the rows of some segments.
 const SWEEP_ROWS: usize = 4096;
 
 /// Index entries, and the key at which the sweep continues.
@@ -23,14 +24,14 @@ type SweepPage = (Vec<(Bytes, Entry)>, Option<Bytes>);
 
 impl Engine {
     /// Lists the key as corrupt, and returns the error for reads of it.
-    pub(super) fn corrupt(&self, key: &[u8], why: &str) -> RowsError {
-        let listed = corrupt_key(key);
-        let is_listed = self.get(&listed).is_ok_and(|found| found.value.is_some());
+    pub(super) fn report_corrupt(&self, key: &[u8], reason: &str) -> RowsError {
+        let list_key = corrupt_key(key);
+        let is_listed = self.get(&list_key).is_ok_and(|row| row.value.is_some());
         if !is_listed && let Ok(mut table) = self.open_table() {
-            tracing::error!(key = %key.escape_ascii(), why, "a row is corrupt; check the disk");
+            tracing::error!(key = %key.escape_ascii(), why = reason, "a row is corrupt; check the disk");
             // On a full disk the next read or scrub finds the row again.
-            if table.taking != WriteAdmission::Nothing {
-                table.dirty.copy(vec![(listed, Change::Put(Bytes::new()))]);
+            if table.admission != WriteAdmission::Nothing {
+                table.dirty.copy(vec![(list_key, Change::Put(Bytes::new()))]);
                 self.to_write.notify_one();
             }
         }
@@ -43,9 +44,9 @@ impl Engine {
         let segments = self.log.segments();
         // Segments that are started during the pass belong to the next one, so that a pass ends under load.
         let last = segments.last().map_or(0, |last| last.header.segment);
-        let unread = pass.segment..=*pass.last_segment.get_or_insert(last);
-        let is_unread = |segment: &&std::sync::Arc<Segment>| unread.contains(&segment.header.segment);
-        match segments.iter().find(is_unread) {
+        let remaining = pass.segment..=*pass.last_segment.get_or_insert(last);
+        let is_remaining = |segment: &&std::sync::Arc<Segment>| remaining.contains(&segment.header.segment);
+        match segments.iter().find(is_remaining) {
             Some(segment) => Ok(Some(self.verify_groups(segment, pass))),
             None if pass.damaged.is_empty() => Ok(None),
             None => self.verify_rows(pass).map(Some),
@@ -58,7 +59,7 @@ impl Engine {
             (pass.segment, pass.offset) = (number, SEGMENT_HEADER_BYTES as u64);
             pass.next = segment.header.first;
         }
-        // Read before the length: a segment with a successor no longer grows.
+        // Look up the successor before reading the length, because a segment with a successor no longer grows.
         let successor = self.log.segment(number + 1).map(|successor| successor.header.first);
         let (start, end) = (pass.offset, segment.used());
         while pass.offset < end && successor != Some(pass.next) {
@@ -81,9 +82,9 @@ impl Engine {
             );
             pass.damaged.insert(number);
         }
-        let read = pass.offset - start;
+        let bytes_read = pass.offset - start;
         (pass.segment, pass.offset) = (number + 1, 0);
-        read
+        bytes_read
     }
 
     /// Checks the next rows of the damaged segments one by one.
@@ -91,19 +92,19 @@ impl Engine {
         let (entries, next) = self.sweep(&pass.key, |segment| pass.damaged.contains(&segment))?;
         let (mut rewrites, mut bytes) = (Vec::new(), 0);
         for (key, entry) in entries {
-            bytes += u64::from(entry.place.bytes);
-            let value = match (self.log.read(entry.place, &key), entry.value) {
+            bytes += u64::from(entry.location.bytes);
+            let value = match (self.log.read(entry.location, &key), entry.value) {
                 (Ok(LogRead::Value(_) | LogRead::Moved), _) => continue,
                 (Ok(LogRead::Rebuilt(value)), _) | (Ok(LogRead::Corrupt(_)), Some(value)) => value,
-                (Ok(LogRead::Corrupt(why)), None) => {
-                    self.corrupt(&key, &why);
+                (Ok(LogRead::Corrupt(reason)), None) => {
+                    self.report_corrupt(&key, &reason);
                     continue;
                 }
                 (Err(error), _) => return Err(self.fail(error)),
             };
-            rewrites.push((key, Change::Put(value), entry.place));
+            rewrites.push((key, Change::Put(value), entry.location));
         }
-        self.append_again(rewrites)?;
+        self.rewrite_rows(rewrites)?;
         match next {
             Some(next) => pass.key = next,
             None => pass.damaged.clear(),
@@ -112,9 +113,10 @@ impl Engine {
     }
 
     /// Returns the changes that move the next rows out of a corrupt segment, and the key at which to continue. A lost
-    /// value is replaced by a marker, because the row must not become absent. A lost body is removed, because versions
-    /// that do not know the marker would serve it; the row's metadata shows that the body is missing.
-    pub(super) fn rescue(&self, segment: u64, from: &[u8]) -> Result<(Vec<Candidate>, Option<Bytes>), RowsError> {
+    /// value is replaced by a marker, because the row must not become absent. A lost inline body (the content of a
+    /// small object) is removed, because versions that do not know the marker would serve it; the row's metadata shows
+    /// that the body is missing.
+    pub(super) fn rescue_rows(&self, segment: u64, from: &[u8]) -> Result<(Vec<Candidate>, Option<Bytes>), RowsError> {
         let (entries, next) = self.sweep(from, |number| number == segment)?;
         let mut candidates = Vec::with_capacity(entries.len());
         for (key, entry) in entries {
@@ -125,24 +127,24 @@ impl Engine {
                 Err(RowsError::Corrupt) => Change::Put(Bytes::from_static(CORRUPT_VALUE)),
                 Err(error) => return Err(error),
             };
-            candidates.push((key, change, entry.place));
+            candidates.push((key, change, entry.location));
         }
         Ok((candidates, next))
     }
 
-    /// The next index entries from `from` on that point into the chosen segments.
-    fn sweep(&self, from: &[u8], is_chosen: impl Fn(u64) -> bool) -> Result<SweepPage, RowsError> {
+    /// The next index entries from `from` on that point into the selected segments.
+    fn sweep(&self, from: &[u8], is_selected: impl Fn(u64) -> bool) -> Result<SweepPage, RowsError> {
         let entries = self.with_index(|index| index.range(from, &KEYS_END, SWEEP_ROWS + 1))?;
-        let (mut chosen, mut bytes) = (Vec::new(), 0);
+        let (mut selected, mut bytes) = (Vec::new(), 0);
         for (number, (key, entry)) in entries.into_iter().enumerate() {
             if number == SWEEP_ROWS || bytes >= COPY_BYTES {
-                return Ok((chosen, Some(key)));
+                return Ok((selected, Some(key)));
             }
-            if is_chosen(entry.place.segment) {
-                bytes += entry.place.bytes as usize;
-                chosen.push((key, entry));
+            if is_selected(entry.location.segment) {
+                bytes += entry.location.bytes as usize;
+                selected.push((key, entry));
             }
         }
-        Ok((chosen, None))
+        Ok((selected, None))
     }
 }

@@ -1,4 +1,4 @@
-//! Decides how large a group should be before it is written.
+//! Decides how many batches a group commit gathers before it is written.
 //!
 //! A sync writes entire pages and costs as much CPU time as a small request, and on a fast disk few batches arrive
 //! during one. With many concurrent writers, the log therefore waits for three quarters of them. The rest keep the CPUs
@@ -24,6 +24,7 @@ pub(super) struct Gather {
 }
 
 impl Gather {
+    /// Whether the queued batches should be written without waiting for more.
     pub(super) fn is_enough(&self, dirty: &Dirty) -> bool {
         self.writers < WRITERS_MIN
             || dirty.queued().len() >= (self.writers * 3 / 4).min(ENOUGH_BATCHES)
@@ -31,14 +32,14 @@ impl Gather {
     }
 
     /// Records the end of a wait. If it timed out, the next group waits for fewer batches than arrived.
-    pub(super) fn waited(&mut self, dirty: &Dirty) {
+    pub(super) fn record_wait(&mut self, dirty: &Dirty) {
         if !self.is_enough(dirty) {
             self.writers = (4 * dirty.queued().len()).saturating_sub(1) / 3;
         }
     }
 
     /// Records that a group of `batches` batches was synced.
-    pub(super) fn synced(&mut self, batches: usize, dirty: &Dirty) {
+    pub(super) fn record_sync(&mut self, batches: usize, dirty: &Dirty) {
         self.writers = self.writers.max(batches + dirty.queued().len());
     }
 }
@@ -59,15 +60,16 @@ mod tests {
     #[test]
     fn group_waits_for_most_concurrent_writers_until_a_wait_times_out() {
         let mut gather = Gather::default();
-        let wanted = |gather: &Gather, bytes| (1..100).find(|batches| gather.is_enough(&queue(*batches, bytes)));
+        let batches_needed =
+            |gather: &Gather, bytes| (1..100).find(|batches| gather.is_enough(&queue(*batches, bytes)));
         for (synced, queued, batches) in [(1, 0, 1), (4, 3, 1), (7, 5, 9), (1, 0, 9), (500, 0, 24)] {
-            gather.synced(synced, &queue(queued, 1));
-            assert_eq!(wanted(&gather, 1), Some(batches));
+            gather.record_sync(synced, &queue(queued, 1));
+            assert_eq!(batches_needed(&gather, 1), Some(batches));
         }
-        assert_eq!(wanted(&gather, ENOUGH_BYTES), Some(1));
-        for (came, batches) in [(24, 24), (9, 8), (1, 1)] {
-            gather.waited(&queue(came, 1));
-            assert_eq!(wanted(&gather, 1), Some(batches));
+        assert_eq!(batches_needed(&gather, ENOUGH_BYTES), Some(1));
+        for (arrived, batches) in [(24, 24), (9, 8), (1, 1)] {
+            gather.record_wait(&queue(arrived, 1));
+            assert_eq!(batches_needed(&gather, 1), Some(batches));
         }
     }
 }

@@ -4,10 +4,10 @@
 //! it:
 //!
 //! - The *writer* appends the queued batches as one group, syncs it, and wakes the callers that wait for durability.
-//! - The *settler* moves durable rows from the table to the index, coalescing rapid updates of a row, and writes
+//! - The *indexer* moves durable rows from the table to the index, coalescing rapid updates of a row, and writes
 //!   checkpoints.
-//! - The *cleaner* merges the runs of the index. It also copies the live rows of the oldest segment to the end of the
-//!   log, and then removes that segment.
+//! - The *cleaner* performs compaction: it merges the runs of the index. It also copies the live rows of the oldest
+//!   segment to the end of the log, and then removes that segment.
 //!
 //! Each worker is a step function that does a bounded amount of work and returns whether there was any.
 //! [`crate::DiskRows`] runs each on a thread, [`crate::MemoryRows`] runs them as simulated tasks, and tests call them
@@ -27,6 +27,7 @@ mod table;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+
 use trellis_env::tags::table::INLINE_BODIES;
 
 use crate::dirty::merge;
@@ -38,7 +39,7 @@ use crate::sync::{Condvar, Mutex, Notify, PoisonError, RwLock};
 use clean::Cleaning;
 pub use open::{CheckCoverage, IndexStart, OpenReport, check_row_store};
 pub(crate) use open::{INDEX_DIR, LOG_DIR, closed_at};
-pub(crate) use replay::entries;
+pub(crate) use replay::index_entries;
 pub use table::BATCH_MAX_BYTES;
 pub(crate) use table::Step;
 use table::{State, Table, locked};
@@ -88,8 +89,8 @@ impl RowsConfig {
             SpaceClass::Upkeep => {
                 let reserved = self.reserve_bytes.min(self.min_free_bytes / 4 * 3);
                 // The cleaner may have to copy an entire segment before it can remove one.
-                let cleaned = self.cleaning_least_bytes() + self.log_segment_bytes();
-                (self.min_free_bytes - reserved).max(cleaned.min(self.min_free_bytes / 2))
+                let needed_for_cleaning = self.cleaning_headroom_bytes() + self.log_segment_bytes();
+                (self.min_free_bytes - reserved).max(needed_for_cleaning.min(self.min_free_bytes / 2))
             }
         }
     }
@@ -101,26 +102,27 @@ impl RowsConfig {
             .min((self.min_free_bytes / 8).max(SHORT_SEGMENT_BYTES))
     }
 
-    /// The space that a start after a crash needs: a copy of the last segment, which can end with a batch of any size.
-    fn start_bytes(&self) -> u64 {
+    /// The space that a restart after a crash needs: a copy of the last segment, which can end with a batch of any
+    /// size.
+    fn restart_bytes(&self) -> u64 {
         self.log_segment_bytes() + 2 * reserve_step(self.log_segment_bytes())
     }
 
     /// The space that the cleaner leaves free, so that the index can still record its copies.
-    fn cleaning_least_bytes(&self) -> u64 {
-        self.start_bytes() + 2 * reserve_step(self.log_segment_bytes())
+    fn cleaning_headroom_bytes(&self) -> u64 {
+        self.restart_bytes() + 2 * reserve_step(self.log_segment_bytes())
     }
 
     /// The free space that the cleaner's copies require.
     fn cleaning_free_bytes(&self) -> u64 {
         let upkeep = self.least_free_bytes(SpaceClass::Upkeep);
-        (upkeep / 2).max(self.cleaning_least_bytes().min(upkeep / 4 * 3))
+        (upkeep / 2).max(self.cleaning_headroom_bytes().min(upkeep / 4 * 3))
     }
 
     /// The free space that the index requires in order to grow.
     fn index_free_bytes(&self) -> u64 {
         let upkeep = self.least_free_bytes(SpaceClass::Upkeep);
-        (upkeep / 4).max(self.start_bytes().min(upkeep / 2))
+        (upkeep / 4).max(self.restart_bytes().min(upkeep / 2))
     }
 
     /// Derives the index sizes from the segment length. The defaults are an 8 MiB memtable, 4 MiB tables and 4 KiB
@@ -146,12 +148,13 @@ pub(crate) struct Engine {
     log: Log,
     tail: Mutex<Tail>,
     index: Index,
-    /// Scans hold this for reading, so that the settler does not change the index during a scan.
+    /// Scans hold this for reading, so that the indexer does not change the index during a scan.
     scan_lock: RwLock<()>,
     table: Mutex<Table>,
     cleaning: Mutex<Cleaning>,
+    /// Wake the writer, the indexer and the cleaner, respectively.
     to_write: Condvar,
-    to_settle: Condvar,
+    to_index: Condvar,
     to_clean: Condvar,
     capacity_changed: Condvar,
     /// Wakes the tasks that wait for memory. Threads wait on `capacity_changed`.
@@ -161,25 +164,27 @@ pub(crate) struct Engine {
 
 impl Engine {
     pub(crate) fn get(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError> {
-        let found = self.find(key)?;
-        match found.value.as_deref() == Some(CORRUPT_VALUE) && key.first() != Some(&INLINE_BODIES) {
-            true => Err(self.corrupt(key, "its value was lost")),
-            false => Ok(found),
+        let row = self.find(key)?;
+        match row.value.as_deref() == Some(CORRUPT_VALUE) && key.first() != Some(&INLINE_BODIES) {
+            true => Err(self.report_corrupt(key, "its value was lost")),
+            false => Ok(row),
         }
     }
 
     fn find(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError> {
         for _ in 0..LOOKUPS_MAX {
-            if let Some(found) = self.open_table()?.dirty.get(key) {
+            if let Some(change) = self.open_table()?.dirty.get(key) {
                 return Ok(Versioned {
-                    value: found.value.into_value(),
-                    written_at: found.written_at,
+                    value: change.value.into_value(),
+                    written_at: change.written_at,
                 });
             }
             let entry = self.with_index(|index| index.get(key))?;
-            let Some(entry) = entry else { return Ok(settled(None)) };
+            let Some(entry) = entry else {
+                return Ok(already_durable(None));
+            };
             if let Some(value) = self.load(key, &entry)? {
-                return Ok(settled(Some(value)));
+                return Ok(already_durable(Some(value)));
             }
         }
         Err(self.fail("the index points to a missing segment"))
@@ -192,11 +197,11 @@ impl Engine {
         limit: usize,
     ) -> Result<Versioned<Vec<(Bytes, Bytes)>>, RowsError> {
         for _ in 0..LOOKUPS_MAX {
-            let found = self.snapshot(from, to, limit)?;
-            if let Some(value) = self.load_all(found.value)? {
+            let snapshot = self.snapshot(from, to, limit)?;
+            if let Some(value) = self.load_all(snapshot.value)? {
                 return Ok(Versioned {
                     value,
-                    written_at: found.written_at,
+                    written_at: snapshot.written_at,
                 });
             }
         }
@@ -211,21 +216,21 @@ impl Engine {
 
     /// A consistent snapshot of a range. No row may move from the table to the index between the two reads.
     fn snapshot(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<(Bytes, Row)>>, RowsError> {
-        let still = self.scan_lock.read().unwrap_or_else(PoisonError::into_inner);
+        let scan_guard = self.scan_lock.read().unwrap_or_else(PoisonError::into_inner);
         let dirty = self.open_table()?.dirty.range(from, to, limit);
         let budget = self.index.merge_budget();
-        let settled = self.with_index(|index| index.range(from, to, limit.saturating_add(dirty.len())))?;
-        drop(still);
+        let indexed = self.with_index(|index| index.range(from, to, limit.saturating_add(dirty.len())))?;
+        drop(scan_guard);
         if self.index.merge_budget() != budget {
-            // With the lock, the cleaner cannot be between its check and its wait.
+            // Hold the lock, so that the notification cannot fall between the cleaner's check and its wait.
             let _table = locked(&self.table);
             self.to_clean.notify_one();
         }
-        let settled = settled
+        let indexed = indexed
             .into_iter()
-            .map(|(key, entry)| (key, Row::Settled(entry)))
+            .map(|(key, entry)| (key, Row::Indexed(entry)))
             .collect();
-        Ok(merge(settled, dirty, limit, Row::Dirty))
+        Ok(merge(indexed, dirty, limit, Row::Dirty))
     }
 
     /// Loads the values of the rows. Returns `None` if the cleaner has moved one in the meantime.
@@ -234,7 +239,7 @@ impl Engine {
         for (key, row) in rows {
             let value = match row {
                 Row::Dirty(value) => Some(value),
-                Row::Settled(entry) => match self.load(&key, &entry) {
+                Row::Indexed(entry) => match self.load(&key, &entry) {
                     Err(RowsError::Corrupt) => Some(Bytes::from_static(CORRUPT_VALUE)),
                     loaded => loaded?,
                 },
@@ -250,10 +255,10 @@ impl Engine {
         if let Some(value) = &entry.value {
             return Ok(Some(value.clone()));
         }
-        match self.log.read(entry.place, key) {
+        match self.log.read(entry.location, key) {
             Ok(LogRead::Moved) => Ok(None),
             Ok(LogRead::Value(value) | LogRead::Rebuilt(value)) => Ok(Some(value)),
-            Ok(LogRead::Corrupt(why)) => Err(self.corrupt(key, &why)),
+            Ok(LogRead::Corrupt(reason)) => Err(self.report_corrupt(key, &reason)),
             Err(error) => Err(self.fail(error)),
         }
     }
@@ -266,10 +271,10 @@ impl Engine {
 /// A row of a snapshot: its value, or its index entry.
 enum Row {
     Dirty(Bytes),
-    Settled(Entry),
+    Indexed(Entry),
 }
 
-fn settled<T>(value: T) -> Versioned<T> {
+fn already_durable<T>(value: T) -> Versioned<T> {
     Versioned {
         value,
         written_at: Position::default(),

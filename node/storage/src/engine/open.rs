@@ -1,4 +1,7 @@
 //! Opening, closing and checking a row store.
+//!
+//! Each opening is a *start*, which is counted and recorded in the log. The [`Extent`] records which segments the log
+//! must have.
 
 use std::collections::VecDeque;
 use std::io;
@@ -6,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+
 use trellis_env::Random;
 
 use super::clean::Cleaning;
@@ -18,7 +22,7 @@ use crate::files::{Files, ReadOnlyFiles, force_dir_sync, read_file, replace_file
 use crate::index::{Checkpoint, Index};
 use crate::log::extent::{Extent, ExtentFile};
 use crate::log::format::{decode_small_file, encode_small_file};
-use crate::log::recovery::{Recovered, Scan, TEMP_SEGMENT_FILE, check_end, recover, secure_end, segment_numbers};
+use crate::log::recovery::{Recovered, Scan, TEMP_SEGMENT_FILE, check_end, make_end_durable, recover, segment_numbers};
 use crate::log::{Log, Tail};
 use crate::progress::Progress;
 use crate::rows::{Position, RowsError, WriteAdmission};
@@ -100,8 +104,8 @@ impl Engine {
             force_dir_sync(files.as_ref(), &scratch).map_err(io)?;
         }
         let extent = Extent::read(files.as_ref(), dir).map_err(io)?;
-        // Before the index is touched: a salvage needs it to name the lost rows.
-        check_head(files.as_ref(), dir, extent.as_ref())?;
+        // Check before the index is modified, because `trellis salvage` needs the index to list the lost rows.
+        check_oldest_segments(files.as_ref(), dir, extent.as_ref())?;
         closed_at(files.as_ref(), dir)?;
         if files.size(&dir.join(CLOSED_FILE)).map_err(io)?.is_some() {
             // The log is about to change, so the shutdown record must be durably removed first.
@@ -109,42 +113,42 @@ impl Engine {
             files.sync_dir(dir).map_err(io)?;
         }
         let index = Index::open(files.clone(), &index_dir, config.index_sizes()).map_err(io)?;
-        let (mut recovered, how) = replay(files.as_ref(), &log_dir, &index)?;
-        check_tail(dir, extent.as_ref(), &recovered)?;
+        let (mut recovered, index_start) = replay(files.as_ref(), &log_dir, &index)?;
+        check_newest_segments(dir, extent.as_ref(), &recovered)?;
         check_end(files.as_ref(), &log_dir, &recovered)?;
-        // The last segment and its length are recorded with the start, after the segment has been secured.
-        let before = extent.unwrap_or_default();
+        // The last segment and its length are recorded with the start, after the segment has been made durable.
+        let previous = extent.unwrap_or_default();
         let extent = Extent {
             oldest: recovered.segments.keys().next().copied().unwrap_or(1),
-            newest: before.newest,
+            newest: previous.newest,
             newest_bytes: 0,
-            durable: before.durable,
-            starts: starts.max(recovered.starts).max(before.starts),
+            durable: previous.durable,
+            starts: starts.max(recovered.starts).max(previous.starts),
         };
         let extent_file = ExtentFile::open(files.as_ref(), dir, extent).map_err(io)?;
-        secure_end(files.as_ref(), &log_dir, &mut recovered)?;
+        make_end_durable(files.as_ref(), &log_dir, &mut recovered)?;
         let log = Log::new(files.clone(), log_dir.clone(), recovered.segments.clone(), extent_file);
         let next = last.max(recovered.last) + 1;
         let mut tail = Tail::open(&log, extent.starts, next, config.log_segment_bytes(), random).map_err(io)?;
         tail.append_start(&log).map_err(|error| io(error.into()))?;
         tail.seal(&log).map_err(io)?;
-        let opened = OpenReport {
+        let report = OpenReport {
             start_counter: tail.starts,
             commit_counter: tail.next - 1,
-            index: how,
+            index: index_start,
         };
-        let last = Position(opened.commit_counter);
+        let last = Position(report.commit_counter);
         let table = Table {
             dirty: Dirty::new(last),
             gather: Gather::default(),
-            to_settle: VecDeque::new(),
+            to_index: VecDeque::new(),
             state: State::Open,
-            taking: WriteAdmission::Everything,
+            admission: WriteAdmission::Everything,
             is_stalled: false,
             fault: None,
         };
         let engine = Self {
-            starts: opened.start_counter,
+            starts: report.start_counter,
             dir: dir.to_owned(),
             config,
             log,
@@ -154,7 +158,7 @@ impl Engine {
             table: Mutex::new(table),
             cleaning: Mutex::new(Cleaning::Idle),
             to_write: Condvar::new(),
-            to_settle: Condvar::new(),
+            to_index: Condvar::new(),
             to_clean: Condvar::new(),
             capacity_changed: Condvar::new(),
             memory_freed: Notify::new(),
@@ -162,9 +166,9 @@ impl Engine {
         };
         let free = engine.log.files.free_bytes(dir).map_err(io)?;
         engine.update_admission(&mut locked(&engine.table), free);
-        // A read lists the row if it is still corrupt.
+        // Reading a row adds it to the list of corrupt keys if it is still corrupt.
         recovered.corrupt.iter().for_each(|key| drop(engine.get(key)));
-        Ok((engine, opened))
+        Ok((engine, report))
     }
 
     /// Writes a checkpoint and the shutdown record, so that the next start replays nothing. The workers must have
@@ -172,25 +176,25 @@ impl Engine {
     pub(crate) fn finish_close(&self) -> Result<(), RowsError> {
         let last = {
             let table = locked(&self.table);
-            if let State::Closed(why) = &table.state {
-                return Err(RowsError::Closed(why.to_string()));
+            if let State::Closed(reason) = &table.state {
+                return Err(RowsError::Closed(reason.to_string()));
             }
-            table.dirty.settled()
+            table.dirty.indexed()
         };
         locked(&self.tail).sync_seal().map_err(|error| self.fail(error))?;
         let checkpoint = self.checkpoint_at(last);
-        let closed = ShutdownRecord {
+        let record = ShutdownRecord {
             last: last.0,
             live: checkpoint.live.clone().into_iter().collect(),
         };
         self.with_index(|index| index.checkpoint(checkpoint))?;
-        let (path, note) = (self.dir.join(CLOSED_FILE), encode_small_file(CLOSED_FORMAT, &closed));
-        replace_file(self.log.files.as_ref(), &path, &note).map_err(|error| self.fail(error))
+        let (path, data) = (self.dir.join(CLOSED_FILE), encode_small_file(CLOSED_FORMAT, &record));
+        replace_file(self.log.files.as_ref(), &path, &data).map_err(|error| self.fail(error))
     }
 }
 
 /// Fails if segments are missing at the old end of the log.
-fn check_head(files: &dyn Files, dir: &Path, extent: Option<&Extent>) -> Result<(), OpenError> {
+fn check_oldest_segments(files: &dyn Files, dir: &Path, extent: Option<&Extent>) -> Result<(), OpenError> {
     let log_dir = dir.join(LOG_DIR);
     let numbers = segment_numbers(files, &log_dir).map_err(OpenError::io(dir))?;
     let Some(extent) = extent.filter(|extent| numbers.first().is_some_and(|first| *first > extent.oldest)) else {
@@ -199,32 +203,40 @@ fn check_head(files: &dyn Files, dir: &Path, extent: Option<&Extent>) -> Result<
     // The last segment may be empty or torn, in which case the one before it has the last start.
     let (segment, indexed) = (numbers[numbers.len().saturating_sub(2)], u64::MAX);
     let recovered = recover(files, &log_dir, Scan::From { segment, indexed }, &mut |_| Ok(()))?;
-    incomplete(dir, extent.missing_head(&recovered))
+    fail_if_missing(dir, extent.missing_oldest(&recovered))
 }
 
 /// Fails if segments or commits are missing at the new end of the log.
-fn check_tail(dir: &Path, extent: Option<&Extent>, recovered: &Recovered) -> Result<(), OpenError> {
-    let missing = extent.map_or(Ok(None), |extent| extent.missing_tail(recovered));
-    incomplete(dir, missing.map_err(OpenError::io(dir))?)
+fn check_newest_segments(dir: &Path, extent: Option<&Extent>, recovered: &Recovered) -> Result<(), OpenError> {
+    let missing = extent.map_or(Ok(None), |extent| extent.missing_newest(recovered));
+    fail_if_missing(dir, missing.map_err(OpenError::io(dir))?)
 }
 
-fn incomplete(dir: &Path, missing: Option<String>) -> Result<(), OpenError> {
+fn fail_if_missing(dir: &Path, missing: Option<String>) -> Result<(), OpenError> {
     let dir = dir.join(LOG_DIR);
-    missing.map_or(Ok(()), |what| Err(OpenError::Damaged { folder: dir, what }))
+    missing.map_or(Ok(()), |description| {
+        Err(OpenError::Damaged {
+            folder: dir,
+            what: description,
+        })
+    })
 }
 
 /// The position at which the store in `dir` was closed, or `None` after a crash. Fails if the log has changed since.
 pub(crate) fn closed_at(files: &dyn Files, dir: &Path) -> Result<Option<Checkpoint>, OpenError> {
-    let Some(closed) = ShutdownRecord::read(files, dir)? else {
+    let Some(record) = ShutdownRecord::read(files, dir)? else {
         return Ok(None);
     };
     let recovered = recover(files, &dir.join(LOG_DIR), Scan::LastSegment, &mut |_| Ok(()))?;
-    if let Some(what) = closed.contradicts(&recovered) {
+    if let Some(description) = record.describe_mismatch(&recovered) {
         let dir = dir.to_owned();
-        return Err(OpenError::Damaged { folder: dir, what });
+        return Err(OpenError::Damaged {
+            folder: dir,
+            what: description,
+        });
     }
     let last = recovered.segments.values().next_back();
-    Ok(last.map(|last| Checkpoint::new(closed.last, &last.header, closed.live.into_iter().collect())))
+    Ok(last.map(|last| Checkpoint::new(record.last, &last.header, record.live.into_iter().collect())))
 }
 
 /// How much of a log was checked.
@@ -243,33 +255,37 @@ pub fn check_row_store(dir: &Path, rows_max_bytes: u64) -> Result<CheckCoverage,
     if files.size(&log_dir).map_err(OpenError::io(dir))?.is_none() {
         return Ok(CheckCoverage::Complete);
     }
-    let closed = ShutdownRecord::read(&files, dir)?;
+    let record = ShutdownRecord::read(&files, dir)?;
     let extent = Extent::read(&files, dir).map_err(OpenError::io(dir))?;
-    check_head(&files, dir, extent.as_ref())?;
-    let scan = match closed {
+    check_oldest_segments(&files, dir, extent.as_ref())?;
+    let scan = match record {
         Some(_) => Scan::LastSegment,
         None => Scan::From {
             segment: 0,
             indexed: Checkpoint::read(&files, &dir.join(INDEX_DIR)).map_or(0, |checkpoint| checkpoint.position),
         },
     };
-    let mut left = Some(rows_max_bytes);
+    let mut bytes_left = Some(rows_max_bytes);
     let recovered = recover(&files, &log_dir, scan, &mut |commit| {
         let bytes: u64 = commit.rows.iter().map(|row| u64::from(row.bytes)).sum();
-        left = left.and_then(|left| left.checked_sub(bytes));
+        bytes_left = bytes_left.and_then(|bytes_left| bytes_left.checked_sub(bytes));
         // This error only stops the scan, and is not returned.
-        left.map(drop)
+        bytes_left
+            .map(drop)
             .ok_or_else(|| OpenError::io(dir)(io::ErrorKind::Interrupted.into()))
     });
-    if left.is_none() {
+    if bytes_left.is_none() {
         return Ok(CheckCoverage::Partial);
     }
     let recovered = recovered?;
-    if let Some(what) = closed.and_then(|closed| closed.contradicts(&recovered)) {
+    if let Some(description) = record.and_then(|record| record.describe_mismatch(&recovered)) {
         let dir = dir.to_owned();
-        return Err(OpenError::Damaged { folder: dir, what });
+        return Err(OpenError::Damaged {
+            folder: dir,
+            what: description,
+        });
     }
-    check_tail(dir, extent.as_ref(), &recovered)?;
+    check_newest_segments(dir, extent.as_ref(), &recovered)?;
     check_end(&files, &log_dir, &recovered)?;
     Ok(CheckCoverage::Complete)
 }
@@ -284,19 +300,19 @@ impl ShutdownRecord {
 
     /// Describes how the log differs from the one that was closed, if it does. Nothing is written while the shutdown
     /// record exists, so they must match exactly.
-    fn contradicts(&self, recovered: &Recovered) -> Option<String> {
+    fn describe_mismatch(&self, recovered: &Recovered) -> Option<String> {
         if recovered.last != self.last {
             return Some(format!(
                 "the log ends at commit {}, but was closed at {}",
                 recovered.last, self.last
             ));
         }
-        let same = self
+        let has_same_segments = self
             .live
             .iter()
             .map(|(segment, _)| segment)
             .eq(recovered.segments.keys());
-        (!same).then(|| {
+        (!has_same_segments).then(|| {
             format!(
                 "the log has the segments {:?}, which differ from those at the last shutdown",
                 recovered.segments.keys()
@@ -307,16 +323,17 @@ impl ShutdownRecord {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::{any, prop_assert_eq, proptest};
 
     use trellis_strategies::any_value;
 
+    use super::*;
+
     proptest! {
         #[test]
-        fn shutdown_record_round_trips(closed in any_value::<ShutdownRecord>(), cut in any::<usize>()) {
-            let written = encode_small_file(CLOSED_FORMAT, &closed);
-            prop_assert_eq!(decode_small_file::<ShutdownRecord>(CLOSED_FORMAT, &written), Some(closed));
+        fn shutdown_record_round_trips(record in any_value::<ShutdownRecord>(), cut in any::<usize>()) {
+            let written = encode_small_file(CLOSED_FORMAT, &record);
+            prop_assert_eq!(decode_small_file::<ShutdownRecord>(CLOSED_FORMAT, &written), Some(record));
             prop_assert_eq!(decode_small_file::<ShutdownRecord>(CLOSED_FORMAT, &written[..cut % written.len()]), None);
         }
     }

@@ -12,13 +12,13 @@ use super::IndexStart;
 use crate::data_dir::OpenError;
 use crate::files::Files;
 use crate::index::{Checkpoint, Entry, Index, IndexError};
-use crate::log::LogPosition;
+use crate::log::RecordLocation;
 use crate::log::recovery::{Commit, Recovered, Scan, header_from, recover};
 use crate::sync::Ordering;
 
 /// Replays the log in `dir` from the index's checkpoint, or from the start if it has no usable one.
 pub(super) fn replay(files: &dyn Files, dir: &Path, index: &Index) -> Result<(Recovered, IndexStart), OpenError> {
-    let behind = |checkpoint| Replay {
+    let replay_from = |checkpoint| Replay {
         files,
         dir,
         index,
@@ -26,14 +26,14 @@ pub(super) fn replay(files: &dyn Files, dir: &Path, index: &Index) -> Result<(Re
         rows: 0,
     };
     if let Some(checkpoint) = index.last_checkpoint() {
-        match behind(checkpoint).resume()? {
+        match replay_from(checkpoint).resume()? {
             Ok((recovered, 0)) => return Ok((recovered, IndexStart::Kept)),
             Ok((recovered, rows)) => return Ok((recovered, IndexStart::Resumed { rows })),
-            Err(why) => tracing::info!(%why, "rebuilding the index from the log"),
+            Err(reason) => tracing::info!(why = %reason, "rebuilding the index from the log"),
         }
         index.clear().map_err(OpenError::io(dir))?;
     }
-    let rebuilt = behind(Checkpoint::default()).read(Scan::Everything)?;
+    let rebuilt = replay_from(Checkpoint::default()).read(Scan::Everything)?;
     let (recovered, rows) = rebuilt.map_err(|error| OpenError::io(dir)(error.0))?;
     Ok((recovered, IndexStart::Rebuilt { rows }))
 }
@@ -48,10 +48,10 @@ struct Replay<'a> {
 }
 
 /// The log and the number of replayed rows, unless the index failed.
-type Replayed = Result<(Recovered, u64), IndexError>;
+type ReplayResult = Result<(Recovered, u64), IndexError>;
 
 impl Replay<'_> {
-    fn resume(self) -> Result<Replayed, OpenError> {
+    fn resume(self) -> Result<ReplayResult, OpenError> {
         let Checkpoint {
             segment,
             salt,
@@ -67,20 +67,23 @@ impl Replay<'_> {
         }
     }
 
-    fn damaged(&self, what: String) -> OpenError {
+    fn damaged(&self, description: String) -> OpenError {
         let dir = self.dir.to_owned();
-        OpenError::Damaged { folder: dir, what }
+        OpenError::Damaged {
+            folder: dir,
+            what: description,
+        }
     }
 
-    fn read(mut self, scan: Scan) -> Result<Replayed, OpenError> {
-        let (dir, mut failed) = (self.dir, None);
+    fn read(mut self, scan: Scan) -> Result<ReplayResult, OpenError> {
+        let (dir, mut index_error) = (self.dir, None);
         let recovered = recover(self.files, dir, scan, &mut |commit| {
-            self.take(commit).map_err(|error| {
-                failed = Some(error);
+            self.apply(commit).map_err(|error| {
+                index_error = Some(error);
                 OpenError::io(dir)(io::ErrorKind::Interrupted.into())
             })
         });
-        if let Some(error) = failed {
+        if let Some(error) = index_error {
             return Ok(Err(error));
         }
         let recovered = recovered?;
@@ -96,27 +99,28 @@ impl Replay<'_> {
         Ok(Ok((recovered, self.rows)))
     }
 
-    fn take(&mut self, commit: Commit) -> Result<(), IndexError> {
+    fn apply(&mut self, commit: Commit) -> Result<(), IndexError> {
         if commit.first <= self.checkpoint.position {
             return Ok(());
         }
         let live = &mut self.checkpoint.live;
         // This commit may exist only in the page cache, but it proves that all earlier ones are durable.
         if self.index.is_memtable_full() {
-            let before = Checkpoint::new(commit.first - 1, &commit.segment, live.clone());
+            let previous_checkpoint = Checkpoint::new(commit.first - 1, &commit.segment, live.clone());
             // A merge step writes several times as much as a checkpoint. A start must not wait for an entire merge.
-            if self.index.checkpoint(before)? && self.index.merge_step()? {
+            if self.index.checkpoint(previous_checkpoint)? && self.index.merge_step()? {
                 self.index.merge_step()?;
             }
         }
-        for (key, entry) in entries(commit)? {
+        for (key, entry) in index_entries(commit)? {
             if let Some(old) = self.index.set(&key, entry.as_ref())? {
-                let live = live.entry(old.place.segment).or_default();
-                let left = live.checked_sub(u64::from(old.place.bytes));
-                *live = left.ok_or_else(|| IndexError::new("its counts of live bytes do not match its entries"))?;
+                let live = live.entry(old.location.segment).or_default();
+                let remaining = live.checked_sub(u64::from(old.location.bytes));
+                *live =
+                    remaining.ok_or_else(|| IndexError::new("its counts of live bytes do not match its entries"))?;
             }
-            if let Some(Entry { place, .. }) = entry {
-                *live.entry(place.segment).or_default() += u64::from(place.bytes);
+            if let Some(Entry { location, .. }) = entry {
+                *live.entry(location.segment).or_default() += u64::from(location.bytes);
             }
             self.rows += 1;
         }
@@ -125,17 +129,20 @@ impl Replay<'_> {
 }
 
 /// The index entries for the rows of a commit, and `None` for removals. A corrupt row has an entry: it is not absent.
-pub(crate) fn entries(commit: Commit) -> io::Result<Vec<(Bytes, Option<Entry>)>> {
-    let place = |offset, bytes| LogPosition::new(commit.segment.segment, commit.start, offset, bytes);
+pub(crate) fn index_entries(commit: Commit) -> io::Result<Vec<(Bytes, Option<Entry>)>> {
+    let location = |offset, bytes| RecordLocation::new(commit.segment.segment, commit.start, offset, bytes);
     let mut entries = Vec::with_capacity(commit.rows.len());
     for row in commit.rows {
-        let place = place(row.offset, row.bytes)?;
-        let entry = row.change.into_value().map(|value| Entry::new(&row.key, place, &value));
+        let location = location(row.offset, row.bytes)?;
+        let entry = row
+            .change
+            .into_value()
+            .map(|value| Entry::new(&row.key, location, &value));
         entries.push((row.key, entry));
     }
     for record in commit.corrupt {
-        let place = place(record.offset, record.bytes)?;
-        entries.push((record.key, Some(Entry { place, value: None })));
+        let location = location(record.offset, record.bytes)?;
+        entries.push((record.key, Some(Entry { location, value: None })));
     }
     Ok(entries)
 }

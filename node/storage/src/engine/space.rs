@@ -8,6 +8,8 @@
 //! start when space is available. The group was neither synced nor acknowledged, so this is equivalent to a slow write.
 //! Reads continue, unless their result depends on that group. The writer also stalls while the file system is
 //! read-only, or while no file descriptor is free for a new segment.
+//!
+//! The *writer* and the *cleaner* are the workers that the [parent module](super) describes.
 
 use std::time::Duration;
 
@@ -20,13 +22,13 @@ const STALL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Engine {
     /// Which writes the store currently accepts.
-    pub(crate) fn taking(&self) -> WriteAdmission {
+    pub(crate) fn admission(&self) -> WriteAdmission {
         let mut table = locked(&self.table);
         // If the free space cannot be determined, keep the restriction.
-        if let (WriteAdmission::Upkeep | WriteAdmission::Nothing, Ok(free)) = (table.taking, self.free_bytes()) {
+        if let (WriteAdmission::Upkeep | WriteAdmission::Nothing, Ok(free)) = (table.admission, self.free_bytes()) {
             self.update_admission(&mut table, free);
         }
-        table.taking
+        table.admission
     }
 
     /// Why commits are stalled, unless the disk is full.
@@ -58,11 +60,11 @@ impl Engine {
 
     /// Rejects a batch if the disk has too little free space for its kind.
     pub(super) fn check_space(&self, table: &mut MutexGuard<'_, Table>, class: SpaceClass) -> Result<(), RowsError> {
-        if table.taking != WriteAdmission::Everything {
+        if table.admission != WriteAdmission::Everything {
             let free = self.free_bytes()?;
             self.update_admission(table, free);
         }
-        match (table.taking, class) {
+        match (table.admission, class) {
             (WriteAdmission::Everything, SpaceClass::New | SpaceClass::Upkeep)
             | (WriteAdmission::Upkeep, SpaceClass::Upkeep) => Ok(()),
             (WriteAdmission::Upkeep, SpaceClass::New)
@@ -72,19 +74,19 @@ impl Engine {
 
     /// Updates which writes are accepted, given the free space, and logs any change.
     pub(super) fn update_admission(&self, table: &mut Table, free: u64) {
-        let least = |class| self.config.least_free_bytes(class);
-        let taking = if table.is_stalled || free < least(SpaceClass::Upkeep) {
+        let required = |class| self.config.least_free_bytes(class);
+        let admission = if table.is_stalled || free < required(SpaceClass::Upkeep) {
             WriteAdmission::Nothing
-        } else if free < least(SpaceClass::New) {
+        } else if free < required(SpaceClass::New) {
             WriteAdmission::Upkeep
         } else {
             WriteAdmission::Everything
         };
-        if std::mem::replace(&mut table.taking, taking) == taking || table.fault.is_some() {
+        if std::mem::replace(&mut table.admission, admission) == admission || table.fault.is_some() {
             return;
         }
         let (dir, min_free_bytes) = (self.dir.display(), self.config.min_free_bytes);
-        match taking {
+        match admission {
             WriteAdmission::Everything => tracing::info!(folder = %dir, free, "the disk has free space again"),
             WriteAdmission::Upkeep => tracing::warn!(
                 folder = %dir, free, min_free_bytes,

@@ -1,6 +1,6 @@
-//! The state that callers and workers share, and their synchronisation.
+//! The state that callers and the [engine's workers](super) share, and their synchronisation.
 //!
-//! A caller waits for memory and then for durability, the writer waits for batches, and the settler waits for durable
+//! A caller waits for memory and then for durability, the writer waits for batches, and the indexer waits for durable
 //! groups. To avoid lost wake-ups, each either checks its condition and sleeps under the table's lock, or registers for
 //! a notification before it checks.
 
@@ -17,10 +17,10 @@ use crate::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The maximum bytes of keys and values in a batch.
 pub const BATCH_MAX_BYTES: usize = 8 << 20;
-/// `ready` waits while unsettled batches hold more bytes of keys and values than this.
-const HELD_MAX_BYTES: usize = 32 << 20;
+/// `ready` waits while unindexed batches hold more bytes of keys and values than this.
+const UNINDEXED_MAX_BYTES: usize = 32 << 20;
 /// `apply` blocks above this limit, which bounds the memory of callers that did not await `ready`.
-const HELD_HARD_MAX_BYTES: usize = 2 * HELD_MAX_BYTES;
+const UNINDEXED_HARD_MAX_BYTES: usize = 2 * UNINDEXED_MAX_BYTES;
 
 /// Whether a step found something to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,16 +40,17 @@ pub(crate) enum State {
     Closed(Arc<str>),
 }
 
+/// The mutable state of the engine, which one lock protects.
 pub(super) struct Table {
     pub(crate) dirty: Dirty,
     pub(super) gather: Gather,
     /// Durable rows that are waiting to be added to the index.
-    pub(crate) to_settle: VecDeque<(Position, Vec<AppendedRow>)>,
+    pub(crate) to_index: VecDeque<(Position, Vec<AppendedRow>)>,
     pub state: State,
-    pub taking: WriteAdmission,
-    /// A group waits until the disk accepts it.
+    pub admission: WriteAdmission,
+    /// Whether a group is waiting for the disk to accept writes again.
     pub(super) is_stalled: bool,
-    /// Why it waits, unless the disk is full.
+    /// Why that group is waiting, unless the disk is full.
     pub(super) fault: Option<StorageFault>,
 }
 
@@ -67,7 +68,7 @@ impl Engine {
         check_size(&batch)?;
         let mut table = self.open_table()?;
         self.check_space(&mut table, class)?;
-        while table.dirty.held_bytes() > HELD_HARD_MAX_BYTES {
+        while table.dirty.unindexed_bytes() > UNINDEXED_HARD_MAX_BYTES {
             table = self
                 .capacity_changed
                 .wait(table)
@@ -76,9 +77,9 @@ impl Engine {
         }
         let is_first = table.dirty.is_idle();
         let position = table.dirty.apply(batch);
-        let wakes = is_first || table.gather.is_enough(&table.dirty);
+        let should_wake_writer = is_first || table.gather.is_enough(&table.dirty);
         drop(table);
-        if wakes {
+        if should_wake_writer {
             self.to_write.notify_one();
         }
         Ok(position)
@@ -88,11 +89,11 @@ impl Engine {
     pub(crate) async fn ready(&self) -> Result<(), RowsError> {
         loop {
             // Register before the check, so that no notification is missed.
-            let settled = self.memory_freed.notified();
-            if self.open_table()?.dirty.held_bytes() <= HELD_MAX_BYTES {
+            let memory_freed = self.memory_freed.notified();
+            if self.open_table()?.dirty.unindexed_bytes() <= UNINDEXED_MAX_BYTES {
                 return Ok(());
             }
-            settled.await;
+            memory_freed.await;
         }
     }
 
@@ -107,19 +108,19 @@ impl Engine {
 
     /// Waits until the store has failed or was abandoned.
     pub(crate) async fn failure(&self) -> RowsError {
-        self.progress.end().await
+        self.progress.wait_closed().await
     }
 
     /// Closes the store permanently, and returns the error that all requests now receive.
-    pub(crate) fn fail(&self, why: impl Display) -> RowsError {
-        let why: Arc<str> = format!("{}: {why}", self.dir.display()).into();
+    pub(crate) fn fail(&self, reason: impl Display) -> RowsError {
+        let reason: Arc<str> = format!("{}: {reason}", self.dir.display()).into();
         let mut table = locked(&self.table);
-        if let State::Closed(first) = &table.state {
-            return RowsError::Closed(first.to_string());
+        if let State::Closed(first_reason) = &table.state {
+            return RowsError::Closed(first_reason.to_string());
         }
-        tracing::error!(%why, "the row store failed");
-        self.set_closed(&mut table, why.clone());
-        RowsError::Closed(why.to_string())
+        tracing::error!(why = %reason, "the row store failed");
+        self.set_closed(&mut table, reason.clone());
+        RowsError::Closed(reason.to_string())
     }
 
     /// Stops the store as a crash would: changes that are not durable are lost.
@@ -127,7 +128,7 @@ impl Engine {
         self.set_closed(&mut locked(&self.table), SHUTTING_DOWN.into());
     }
 
-    /// Rejects new batches from now on. Applied batches are still written and settled.
+    /// Rejects new batches from now on. Applied batches are still written and indexed.
     pub(crate) fn begin_close(&self) {
         let mut table = locked(&self.table);
         if table.state == State::Open {
@@ -137,21 +138,22 @@ impl Engine {
         self.wake_all();
     }
 
-    fn set_closed(&self, table: &mut Table, why: Arc<str>) {
+    fn set_closed(&self, table: &mut Table, reason: Arc<str>) {
         if !matches!(table.state, State::Closed(_)) {
-            table.state = State::Closed(why.clone());
-            self.progress.closed(why);
+            table.state = State::Closed(reason.clone());
+            self.progress.record_closed(reason);
         }
         self.wake_all();
     }
 
     fn wake_all(&self) {
-        for waiting in [&self.to_write, &self.to_settle, &self.to_clean, &self.capacity_changed] {
-            waiting.notify_all();
+        for condvar in [&self.to_write, &self.to_index, &self.to_clean, &self.capacity_changed] {
+            condvar.notify_all();
         }
         self.memory_freed.notify_waiters();
     }
 
+    /// Locks the table. Fails unless the store is open.
     pub(super) fn open_table(&self) -> Result<MutexGuard<'_, Table>, RowsError> {
         let table = locked(&self.table);
         table.check()?;
@@ -175,7 +177,7 @@ impl Table {
         match &self.state {
             State::Open => Ok(()),
             State::Closing => Err(RowsError::Closed(SHUTTING_DOWN.into())),
-            State::Closed(why) => Err(RowsError::Closed(why.to_string())),
+            State::Closed(reason) => Err(RowsError::Closed(reason.to_string())),
         }
     }
 }

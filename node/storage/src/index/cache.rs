@@ -1,7 +1,7 @@
-//! Pages that were recently read and verified.
+//! A cache of the index pages that were recently read and verified.
 //!
-//! Each page belongs to one small set, in which it replaces the least recently used page. With a single place per page,
-//! pages would evict each other long before the cache was full, and every miss decompresses a page.
+//! Each page belongs to one small set, in which it replaces the least recently used page. With a single possible
+//! position per page, pages would evict each other long before the cache was full, and every miss decompresses a page.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -32,22 +32,22 @@ impl Cache {
         set[0].as_ref().map(|(_, page)| page.clone())
     }
 
-    pub(super) fn keep(&self, id: PageId, page: Page) {
+    pub(super) fn insert(&self, id: PageId, page: Page) {
         let Some(mut set) = self.set(id) else { return };
         let replaced = position(&set, id).unwrap_or(SET_PAGES - 1);
         set[..=replaced].rotate_right(1);
         set[0] = Some((id, page));
     }
 
-    fn set(&self, (_, sum, _): PageId) -> Option<MutexGuard<'_, Set>> {
-        let set = &self.0[(sum as usize).checked_rem(self.0.len())?];
+    fn set(&self, (_, checksum, _): PageId) -> Option<MutexGuard<'_, Set>> {
+        let set = &self.0[(checksum as usize).checked_rem(self.0.len())?];
         Some(set.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 fn position(set: &Set, id: PageId) -> Option<usize> {
     set.iter()
-        .position(|kept| kept.as_ref().is_some_and(|(kept, _)| *kept == id))
+        .position(|entry| entry.as_ref().is_some_and(|(cached_id, _)| *cached_id == id))
 }
 
 #[cfg(test)]
@@ -57,11 +57,11 @@ mod tests {
     #[test]
     fn a_page_replaces_the_least_recently_used_page_of_its_set() {
         let cache = Cache::new(SET_PAGES as u64);
-        let keep = |table: u8| cache.keep((table.into(), 0, 0), Page(vec![table].into()));
+        let insert = |table: u8| cache.insert((table.into(), 0, 0), Page(vec![table].into()));
         let get = |table: u8| cache.get((table.into(), 0, 0)).map(|page| page.0[0]);
-        [1, 2, 3, 4, 4].into_iter().for_each(keep);
+        [1, 2, 3, 4, 4].into_iter().for_each(insert);
         assert_eq!(get(1), Some(1));
-        keep(5);
+        insert(5);
         assert_eq!([1, 2, 3, 4, 5].map(get), [Some(1), None, Some(3), Some(4), Some(5)]);
     }
 }

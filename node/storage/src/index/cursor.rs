@@ -1,4 +1,6 @@
 //! Iterates over the memtable and several runs in key order.
+//!
+//! The [parent module](super) defines the memtable and runs. A [`Slot`] is an encoded entry or removal.
 
 use std::collections::btree_map::Range;
 use std::sync::Arc;
@@ -124,7 +126,7 @@ impl<'a> MergingCursor<'a> {
                 cursors.push((Box::new(cursor), age));
             }
         }
-        cursors.sort_by(|(one, _), (other, _)| one.key().cmp(other.key()));
+        cursors.sort_by(|(left, _), (right, _)| left.key().cmp(right.key()));
         Ok(Self(cursors))
     }
 
@@ -134,18 +136,18 @@ impl<'a> MergingCursor<'a> {
     }
 
     /// Whether the current key has an entry in a run that is older than all sources of this cursor.
-    pub(super) fn hides(&self) -> bool {
-        Slot(self.0[self.sources() - 1].0.slot()).hides()
+    pub(super) fn shadows(&self) -> bool {
+        Slot(self.0[self.sources() - 1].0.slot()).shadows()
     }
 
     /// The table that starts with the current key, if no other source overlaps it.
-    pub(super) fn lone_table(&self) -> Option<&Arc<Table>> {
+    pub(super) fn non_overlapping_table(&self) -> Option<&Arc<Table>> {
         let table = self.0.first()?.0.table_at_start()?;
-        let is_alone = self.0.get(1).is_none_or(|(next, _)| *next.key() > *table.summary.last);
-        is_alone.then_some(table)
+        let is_disjoint = self.0.get(1).is_none_or(|(next, _)| *next.key() > *table.summary.last);
+        is_disjoint.then_some(table)
     }
 
-    /// Moves to the next key. Returns the number of stale slots of the previous key, which its newest slot hides.
+    /// Moves to the next key. Returns the number of stale slots of the previous key, which its newest slot shadows.
     pub(super) fn advance(&mut self) -> Result<usize, IndexError> {
         let sources = self.sources();
         for at in (0..sources).rev() {
@@ -154,10 +156,10 @@ impl<'a> MergingCursor<'a> {
                 continue;
             }
             let rank = |at: usize| (self.0[at].0.key(), self.0[at].1);
-            let passed = (at + 1..self.0.len())
+            let overtaken = (at + 1..self.0.len())
                 .take_while(|other| rank(*other) < rank(at))
                 .count();
-            self.0[at..=at + passed].rotate_left(1);
+            self.0[at..=at + overtaken].rotate_left(1);
         }
         Ok(sources - 1)
     }
@@ -170,6 +172,6 @@ impl<'a> MergingCursor<'a> {
 }
 
 /// The smallest key that is greater than `key`.
-pub(super) fn after(key: &[u8]) -> Vec<u8> {
+pub(super) fn next_key(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }

@@ -1,4 +1,4 @@
-//! Bloom filters, with which most lookups of absent keys avoid reading a leaf.
+//! Bloom filters, with which most lookups of absent keys avoid reading a leaf page of an index table.
 
 /// These parameters give a false positive rate of 1%.
 const BITS_PER_KEY: usize = 10;

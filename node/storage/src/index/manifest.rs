@@ -55,7 +55,7 @@ impl Checkpoint {
 }
 
 /// The numbers of all tables.
-pub(super) fn numbers(runs: &[Run]) -> BTreeSet<u64> {
+pub(super) fn table_numbers(runs: &[Run]) -> BTreeSet<u64> {
     let tables = runs.iter().flat_map(|run| &run.tables);
     tables.map(|table| table.summary.number).collect()
 }
@@ -65,7 +65,7 @@ impl Index {
     pub(super) fn restore(&self) -> io::Result<()> {
         let files = self.dir.files.as_ref();
         force_dir_sync(files, &self.dir.path.join(TEMP_MANIFEST_FILE))?;
-        let found = self.read_manifest().or_else(|error| {
+        let manifest = self.read_manifest().or_else(|error| {
             // These errors do not indicate corrupt files.
             if let Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM) = Errno::from_io_error(&error) {
                 return Err(error);
@@ -73,15 +73,15 @@ impl Index {
             tracing::warn!(%error, "the index is unusable; rebuilding it");
             Ok(None)
         })?;
-        let Some((checkpoint, runs)) = found else {
+        let Some((checkpoint, runs)) = manifest else {
             return self.clear();
         };
-        let numbers = numbers(&runs);
-        let mut named: BTreeSet<_> = numbers.iter().map(|number| self.dir.table(*number)).collect();
-        named.insert(self.dir.path.join(MANIFEST_FILE));
+        let numbers = table_numbers(&runs);
+        let mut listed_paths: BTreeSet<_> = numbers.iter().map(|number| self.dir.table(*number)).collect();
+        listed_paths.insert(self.dir.path.join(MANIFEST_FILE));
         for name in files.list(&self.dir.path)? {
             let path = self.dir.path.join(name);
-            if !named.contains(&path) {
+            if !listed_paths.contains(&path) {
                 files.remove(&path)?;
             }
         }
@@ -111,7 +111,7 @@ impl Index {
             .ok_or_else(|| io::Error::other("its manifest is corrupt or from another version"))?;
         let open = |run: &Run<Summary>| {
             let tables = run.tables.iter().map(|table| Table::open(&self.dir, table.clone()));
-            Ok(run.with(tables.collect::<io::Result<Vec<Arc<Table>>>>()?))
+            Ok(run.with_tables(tables.collect::<io::Result<Vec<Arc<Table>>>>()?))
         };
         let runs = runs.iter().map(open).collect::<io::Result<_>>()?;
         Ok(checkpoint.map(|checkpoint| (checkpoint, runs)))
@@ -120,7 +120,7 @@ impl Index {
     pub(super) fn write_manifest(&self, checkpoint: Option<&Checkpoint>, runs: &[Run]) -> io::Result<()> {
         let runs: Vec<Run<&Summary>> = runs
             .iter()
-            .map(|run| run.with(run.tables.iter().map(|table| &table.summary).collect()))
+            .map(|run| run.with_tables(run.tables.iter().map(|table| &table.summary).collect()))
             .collect();
         let data = encode_small_file(INDEX_FORMAT, &(checkpoint, runs));
         replace_file(self.dir.files.as_ref(), &self.dir.path.join(MANIFEST_FILE), &data)

@@ -1,4 +1,5 @@
-//! The memtable: the slots that have changed since the last checkpoint.
+//! The memtable: the [slots](super::entry::Slot) (encoded index entries and removals) that have changed since the last
+//! checkpoint.
 //!
 //! Most lookups are for keys that it does not hold. A Bloom filter rejects them without a search of the tree.
 
@@ -10,7 +11,7 @@ use bytes::Bytes;
 
 use super::filter::KeyHash;
 
-/// Memory that a slot takes, in addition to its key and its bytes.
+/// The memory that a slot uses, in addition to its key and its bytes.
 const SLOT_OVERHEAD_BYTES: usize = 112;
 
 pub(super) struct Memtable {
@@ -35,17 +36,17 @@ impl Memtable {
         self.bytes as u64
     }
 
-    pub(super) fn get(&self, key: &[u8], hashed: KeyHash) -> Option<&Bytes> {
-        hashed.may_be_in(&self.filter).then(|| self.slots.get(key))?
+    pub(super) fn get(&self, key: &[u8], key_hash: KeyHash) -> Option<&Bytes> {
+        key_hash.may_be_in(&self.filter).then(|| self.slots.get(key))?
     }
 
     /// Sets or removes the slot of a key.
-    pub(super) fn set(&mut self, key: &[u8], hashed: KeyHash, slot: Option<Bytes>) {
+    pub(super) fn set(&mut self, key: &[u8], key_hash: KeyHash, slot: Option<Bytes>) {
         let bytes = |slot: &Bytes| key.len() + slot.len() + SLOT_OVERHEAD_BYTES;
         let replaced = match slot {
             Some(slot) => {
                 self.bytes += bytes(&slot);
-                hashed.add_to(&mut self.filter);
+                key_hash.add_to(&mut self.filter);
                 self.slots.insert(key.to_vec(), slot)
             }
             None => self.slots.remove(key),

@@ -7,13 +7,16 @@
 //! A key that is overwritten often, such as the current row of a versioned key, has a stale slot in almost every run,
 //! and a scan reads all of them. Runs are therefore also merged once scans have read as many stale slots as the merge
 //! would copy. Each checkpoint resets that count, so that scans cause little extra merging while many writes arrive.
+//!
+//! The [parent module](super) defines runs, tables and the manifest. A [`Slot`] is an encoded entry or removal, and is
+//! *stale* if a newer run has the same key.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::cursor::{MergingCursor, after};
+use super::cursor::{MergingCursor, next_key};
 use super::entry::Slot;
-use super::manifest::numbers;
+use super::manifest::table_numbers;
 use super::run::{Run, RunWriter};
 use super::table::Table;
 use super::{Index, IndexError, unless_postponed};
@@ -45,13 +48,13 @@ impl Index {
             return Ok(false);
         }
         let free_bytes = self.dir.files.free_bytes(&self.dir.path)?;
-        let spare = free_bytes.saturating_sub(self.sizes.least_free_bytes);
+        let spare_bytes = free_bytes.saturating_sub(self.sizes.least_free_bytes);
         // A merge in progress may use the reserved space, because it releases that space when it finishes.
-        let has_space = |merge: &Merge| (spare > 0 || !merge.is_new) && free_bytes > 2 * self.sizes.table_bytes;
-        let Some(merge) = self.choose(&runs, spare).filter(has_space) else {
+        let has_space = |merge: &Merge| (spare_bytes > 0 || !merge.is_new) && free_bytes > 2 * self.sizes.table_bytes;
+        let Some(merge) = self.choose_merge(&runs, spare_bytes).filter(has_space) else {
             return Ok(false);
         };
-        let tables = (spare / self.sizes.table_bytes / 4).clamp(1, STEP_TABLES);
+        let tables = (spare_bytes / self.sizes.table_bytes / 4).clamp(1, STEP_TABLES);
         unless_postponed(self.step(&runs, merge, tables))
     }
 
@@ -60,23 +63,23 @@ impl Index {
         self.stale_reads.load(Ordering::Relaxed) / STALE_READS_STEP * STALE_READS_STEP
     }
 
-    fn choose(&self, runs: &[Run], spare_bytes: u64) -> Option<Merge> {
+    fn choose_merge(&self, runs: &[Run], spare_bytes: u64) -> Option<Merge> {
         let in_progress = runs.iter().rposition(|run| run.inputs > 0).map(|output| Merge {
             output,
             inputs: runs[output].inputs,
             is_new: false,
         });
         let mut oldest = None;
-        let (mut newer, mut slots, budget) = (0, 0, self.merge_budget());
+        let (mut newer_bytes, mut slots, budget) = (0, 0, self.merge_budget());
         for at in (in_progress.map_or(0, |in_progress| in_progress.output + in_progress.inputs + 1)..runs.len()).rev() {
             // A small run costs a reader as much as a larger one.
             let bytes = runs[at].bytes().max(self.sizes.table_bytes / 2);
             slots += runs[at].slots();
             let helps_scans = at + 1 < runs.len() && slots <= budget;
-            if (newer >= NEWER_RATIO * bytes || helps_scans) && spare_bytes > 0 {
+            if (newer_bytes >= NEWER_RATIO * bytes || helps_scans) && spare_bytes > 0 {
                 oldest = Some(at);
             }
-            newer += bytes;
+            newer_bytes += bytes;
         }
         if in_progress.is_none() && self.is_wasteful(runs, spare_bytes) {
             oldest = Some(0);
@@ -91,7 +94,7 @@ impl Index {
 
     /// Whether garbage is a large fraction of the index or of the remaining space. Cleaning the log adds more garbage.
     fn is_wasteful(&self, runs: &[Run], spare_bytes: u64) -> bool {
-        let sum = |of: fn(&Arc<Table>) -> u64| runs.iter().flat_map(|run| &run.tables).map(of).sum::<u64>();
+        let sum = |measure: fn(&Arc<Table>) -> u64| runs.iter().flat_map(|run| &run.tables).map(measure).sum::<u64>();
         let (garbage, slots) = (sum(|table| table.summary.garbage), sum(|table| table.summary.slots));
         let garbage_bytes = sum(|table| table.bytes()) / slots.max(1) * garbage;
         garbage * GARBAGE_RATIO > slots || garbage_bytes > spare_bytes / 4
@@ -108,10 +111,10 @@ impl Index {
         merge.advance(&mut runs, written, next);
         self.write_manifest(checkpoint.as_ref(), &runs)?;
         writer.keep();
-        let kept = numbers(&runs);
+        let remaining = table_numbers(&runs);
         self.layers_mut().runs = runs.into();
         drop(checkpoint);
-        for number in numbers(inputs).difference(&kept) {
+        for number in table_numbers(inputs).difference(&remaining) {
             self.dir.files.remove(&self.dir.table(*number))?;
         }
         Ok(())
@@ -126,15 +129,15 @@ impl Index {
                 break;
             };
             let is_large = |table: &&Arc<Table>| table.bytes() >= self.sizes.table_bytes / 4;
-            if let Some(table) = cursor.lone_table().filter(is_large).cloned() {
-                cursor = MergingCursor::new(None, inputs, &after(&table.summary.last))?;
+            if let Some(table) = cursor.non_overlapping_table().filter(is_large).cloned() {
+                cursor = MergingCursor::new(None, inputs, &next_key(&table.summary.last))?;
                 writer.add_table(table)?;
                 continue;
             }
-            let hides = cursor.hides();
-            if newest.is_live() || hides {
+            let shadows = cursor.shadows();
+            if newest.is_live() || shadows {
                 newest.0.clone_into(&mut merged);
-                Slot::set_hides(&mut merged, hides);
+                Slot::set_shadows(&mut merged, shadows);
                 writer.add(key, Slot(&merged))?;
             }
             cursor.advance()?;

@@ -119,16 +119,16 @@ impl Index {
     }
 
     /// The entry of a key, and whether the runs, ignoring the memtable, have an entry for it.
-    fn find(&self, key: &[u8], hashed: KeyHash) -> Result<(Option<Entry>, bool), IndexError> {
+    fn find(&self, key: &[u8], key_hash: KeyHash) -> Result<(Option<Entry>, bool), IndexError> {
         let runs = {
             let layers = self.layers();
-            if let Some(slot) = layers.memtable.get(key, hashed) {
-                return Ok((Slot::decode(slot)?, Slot(slot).hides()));
+            if let Some(slot) = layers.memtable.get(key, key_hash) {
+                return Ok((Slot::decode(slot)?, Slot(slot).shadows()));
             }
             layers.runs.clone()
         };
         for run in runs.iter().rev() {
-            if let Some(slot) = run.get(key, hashed)? {
+            if let Some(slot) = run.get(key, key_hash)? {
                 return Ok((Slot::decode(&slot)?, Slot(&slot).is_live()));
             }
         }
@@ -137,14 +137,14 @@ impl Index {
 
     /// Sets or removes an entry, and returns the previous one.
     pub(crate) fn set(&self, key: &[u8], entry: Option<&Entry>) -> Result<Option<Entry>, IndexError> {
-        let hashed = KeyHash::of(key);
-        let (old, hides) = self.find(key, hashed)?;
-        let slot = (entry.is_some() || hides).then(|| Bytes::from(Slot::encode(entry, hides)));
+        let key_hash = KeyHash::of(key);
+        let (old, shadows) = self.find(key, key_hash)?;
+        let slot = (entry.is_some() || shadows).then(|| Bytes::from(Slot::encode(entry, shadows)));
         let mut layers = self.layers_mut();
         if entry.is_some() {
             layers.gaps.fill(key);
         }
-        layers.memtable.set(key, hashed, slot);
+        layers.memtable.set(key, key_hash, slot);
         Ok(old)
     }
 
@@ -191,7 +191,7 @@ impl Index {
         self.add_run(checkpoint.clone(), |writer| {
             let mut live: BTreeMap<u64, u64> = checkpoint.live.keys().map(|segment| (*segment, 0)).collect();
             while let Some((key, entry)) = entries.next().transpose()? {
-                *live.entry(entry.place.segment).or_default() += u64::from(entry.place.bytes);
+                *live.entry(entry.location.segment).or_default() += u64::from(entry.location.bytes);
                 writer.add(&key, Slot(&Slot::encode(Some(&entry), false)))?;
             }
             match live == checkpoint.live {

@@ -1,4 +1,4 @@
-//! A page of a table: sorted keys and their values, which are searched in place.
+//! A page of an index table: sorted keys and their values, which are searched in place.
 //!
 //! A page consists of the number of keys, the offsets of its fields, and the fields: the common prefix of all keys, and
 //! then each key's suffix and value. Numbers are four bytes, little-endian, except that offsets are two bytes if the
@@ -14,12 +14,13 @@ const COUNT_BYTES: usize = 4;
 #[derive(Clone)]
 pub(super) struct Page(pub(super) Bytes);
 
+/// The size of one field offset in a page of this length.
 fn bound_bytes(page_bytes: usize) -> usize {
     if page_bytes <= usize::from(u16::MAX) { 2 } else { 4 }
 }
 
-/// Bytes before the fields.
-fn head_bytes(keys: usize, bound_bytes: usize) -> usize {
+/// The size of the count and the offsets that precede the fields.
+fn header_bytes(keys: usize, bound_bytes: usize) -> usize {
     COUNT_BYTES + (2 * keys + 2) * bound_bytes
 }
 
@@ -31,9 +32,9 @@ impl Page {
     /// The index of the first key at or after `key`.
     pub(super) fn seek(&self, key: &[u8]) -> usize {
         let prefix = self.field(0);
-        let (begin, rest) = key.split_at(prefix.len().min(key.len()));
+        let (start, rest) = key.split_at(prefix.len().min(key.len()));
         let (mut low, mut high) = (0, self.len());
-        match begin.cmp(prefix) {
+        match start.cmp(prefix) {
             Ordering::Less => return low,
             Ordering::Greater => return high,
             Ordering::Equal => {}
@@ -92,15 +93,15 @@ impl PageWriter {
         let prefix = match self.rows.is_empty() {
             true => key.len(),
             false if key.starts_with(shared) => shared.len(),
-            false => shared.iter().zip(key).take_while(|(one, other)| one == other).count(),
+            false => shared.iter().zip(key).take_while(|(left, right)| left == right).count(),
         };
-        let (begin, keys) = (self.data.len(), self.rows.len());
-        let end = begin + key.len() + value.len();
-        if keys >= 2 && head_bytes(keys + 1, 2) + end - keys * prefix > max_bytes {
+        let (start, keys) = (self.data.len(), self.rows.len());
+        let end = start + key.len() + value.len();
+        if keys >= 2 && header_bytes(keys + 1, 2) + end - keys * prefix > max_bytes {
             return false;
         }
         self.prefix = prefix;
-        self.rows.push([begin, begin + key.len(), end]);
+        self.rows.push([start, start + key.len(), end]);
         self.data.extend_from_slice(key);
         self.data.extend_from_slice(value);
         true
@@ -113,13 +114,13 @@ impl PageWriter {
     /// Returns the page, which must not be empty, and starts a new one.
     pub(super) fn finish(&mut self) -> Vec<u8> {
         let (keys, prefix) = (self.rows.len(), self.prefix);
-        let width = bound_bytes(head_bytes(keys, 2) + self.data.len() - (keys - 1) * prefix);
-        let mut out = Vec::with_capacity(head_bytes(keys, width) + self.data.len());
+        let width = bound_bytes(header_bytes(keys, 2) + self.data.len() - (keys - 1) * prefix);
+        let mut out = Vec::with_capacity(header_bytes(keys, width) + self.data.len());
         out.extend_from_slice(&keys.to_le_bytes()[..COUNT_BYTES]);
         let rows = self.rows.iter();
         let lengths = rows.flat_map(|[key, value, end]| [value - key - prefix, end - value]);
         let mut bound = 0;
-        for length in [head_bytes(keys, width), prefix].into_iter().chain(lengths) {
+        for length in [header_bytes(keys, width), prefix].into_iter().chain(lengths) {
             bound += length;
             out.extend_from_slice(&bound.to_le_bytes()[..width]);
         }

@@ -1,4 +1,4 @@
-//! Runs: sequences of tables with ascending, disjoint key ranges.
+//! Runs: sequences of [index tables](super::table) with ascending, disjoint key ranges.
 
 use std::io;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(super) struct Run<T = Arc<Table>> {
 
 impl<T> Run<T> {
     /// The same run with its tables in another form.
-    pub(super) fn with<U>(&self, tables: Vec<U>) -> Run<U> {
+    pub(super) fn with_tables<U>(&self, tables: Vec<U>) -> Run<U> {
         Run {
             tables,
             from: self.from.clone(),
@@ -45,9 +45,9 @@ impl Run {
         &self.tables[self.tables.partition_point(|table| *table.summary.last < *key)..]
     }
 
-    pub(super) fn get(&self, key: &[u8], hashed: KeyHash) -> Result<Option<Bytes>, IndexError> {
+    pub(super) fn get(&self, key: &[u8], key_hash: KeyHash) -> Result<Option<Bytes>, IndexError> {
         match self.tables_from(key).first() {
-            Some(table) if *table.summary.first <= *key && *self.from <= *key => table.get(key, hashed),
+            Some(table) if *table.summary.first <= *key && *self.from <= *key => table.get(key, key_hash),
             Some(_) | None => Ok(None),
         }
     }

@@ -1,8 +1,8 @@
 //! Range scans of the index.
 //!
 //! Removals stay in runs until a merge drops them. A caller that repeatedly reads and removes the first rows of a range
-//! would have to step over all earlier removals each time. Long ranges without an entry are therefore cached and
-//! skipped.
+//! would have to step over all earlier removals each time. Long ranges without an entry (*gaps*) are therefore cached
+//! and skipped.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -11,12 +11,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use super::cursor::{MergingCursor, after};
+use super::cursor::{MergingCursor, next_key};
 use super::entry::Slot;
 use super::{Entry, Index, IndexError, Layers};
 
 /// The number of consecutive removals after which a scan uses the cache of gaps.
-const PASSED_MAX: usize = 16;
+const REMOVALS_BEFORE_SKIP: usize = 16;
 const GAPS_MAX: usize = 1024;
 
 /// Disjoint key ranges without entries, as a map from inclusive start to exclusive end.
@@ -26,31 +26,31 @@ pub(super) struct Gaps(Mutex<BTreeMap<Vec<u8>, Vec<u8>>>);
 impl Gaps {
     /// Splits any gap that contains `key`, which now has an entry.
     pub(super) fn fill(&mut self, key: &[u8]) {
-        if let Some((from, to)) = self.around(key) {
-            let mut gaps = self.all();
+        if let Some((from, to)) = self.gap_containing(key) {
+            let mut gaps = self.lock();
             gaps.insert(from, key.to_vec());
-            if gaps.len() < GAPS_MAX && after(key) < to {
-                gaps.insert(after(key), to);
+            if gaps.len() < GAPS_MAX && next_key(key) < to {
+                gaps.insert(next_key(key), to);
             }
         }
     }
 
-    fn around(&self, key: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
-        let gaps = self.all();
+    fn gap_containing(&self, key: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+        let gaps = self.lock();
         let mut before = gaps.range::<[u8], _>((Bound::Unbounded, Bound::Included(key)));
         let (from, to) = before.next_back()?;
         (*key < **to).then(|| (from.clone(), to.clone()))
     }
 
     fn insert_gap(&self, mut from: Vec<u8>, mut to: Vec<u8>) {
-        let mut gaps = self.all();
-        while let Some((begin, end)) = gaps.range::<Vec<u8>, _>(..=&to).next_back()
+        let mut gaps = self.lock();
+        while let Some((start, end)) = gaps.range::<Vec<u8>, _>(..=&to).next_back()
             && *end >= from
         {
-            let begin = begin.clone();
+            let start = start.clone();
             to = to.max(end.clone());
-            gaps.remove(&begin);
-            from = from.min(begin);
+            gaps.remove(&start);
+            from = from.min(start);
         }
         if gaps.len() >= GAPS_MAX {
             gaps.clear();
@@ -58,7 +58,7 @@ impl Gaps {
         gaps.insert(from, to);
     }
 
-    fn all(&self) -> MutexGuard<'_, BTreeMap<Vec<u8>, Vec<u8>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Vec<u8>, Vec<u8>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -69,17 +69,17 @@ impl Index {
         let layers = self.layers();
         let mut cursor = layers.seek(from)?;
         // All rows share one buffer, because an allocation per row would cost more than the scan.
-        let (mut bytes, mut bounds, mut passed) = (Vec::new(), Vec::new(), 0);
+        let (mut bytes, mut bounds, mut removals) = (Vec::new(), Vec::new(), 0);
         let mut stale = 0;
         while let Some((key, slot)) = cursor.current().filter(|(key, _)| *key < to && bounds.len() < limit) {
             if slot.is_live() {
-                let begin = bytes.len();
+                let start = bytes.len();
                 bytes.extend_from_slice(key);
                 bytes.extend_from_slice(slot.0);
-                bounds.push([begin, begin + key.len(), bytes.len()]);
-                passed = 0;
-            } else if passed < PASSED_MAX {
-                passed += 1;
+                bounds.push([start, start + key.len(), bytes.len()]);
+                removals = 0;
+            } else if removals < REMOVALS_BEFORE_SKIP {
+                removals += 1;
             } else {
                 layers.skip_gap(key.to_vec(), &mut cursor, to)?;
                 continue;
@@ -105,11 +105,11 @@ impl Layers {
     fn skip_gap<'a>(&'a self, first: Vec<u8>, cursor: &mut MergingCursor<'a>, to: &[u8]) -> Result<(), IndexError> {
         let mut end = Vec::new();
         while let Some((key, _)) = cursor.current().filter(|(key, slot)| *key < to && !slot.is_live()) {
-            if let Some((_, known)) = self.gaps.around(key) {
-                end = known;
+            if let Some((_, gap_end)) = self.gaps.gap_containing(key) {
+                end = gap_end;
                 *cursor = self.seek(&end)?;
             } else {
-                end = after(key);
+                end = next_key(key);
                 cursor.advance()?;
             }
         }

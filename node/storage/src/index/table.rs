@@ -1,4 +1,4 @@
-//! Tables: immutable files of sorted slots.
+//! Tables: immutable files of sorted [`Slot`]s (encoded index entries and removals).
 //!
 //! A table is a tree of [`Page`]s, each compressed separately. A branch holds the last key of each child and a [`Link`]
 //! to it, and a link to a leaf is followed by the leaf's Bloom filter. Links contain checksums, and the link to the
@@ -49,19 +49,23 @@ impl TableDir {
 struct Link {
     offset: u32,
     bytes: u32,
-    sum: u32,
+    checksum: u32,
 }
 
 impl Link {
     fn encode(self, filter: &[u8]) -> Vec<u8> {
-        let numbers = [self.offset, self.bytes, self.sum].map(u32::to_le_bytes);
+        let numbers = [self.offset, self.bytes, self.checksum].map(u32::to_le_bytes);
         [numbers.as_flattened(), filter].concat()
     }
 
     fn decode(value: &[u8]) -> Self {
         let (numbers, _) = value.as_chunks();
-        let [offset, bytes, sum] = [0, 1, 2].map(|number| u32::from_le_bytes(numbers[number]));
-        Self { offset, bytes, sum }
+        let [offset, bytes, checksum] = [0, 1, 2].map(|number| u32::from_le_bytes(numbers[number]));
+        Self {
+            offset,
+            bytes,
+            checksum,
+        }
     }
 }
 
@@ -73,7 +77,7 @@ pub(super) struct Summary {
     pub(super) last: Vec<u8>,
     pub(super) slots: u64,
     /// The number of slots that a full merge would drop because of this table: its removals, and the slots that it
-    /// hides.
+    /// shadows.
     pub(super) garbage: u64,
     root: Link,
     /// The number of branches between the root and a leaf, including the root.
@@ -111,17 +115,17 @@ impl Table {
     }
 
     /// Looks up a key, which must not exceed the table's last key.
-    pub(super) fn get(&self, key: &[u8], hashed: KeyHash) -> Result<Option<Bytes>, IndexError> {
-        let mut below = None;
+    pub(super) fn get(&self, key: &[u8], key_hash: KeyHash) -> Result<Option<Bytes>, IndexError> {
+        let mut child_page = None;
         for depth in (0..self.summary.depth).rev() {
-            let branch = below.as_ref().unwrap_or(&self.root);
+            let branch = child_page.as_ref().unwrap_or(&self.root);
             let link = branch.value(branch.seek(key));
-            if depth == 0 && !hashed.may_be_in(&link[LINK_BYTES..]) {
+            if depth == 0 && !key_hash.may_be_in(&link[LINK_BYTES..]) {
                 return Ok(None);
             }
-            below = Some(self.child(link, ReadHint::Again)?);
+            child_page = Some(self.child(link, ReadHint::Again)?);
         }
-        let leaf = below.as_ref().unwrap_or(&self.root);
+        let leaf = child_page.as_ref().unwrap_or(&self.root);
         let number = leaf.seek(key);
         let [prefix, rest] = leaf.key(number);
         Ok((key.strip_prefix(prefix) == Some(rest)).then(|| leaf.0.slice_ref(leaf.value(number))))
@@ -131,7 +135,7 @@ impl Table {
     /// index.
     pub(super) fn child(&self, link: &[u8], hint: ReadHint) -> Result<Page, IndexError> {
         let link = Link::decode(link);
-        let id = (self.summary.number, link.sum, link.offset);
+        let id = (self.summary.number, link.checksum, link.offset);
         if let Some(page) = self.dir.cache.get(id) {
             return Ok(page);
         }
@@ -142,7 +146,7 @@ impl Table {
             IndexError::new(format!("{path}: {error}; the next start rebuilds it from the log"))
         })?;
         if hint == ReadHint::Again {
-            self.dir.cache.keep(id, page.clone());
+            self.dir.cache.insert(id, page.clone());
         }
         Ok(page)
     }
@@ -150,7 +154,7 @@ impl Table {
 
 fn read(file: &dyn FileHandle, link: Link) -> io::Result<Page> {
     let data = file.read_at(u64::from(link.offset), link.bytes as usize)?;
-    if data.len() != link.bytes as usize || crc32fast::hash(&data) != link.sum {
+    if data.len() != link.bytes as usize || crc32fast::hash(&data) != link.checksum {
         let what = format!("the page at byte {} is corrupt", link.offset);
         return Err(io::Error::new(io::ErrorKind::InvalidData, what));
     }
@@ -190,7 +194,7 @@ impl TableWriter {
             self.summary.first = key.to_vec();
         }
         self.summary.slots += 1;
-        self.summary.garbage += u64::from(slot.hides()) + u64::from(!slot.is_live());
+        self.summary.garbage += u64::from(slot.shadows()) + u64::from(!slot.is_live());
         self.add_at(0, key, slot.0);
     }
 
@@ -213,13 +217,13 @@ impl TableWriter {
     fn finish_page(&mut self, level: usize) -> (Vec<u8>, Link) {
         let (page, offset) = (&mut self.pages[level], self.data.len());
         let last = page.keys().next_back().unwrap_or_default().to_vec();
-        let packed = self.compressor.compress(&page.finish());
-        self.data.extend(packed.expect("any bytes can be compressed"));
-        let short = |bytes| u32::try_from(bytes).expect("a table is only a few megabytes long");
+        let compressed = self.compressor.compress(&page.finish());
+        self.data.extend(compressed.expect("any bytes can be compressed"));
+        let to_u32 = |bytes| u32::try_from(bytes).expect("a table is only a few megabytes long");
         let link = Link {
-            offset: short(offset),
-            bytes: short(self.data.len() - offset),
-            sum: crc32fast::hash(&self.data[offset..]),
+            offset: to_u32(offset),
+            bytes: to_u32(self.data.len() - offset),
+            checksum: crc32fast::hash(&self.data[offset..]),
         };
         (last, link)
     }

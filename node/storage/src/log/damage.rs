@@ -1,8 +1,8 @@
-//! Reading past groups that were durable and no longer match their checksums.
+//! Reading past [groups](super::format) of the commit log that were durable and no longer match their checksums.
 //!
 //! A later group header, or the next segment, proves that a group was durable: that distinguishes corruption from the
-//! torn write of a power cut. Group headers are found by search. Their checksums are salted, so no body can imitate
-//! one.
+//! torn write of a power cut. Group headers are found by search. Their checksums are salted, so no object body can
+//! imitate one.
 
 use std::io;
 
@@ -12,11 +12,11 @@ use super::format::{
     self, GROUP_HEADER_BYTES, GROUP_MAGIC, GroupHeader, GroupKind, RowRecord, SEGMENT_HEADER_BYTES, SegmentHeader,
 };
 use super::parity::{self, Rebuilt};
-use super::{LogPosition, Segment};
+use super::{RecordLocation, Segment};
 
-/// Bytes that are read at a time when searching for a group header.
+/// The read size when searching for a group header.
 const SEARCH_BYTES: usize = 256 << 10;
-/// No group is larger.
+/// An upper bound on the size of a group.
 const GROUP_MAX_BYTES: u64 = 32 << 20;
 
 /// A part of a segment, from the start of one group to the start of a later one.
@@ -32,7 +32,7 @@ pub(super) struct Span {
 pub(super) enum Content {
     /// One group of rows, all of whose keys are known.
     Rows(Rebuilt),
-    /// The record of a start, and the number of the start unless it is corrupt.
+    /// The record of a start of the store, with the start count unless that is corrupt.
     Start(Option<u32>),
     /// Changes of unknown rows.
     Unknown,
@@ -85,14 +85,14 @@ impl Segment {
         Ok(Some(Span { end, next, content }))
     }
 
-    /// Rebuilds the corrupt record at `place` from the parity of its group, if that is possible.
-    pub(super) fn rebuild_row(&self, place: LogPosition) -> io::Result<Option<RowRecord>> {
-        let Some((offset, header)) = self.header_before(u64::from(place.offset))? else {
+    /// Rebuilds the corrupt record at `location` from the parity of its group, if that is possible.
+    pub(super) fn rebuild_row(&self, location: RecordLocation) -> io::Result<Option<RowRecord>> {
+        let Some((offset, header)) = self.header_before(u64::from(location.offset))? else {
             return Ok(None);
         };
         let start = offset + GROUP_HEADER_BYTES as u64;
         let mut rows = self.rebuild(start, &header)?.unwrap_or_default().rows.into_iter();
-        Ok(rows.find(|row| start + row.offset as u64 == u64::from(place.offset)))
+        Ok(rows.find(|row| start + row.offset as u64 == u64::from(location.offset)))
     }
 
     fn rebuild(&self, start: u64, header: &GroupHeader) -> io::Result<Option<Rebuilt>> {

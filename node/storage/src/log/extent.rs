@@ -2,11 +2,12 @@
 //!
 //! The log alone cannot reveal the loss of its oldest or newest segment, or of its tail: what remains looks like a log
 //! that was cleaned, or cut off by a crash. This record is synced before a segment is removed or shortened, and before
-//! a commit in newly reserved space is acknowledged. It also follows the newest durable position without a sync, which
-//! can only make it lag.
+//! a commit in newly reserved space is acknowledged. The newest durable position is also written to it, but without a
+//! sync, so the recorded position may lag behind.
 //!
-//! The record fits into one sector and is overwritten in place while the store runs, so that needs no free space.
-//! Versions that do not maintain it still count their starts in the log, which shows that the record is out of date.
+//! The record fits into one sector and is overwritten in place while the store runs, so that needs no free space. Older
+//! versions do not maintain the record, but they do count each start of the store in the log. A higher count there
+//! shows that the record is out of date.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -42,7 +43,7 @@ pub(crate) struct Extent {
     pub starts: u64,
 }
 
-/// The open file.
+/// The open `segments` file, and its current content.
 pub(crate) struct ExtentFile {
     file: Arc<dyn FileHandle>,
     recorded: Mutex<Extent>,
@@ -61,21 +62,22 @@ impl Extent {
     }
 
     /// Describes segments that are missing at the old end of the log.
-    pub(crate) fn missing_head(&self, log: &Recovered) -> Option<String> {
+    pub(crate) fn missing_oldest(&self, log: &Recovered) -> Option<String> {
         let first = *log.segments.keys().next()?;
-        (self.is_current(log) && first > self.oldest).then(|| missing(self.oldest, first - 1))
+        (self.is_current(log) && first > self.oldest).then(|| describe_missing(self.oldest, first - 1))
     }
 
     /// Describes segments or commits that are missing at the new end of the log.
-    pub(crate) fn missing_tail(&self, log: &Recovered) -> io::Result<Option<String>> {
+    pub(crate) fn missing_newest(&self, log: &Recovered) -> io::Result<Option<String>> {
         let Some((&last, segment)) = log.segments.last_key_value() else {
-            return Ok(Some(missing(self.oldest, self.newest)));
+            return Ok(Some(describe_missing(self.oldest, self.newest)));
         };
         let bytes = segment.file.size()?;
-        // A seal is overwritten by the next commit, so nothing followed one that is still there.
+        // The next commit overwrites the seal that marks the end of the log, so if a seal is present, nothing is
+        // missing.
         let is_truncated = self.is_current(log) && last == self.newest && bytes < self.newest_bytes && !log.is_sealed();
         Ok(if last < self.newest {
-            Some(missing(last + 1, self.newest))
+            Some(describe_missing(last + 1, self.newest))
         } else if is_truncated {
             let expected = self.newest_bytes;
             Some(format!("{last:08}.log was truncated from {expected} to {bytes} bytes"))
@@ -124,7 +126,7 @@ fn path(dir: &Path) -> PathBuf {
     dir.join(EXTENT_FILE)
 }
 
-fn missing(from: u64, to: u64) -> String {
+fn describe_missing(from: u64, to: u64) -> String {
     match from == to {
         true => format!("{from:08}.log is missing"),
         false => format!("{from:08}.log to {to:08}.log are missing"),

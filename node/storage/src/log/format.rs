@@ -63,8 +63,8 @@ impl SegmentHeader {
         bytes[36..44].copy_from_slice(&self.starts.to_le_bytes());
         bytes[44..52].copy_from_slice(&self.first.to_le_bytes());
         bytes[52..60].copy_from_slice(&self.previous_bytes.to_le_bytes());
-        let sum = crc32fast::hash(&bytes[..60]);
-        bytes[60..].copy_from_slice(&sum.to_le_bytes());
+        let checksum = crc32fast::hash(&bytes[..60]);
+        bytes[60..].copy_from_slice(&checksum.to_le_bytes());
         bytes
     }
 
@@ -76,8 +76,8 @@ impl SegmentHeader {
         if magic == SEGMENT_MAGIC && format > SEGMENT_FORMAT {
             return Err(BadHeader::Newer(format));
         }
-        let sum = u32::from_le_bytes(bytes[60..64].try_into().map_err(|_| BadHeader::Torn)?);
-        if magic != SEGMENT_MAGIC || crc32fast::hash(&bytes[..60]) != sum {
+        let checksum = u32::from_le_bytes(bytes[60..64].try_into().map_err(|_| BadHeader::Torn)?);
+        if magic != SEGMENT_MAGIC || crc32fast::hash(&bytes[..60]) != checksum {
             return Err(BadHeader::Torn);
         }
         Self::read(&mut reader).ok_or(BadHeader::Torn)
@@ -153,16 +153,16 @@ impl GroupHeader {
         bytes[20..24].copy_from_slice(&self.payload_bytes.to_le_bytes());
         bytes[24..28].copy_from_slice(&self.payload_sum.to_le_bytes());
         bytes[28..32].copy_from_slice(&self.parity_bytes.to_le_bytes());
-        let sum = salted_sum(salt, &bytes[..32]);
-        bytes[32..].copy_from_slice(&sum.to_le_bytes());
+        let checksum = salted_checksum(salt, &bytes[..32]);
+        bytes[32..].copy_from_slice(&checksum.to_le_bytes());
         bytes
     }
 
     /// Decodes a header. Returns `None` unless it is intact and belongs to the segment with this salt.
     pub fn decode(bytes: &[u8], salt: &[u8; 16]) -> Option<Self> {
         let bytes = bytes.get(..GROUP_HEADER_BYTES)?;
-        let sum = u32::from_le_bytes(bytes[32..].try_into().ok()?);
-        if bytes[..4] != GROUP_MAGIC || salted_sum(salt, &bytes[..32]) != sum {
+        let checksum = u32::from_le_bytes(bytes[32..].try_into().ok()?);
+        if bytes[..4] != GROUP_MAGIC || salted_checksum(salt, &bytes[..32]) != checksum {
             return None;
         }
         let mut reader = Reader(&bytes[4..]);
@@ -192,7 +192,7 @@ impl GroupHeader {
     }
 }
 
-fn salted_sum(salt: &[u8; 16], bytes: &[u8]) -> u32 {
+fn salted_checksum(salt: &[u8; 16], bytes: &[u8]) -> u32 {
     let mut hasher = Hasher::new();
     hasher.update(salt);
     hasher.update(bytes);
@@ -223,8 +223,8 @@ pub(super) fn encode_row(key: &[u8], change: &Change, out: &mut Vec<u8>) -> (usi
     out.extend_from_slice(&value_bytes.to_le_bytes());
     out.extend_from_slice(key);
     out.extend_from_slice(value);
-    let sum = crc32fast::hash(&out[start + 4..]);
-    out[start..start + 4].copy_from_slice(&sum.to_le_bytes());
+    let checksum = crc32fast::hash(&out[start + 4..]);
+    out[start..start + 4].copy_from_slice(&checksum.to_le_bytes());
     (start, length(out.len() - start))
 }
 
@@ -246,7 +246,7 @@ pub struct RowRecord {
 /// Decodes the row at `offset`. Returns `None` if it is corrupt.
 pub(crate) fn decode_row(data: &Bytes, offset: usize) -> Option<RowRecord> {
     let mut reader = Reader(data.get(offset..)?);
-    let (sum, key_bytes, value_bytes) = (reader.u32()?, reader.u32()? as usize, reader.u32()?);
+    let (checksum, key_bytes, value_bytes) = (reader.u32()?, reader.u32()? as usize, reader.u32()?);
     let key_start = offset + ROW_HEADER_BYTES;
     let value_start = key_start.checked_add(key_bytes)?;
     let end = value_start.checked_add(if value_bytes == REMOVED {
@@ -254,7 +254,7 @@ pub(crate) fn decode_row(data: &Bytes, offset: usize) -> Option<RowRecord> {
     } else {
         value_bytes as usize
     })?;
-    if crc32fast::hash(data.get(offset + 4..end)?) != sum {
+    if crc32fast::hash(data.get(offset + 4..end)?) != checksum {
         return None;
     }
     let change = if value_bytes == REMOVED {
@@ -301,15 +301,15 @@ pub fn decode_payload(payload: &Bytes, batches: u32) -> Option<Vec<RowRecord>> {
 }
 
 /// Encodes a small metadata file as a checksum, a format number and the content.
-pub(crate) fn encode_small_file(format: u8, note: &impl Serialize) -> Vec<u8> {
-    let data = postcard::to_extend(note, vec![format]).expect("writing to a vector cannot fail");
+pub(crate) fn encode_small_file(format: u8, content: &impl Serialize) -> Vec<u8> {
+    let data = postcard::to_extend(content, vec![format]).expect("writing to a vector cannot fail");
     [crc32fast::hash(&data).to_le_bytes().as_slice(), &data].concat()
 }
 
 /// Decodes a small metadata file. Returns `None` if it is corrupt or has another format.
 pub(crate) fn decode_small_file<T: DeserializeOwned>(format: u8, data: &[u8]) -> Option<T> {
-    let (sum, data) = data.split_first_chunk()?;
-    let is_valid = u32::from_le_bytes(*sum) == crc32fast::hash(data);
+    let (checksum, data) = data.split_first_chunk()?;
+    let is_valid = u32::from_le_bytes(*checksum) == crc32fast::hash(data);
     postcard::from_bytes(data.strip_prefix(&[format]).filter(|_| is_valid)?).ok()
 }
 
@@ -333,11 +333,12 @@ impl Reader<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::{any, prop_assert_eq, proptest};
 
     use trellis_env::choices::Choices;
     use trellis_strategies::from_choices;
+
+    use super::*;
 
     const SALT: [u8; 16] = [7; 16];
 
@@ -392,7 +393,7 @@ mod tests {
                 Some(Change::Put(_)) => None,
             })
         };
-        choices.some(|choices| (choices.any::<Vec<u8>>().into(), change(choices)))
+        choices.list_of(|choices| (choices.any::<Vec<u8>>().into(), change(choices)))
     }
 
     fn group(choices: &mut Choices) -> GroupHeader {
@@ -417,12 +418,12 @@ mod tests {
             cut in any::<usize>(),
         ) {
             let mut payload = Vec::new();
-            let places = batches.each_ref().map(|batch| encode_batch(batch, &mut payload));
+            let locations = batches.each_ref().map(|batch| encode_batch(batch, &mut payload));
             let payload = Bytes::from(payload);
             prop_assert_eq!(decode_payload(&payload.slice(..cut % payload.len()), 2), None);
             let rows = decode_payload(&payload, 2).unwrap();
             let found: Vec<(usize, u32)> = rows.iter().map(|row| (row.offset, row.bytes)).collect();
-            prop_assert_eq!(found, places.concat());
+            prop_assert_eq!(found, locations.concat());
             let rows: Batch = rows.into_iter().map(|row| (row.key, row.change)).collect();
             prop_assert_eq!(rows, batches.concat());
         }
@@ -440,8 +441,8 @@ mod tests {
             let encoded = group.encode(&salt);
             prop_assert_eq!(GroupHeader::decode(&encoded, &salt), Some(group));
             prop_assert_eq!(GroupHeader::decode(&encoded[..cut % GROUP_HEADER_BYTES], &salt), None);
-            let others = salt.map(|byte| byte ^ 1);
-            prop_assert_eq!(GroupHeader::decode(&encoded, &others), None, "another segment's salt");
+            let other_salt = salt.map(|byte| byte ^ 1);
+            prop_assert_eq!(GroupHeader::decode(&encoded, &other_salt), None, "another segment's salt");
         }
     }
 
@@ -458,14 +459,14 @@ mod tests {
         }
         .encode();
         for bit in 0..out.len() * 8 {
-            let mut bad = out.clone();
-            bad[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(decode_payload(&Bytes::from(bad), 1), None, "bit {bit}");
+            let mut corrupt = out.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(decode_payload(&Bytes::from(corrupt), 1), None, "bit {bit}");
         }
         for bit in 0..header.len() * 8 {
-            let mut bad = header;
-            bad[bit / 8] ^= 1 << (bit % 8);
-            assert!(SegmentHeader::decode(&bad).is_err(), "bit {bit}");
+            let mut corrupt = header;
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            assert!(SegmentHeader::decode(&corrupt).is_err(), "bit {bit}");
         }
     }
 

@@ -1,8 +1,9 @@
 //! The commit log, which is the authoritative copy of all rows.
 //!
-//! The log is a chain of segments: `00000001.log` and so on. Groups are appended to the last segment, and rows are read
-//! from any. Only the oldest segment is ever removed, after the cleaner has appended its live rows again, so the
-//! remaining segments always suffice to rebuild the store. The `extent` module records which segments must exist.
+//! The log is a chain of segments: `00000001.log` and so on. Groups of batches (see [`mod@format`]) are appended to the
+//! last segment, and rows are read from any. Only the oldest segment is ever removed, after the cleaner (compaction)
+//! has appended its live rows again, so the remaining segments always suffice to rebuild the store. The `extent` module
+//! records which segments must exist.
 
 mod damage;
 pub(crate) mod extent;
@@ -29,7 +30,7 @@ pub(crate) use tail::{Tail, reserve_step};
 
 /// The location of a row record in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct LogPosition {
+pub(crate) struct RecordLocation {
     pub segment: u64,
     pub offset: u32,
     /// Bytes of its record.
@@ -40,7 +41,7 @@ pub(crate) struct LogPosition {
 #[derive(Debug, Clone)]
 pub(crate) struct AppendedRow {
     pub key: Bytes,
-    pub row: Option<(LogPosition, Bytes)>,
+    pub row: Option<(RecordLocation, Bytes)>,
 }
 
 /// One file of the chain.
@@ -53,7 +54,7 @@ pub(crate) struct Segment {
     pub live: AtomicU64,
 }
 
-impl LogPosition {
+impl RecordLocation {
     /// The location of the record at `offset` in a payload that starts at `start`.
     pub(crate) fn new(segment: u64, start: u64, offset: usize, bytes: u32) -> io::Result<Self> {
         let offset = u32::try_from(start + offset as u64).map_err(io::Error::other)?;
@@ -74,8 +75,8 @@ impl Segment {
 
     /// The group at `offset`, if it is intact.
     pub(crate) fn group(&self, offset: u64) -> io::Result<Option<(GroupHeader, Bytes)>> {
-        let head = self.file.read_at(offset, GROUP_HEADER_BYTES)?;
-        let Some(header) = GroupHeader::decode(&head, &self.header.salt) else {
+        let header_bytes = self.file.read_at(offset, GROUP_HEADER_BYTES)?;
+        let Some(header) = GroupHeader::decode(&header_bytes, &self.header.salt) else {
             return Ok(None);
         };
         let payload_bytes = header.payload_bytes as usize;
@@ -84,22 +85,28 @@ impl Segment {
         Ok(is_intact.then(|| (header, Bytes::from(payload))))
     }
 
-    /// The value of `key`, whose record is at `place`.
-    pub(crate) fn read(&self, place: LogPosition, key: &[u8]) -> io::Result<LogRead> {
-        let corrupt = |why: &str| LogRead::Corrupt(format!("{:08}.log, byte {}: {why}", place.segment, place.offset));
-        let record = match self.file.read_at(u64::from(place.offset), place.bytes as usize) {
+    /// The value of `key`, whose record is at `location`.
+    pub(crate) fn read(&self, location: RecordLocation, key: &[u8]) -> io::Result<LogRead> {
+        let corrupt = |reason: &str| {
+            LogRead::Corrupt(format!(
+                "{:08}.log, byte {}: {reason}",
+                location.segment, location.offset
+            ))
+        };
+        let record = match self.file.read_at(u64::from(location.offset), location.bytes as usize) {
             Ok(record) => Bytes::from(record),
             Err(error) if is_bad_sector(&error) => return Ok(corrupt(&error.to_string())),
             Err(error) => return Err(error),
         };
         let value_of = |row: RowRecord| match row.change {
-            Change::Put(value) if row.key == key && row.bytes == place.bytes => Some(value),
+            Change::Put(value) if row.key == key && row.bytes == location.bytes => Some(value),
             Change::Put(_) | Change::Remove => None,
         };
         if let Some(row) = format::decode_row(&record, 0) {
             return Ok(value_of(row).map_or_else(|| corrupt("the record belongs to another row"), LogRead::Value));
         }
-        let rebuilt = format::is_recognisable(&record, key).then(|| self.rebuild_row(place).ok()?.and_then(value_of));
+        let rebuilt =
+            format::is_recognisable(&record, key).then(|| self.rebuild_row(location).ok()?.and_then(value_of));
         Ok(rebuilt
             .flatten()
             .map_or_else(|| corrupt("checksum mismatch"), LogRead::Rebuilt))
@@ -150,7 +157,7 @@ pub(crate) enum LogRead {
     Value(Bytes),
     /// The record is corrupt, and its value was rebuilt from parity.
     Rebuilt(Bytes),
-    /// The segment was cleaned away in the meantime; the index knows the row's new place.
+    /// The segment was removed by the cleaner in the meantime; the index knows the row's new location.
     Moved,
     /// The value is lost, for this reason.
     Corrupt(String),
@@ -189,10 +196,10 @@ impl Log {
         }
     }
 
-    /// The value of `key`, whose record is at `place`.
-    pub(crate) fn read(&self, place: LogPosition, key: &[u8]) -> io::Result<LogRead> {
-        let segment = self.segment(place.segment);
-        segment.map_or(Ok(LogRead::Moved), |segment| segment.read(place, key))
+    /// The value of `key`, whose record is at `location`.
+    pub(crate) fn read(&self, location: RecordLocation, key: &[u8]) -> io::Result<LogRead> {
+        let segment = self.segment(location.segment);
+        segment.map_or(Ok(LogRead::Moved), |segment| segment.read(location, key))
     }
 
     pub(crate) fn segment(&self, segment: u64) -> Option<Arc<Segment>> {
@@ -219,24 +226,25 @@ impl Log {
             let segments = self.segments.read().unwrap_or_else(PoisonError::into_inner);
             segments.last_key_value().map(|(segment, _)| *segment)
         };
-        let written = last();
+        let last_segment = last();
         // A failed check does not prove that the file is missing.
-        let is_gone = written.is_some_and(|last| matches!(self.files.size(&segment_path(&self.dir, last)), Ok(None)));
+        let is_missing =
+            last_segment.is_some_and(|last| matches!(self.files.size(&segment_path(&self.dir, last)), Ok(None)));
         // The cleaner may have removed the segment if a new one was started in the meantime.
-        is_gone && last() == written
+        is_missing && last() == last_segment
     }
 
-    /// Counts a record that the index points to from now on.
-    pub(crate) fn add_live(&self, place: LogPosition) {
-        if let Some(segment) = self.segment(place.segment) {
-            segment.live.fetch_add(u64::from(place.bytes), Ordering::Relaxed);
+    /// Adds a record to the live bytes of its segment, because the index now points to it.
+    pub(crate) fn add_live(&self, location: RecordLocation) {
+        if let Some(segment) = self.segment(location.segment) {
+            segment.live.fetch_add(u64::from(location.bytes), Ordering::Relaxed);
         }
     }
 
-    /// Counts a record that the index does not point to any more.
-    pub(crate) fn lost(&self, place: LogPosition) {
-        if let Some(segment) = self.segment(place.segment) {
-            segment.live.fetch_sub(u64::from(place.bytes), Ordering::Relaxed);
+    /// Subtracts a record from the live bytes of its segment, because the index no longer points to it.
+    pub(crate) fn remove_live(&self, location: RecordLocation) {
+        if let Some(segment) = self.segment(location.segment) {
+            segment.live.fetch_sub(u64::from(location.bytes), Ordering::Relaxed);
         }
     }
 
@@ -257,7 +265,7 @@ impl Log {
     }
 
     /// Syncs the log's directory. Only a failure to open the directory is temporary.
-    fn sync_new_name(&self) -> Result<(), AppendError> {
+    fn sync_dir_entry(&self) -> Result<(), AppendError> {
         let synced = self.files.sync_dir(&self.dir);
         synced.map_err(|error| match StorageFault::temporary(&error) {
             Some(_) => AppendError::Temporary(error),
@@ -279,7 +287,7 @@ impl Log {
             .and_then(|()| file.reserve(reserve))
             .and_then(|()| file.sync_data())
             .map_err(AppendError::from)
-            .and_then(|()| self.sync_new_name());
+            .and_then(|()| self.sync_dir_entry());
         if let Err(error) = created {
             // The next attempt needs a new file, so a failure to remove this one takes precedence.
             return Err(match (self.files.remove(&path), error) {

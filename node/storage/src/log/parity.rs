@@ -1,4 +1,5 @@
-//! The parity record, which confines corruption in a group to the values that it hit.
+//! The parity record, which confines corruption in a [group](super::format) of the commit log to the values that it
+//! hit.
 //!
 //! The checksum of a record covers its key and its value together, so a record that fails it has no trustworthy key.
 //! The last record of a group therefore lists where every other record is, and holds the XOR of their *protected*
@@ -12,6 +13,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+
 use trellis_env::tags::table::INLINE_BODIES;
 
 use super::format::{self, PARITY_PREFIX, ROW_HEADER_BYTES, RowRecord};
@@ -19,7 +21,8 @@ use crate::rows::Change;
 
 /// The largest record that is protected entirely.
 const PROTECTED_MAX_BYTES: u64 = 8 << 10;
-/// Parity is garbage to the cleaner, so it must stay a small fraction of a segment or cleaning would never end.
+/// A protected part is at most the segment size divided by this number. Parity counts as garbage, so it must stay a
+/// small fraction of a segment, or compaction would never finish.
 const SEGMENT_FRACTION: u64 = 16;
 
 /// Where a record is in the payload.
@@ -29,13 +32,13 @@ struct RecordInfo {
     gap: u32,
     bytes: u32,
     protected_bytes: u32,
-    protected_sum: [u8; 4],
+    protected_checksum: [u8; 4],
 }
 
 /// Collects the parity of a group while its records are encoded.
 pub(super) struct Parity {
     protected_max_bytes: usize,
-    listed: Vec<RecordInfo>,
+    records: Vec<RecordInfo>,
     end: usize,
     xor: Vec<u8>,
 }
@@ -62,7 +65,7 @@ impl Parity {
     pub(super) fn new(segment_bytes: u64) -> Self {
         Parity {
             protected_max_bytes: PROTECTED_MAX_BYTES.min(segment_bytes / SEGMENT_FRACTION) as usize,
-            listed: Vec::new(),
+            records: Vec::new(),
             end: 0,
             xor: Vec::new(),
         }
@@ -77,11 +80,11 @@ impl Parity {
         };
         let protected = &payload[offset..offset + protected_bytes];
         xor_into(&mut self.xor, protected);
-        self.listed.push(RecordInfo {
+        self.records.push(RecordInfo {
             gap: format::length(offset - self.end),
             bytes,
             protected_bytes: format::length(protected_bytes),
-            protected_sum: sum(protected),
+            protected_checksum: checksum(protected),
         });
         self.end = offset + bytes as usize;
     }
@@ -89,9 +92,9 @@ impl Parity {
     /// The key of the parity record, or `None` for a group without records.
     pub(super) fn finish(self) -> Option<Bytes> {
         let mut key =
-            postcard::to_extend(&self.listed, PARITY_PREFIX.to_vec()).expect("writing to a vector cannot fail");
+            postcard::to_extend(&self.records, PARITY_PREFIX.to_vec()).expect("writing to a vector cannot fail");
         key.extend(self.xor);
-        (!self.listed.is_empty()).then(|| key.into())
+        (!self.records.is_empty()).then(|| key.into())
     }
 }
 
@@ -100,35 +103,35 @@ impl Parity {
 pub(crate) fn rebuild(payload: &Bytes, batches: u32, parity_bytes: u32) -> Option<Rebuilt> {
     let parity_offset = payload.len().checked_sub(parity_bytes as usize)?;
     let Some(parity) = format::decode_row(payload, parity_offset) else {
-        return without_parity(payload, batches, parity_offset);
+        return rebuild_without_parity(payload, batches, parity_offset);
     };
-    let (listed, xor): (Vec<RecordInfo>, _) =
+    let (records, xor): (Vec<RecordInfo>, _) =
         postcard::take_from_bytes(parity.key.strip_prefix(PARITY_PREFIX)?).ok()?;
-    let mut offsets = Vec::with_capacity(listed.len());
-    let (mut end, mut rest, mut damaged) = (0_usize, xor.to_vec(), None::<Range<usize>>);
-    for record in &listed {
+    let mut offsets = Vec::with_capacity(records.len());
+    let (mut end, mut remaining_xor, mut corrupt_range) = (0_usize, xor.to_vec(), None::<Range<usize>>);
+    for record in &records {
         let offset = end.checked_add(record.gap as usize)?;
         let protected = offset..offset.checked_add(record.protected_bytes as usize)?;
-        let found = payload.get(protected.clone())?;
-        if sum(found) == record.protected_sum {
-            xor_into(&mut rest, found);
-        } else if damaged.replace(protected).is_some() {
+        let data = payload.get(protected.clone())?;
+        if checksum(data) == record.protected_checksum {
+            xor_into(&mut remaining_xor, data);
+        } else if corrupt_range.replace(protected).is_some() {
             return None;
         }
         offsets.push(offset);
         end = offset.checked_add(record.bytes as usize)?;
     }
     let mut repaired = payload.to_vec();
-    if let Some(damaged) = damaged {
-        repaired[damaged.clone()].copy_from_slice(rest.get(..damaged.len())?);
+    if let Some(corrupt_range) = corrupt_range {
+        repaired[corrupt_range.clone()].copy_from_slice(remaining_xor.get(..corrupt_range.len())?);
     }
     let (repaired, mut rebuilt) = (Bytes::from(repaired), Rebuilt::default());
-    for (record, offset) in listed.iter().zip(offsets) {
+    for (record, offset) in records.iter().zip(offsets) {
         let protected = offset..offset + record.protected_bytes as usize;
         match format::decode_row(&repaired, offset) {
             Some(row) => rebuilt.rows.push(row),
             None if record.protected_bytes < record.bytes
-                && sum(&repaired[protected.clone()]) == record.protected_sum =>
+                && checksum(&repaired[protected.clone()]) == record.protected_checksum =>
             {
                 rebuilt.corrupt.push(CorruptRecord {
                     key: Bytes::copy_from_slice(repaired[protected].get(ROW_HEADER_BYTES..)?),
@@ -142,8 +145,8 @@ pub(crate) fn rebuild(payload: &Bytes, batches: u32, parity_bytes: u32) -> Optio
     Some(rebuilt)
 }
 
-/// The parity record is corrupt, so the group is readable only if every other record is intact.
-fn without_parity(payload: &Bytes, batches: u32, parity_offset: usize) -> Option<Rebuilt> {
+/// Reads a group whose parity record is corrupt. This succeeds only if every other record is intact.
+fn rebuild_without_parity(payload: &Bytes, batches: u32, parity_offset: usize) -> Option<Rebuilt> {
     let mut key = PARITY_PREFIX.to_vec();
     key.resize((payload.len() - parity_offset).checked_sub(ROW_HEADER_BYTES)?, 0);
     let mut repaired = payload[..parity_offset].to_vec();
@@ -161,6 +164,6 @@ fn xor_into(parity: &mut Vec<u8>, data: &[u8]) {
     parity.iter_mut().zip(data).for_each(|(parity, byte)| *parity ^= byte);
 }
 
-fn sum(data: &[u8]) -> [u8; 4] {
+fn checksum(data: &[u8]) -> [u8; 4] {
     crc32fast::hash(data).to_le_bytes()
 }

@@ -1,4 +1,4 @@
-//! Reads the chain of segments at startup.
+//! Reads the commit log's chain of segments at startup. [`super::format`] defines groups and seals.
 //!
 //! A power failure can tear the last group, or the header of a new segment. Neither was acknowledged, so both are
 //! discarded. A corrupt group that was durable is [skipped or rebuilt](super::damage) if the keys that it changed are
@@ -7,7 +7,7 @@
 //!
 //! Readable data is not necessarily durable. The page cache keeps the writes of a killed process, and also writes whose
 //! sync failed, which later syncs skip. Such data must be rewritten before it is served or appended to: see
-//! [`secure_end`].
+//! [`make_end_durable`].
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -100,7 +100,7 @@ pub(crate) fn header_from(files: &dyn Files, dir: &Path, segment: u64) -> Result
     Ok(reader.open(number, false)?.map(|segment| segment.header))
 }
 
-/// Reads the chain in `dir`, and passes each commit to `visit`. Nothing may be appended before [`secure_end`].
+/// Reads the chain in `dir`, and passes each commit to `visit`. Nothing may be appended before [`make_end_durable`].
 pub(crate) fn recover(
     files: &dyn Files,
     dir: &Path,
@@ -143,15 +143,15 @@ pub(crate) fn segment_numbers(files: &dyn Files, dir: &Path) -> io::Result<Vec<u
 ///
 /// Only the last group can be in doubt. Its segment is copied to a new file, which no failed write can have affected,
 /// and that file atomically replaces the old one.
-pub(crate) fn secure_end(files: &dyn Files, dir: &Path, recovered: &mut Recovered) -> Result<(), OpenError> {
+pub(crate) fn make_end_durable(files: &dyn Files, dir: &Path, recovered: &mut Recovered) -> Result<(), OpenError> {
     check_end(files, dir, recovered)?;
     let reader = Reader::strict(files, dir);
     let Some((&number, last)) = recovered.segments.last_key_value() else {
         return Ok(());
     };
     if !recovered.ending.is_sealed {
-        let again = reader.rewrite(last, &recovered.ending)?;
-        recovered.segments.insert(number, Arc::new(again));
+        let rewritten = reader.rewrite(last, &recovered.ending)?;
+        recovered.segments.insert(number, Arc::new(rewritten));
     }
     Ok(())
 }
@@ -207,7 +207,7 @@ impl<'a> Reader<'a> {
                 successor.map_or(0, |successor| successor.previous_bytes),
             );
             if bytes < expected {
-                self.lost(
+                self.report_loss(
                     number,
                     &format!("the file was truncated from {expected} to {bytes} bytes"),
                 )?;
@@ -221,7 +221,7 @@ impl<'a> Reader<'a> {
             segment.end.store(end, Ordering::Relaxed);
             if let Some(successor) = successor.filter(|successor| successor.first != recovered.last + 1) {
                 let (from, to) = (recovered.last + 1, successor.first - 1);
-                self.lost(number, &format!("commits {from} to {to} are missing at its end"))?;
+                self.report_loss(number, &format!("commits {from} to {to} are missing at its end"))?;
             }
         }
         Ok(recovered)
@@ -232,13 +232,16 @@ impl<'a> Reader<'a> {
     }
 
     /// Reports data that is lost from a segment.
-    fn lost(&self, segment: u64, what: &str) -> Result<(), OpenError> {
-        let what = format!("{segment:08}.log: {what}");
+    fn report_loss(&self, segment: u64, description: &str) -> Result<(), OpenError> {
+        let description = format!("{segment:08}.log: {description}");
         let Some(losses) = &self.losses else {
             let dir = self.dir.to_owned();
-            return Err(OpenError::Damaged { folder: dir, what });
+            return Err(OpenError::Damaged {
+                folder: dir,
+                what: description,
+            });
         };
-        losses.borrow_mut().push((segment, what));
+        losses.borrow_mut().push((segment, description));
         Ok(())
     }
 
@@ -247,8 +250,11 @@ impl<'a> Reader<'a> {
         let numbers = self.io(segment_numbers(self.files, self.dir))?;
         for pair in numbers.windows(2).filter(|pair| pair[0] + 1 != pair[1]) {
             match pair[1] - pair[0] - 2 {
-                0 => self.lost(pair[0] + 1, "the file is missing")?,
-                more => self.lost(pair[1] - 1, &format!("the file and the {more} before it are missing"))?,
+                0 => self.report_loss(pair[0] + 1, "the file is missing")?,
+                earlier => self.report_loss(
+                    pair[1] - 1,
+                    &format!("the file and the {earlier} before it are missing"),
+                )?,
             }
         }
         Ok(numbers)
@@ -258,8 +264,8 @@ impl<'a> Reader<'a> {
     fn open(&self, number: u64, may_be_torn: bool) -> Result<Option<Segment>, OpenError> {
         let path = segment_path(self.dir, number);
         let file = self.io(self.files.open(&path, OpenFor::Write))?;
-        let head = self.io(file.read_at(0, SEGMENT_HEADER_BYTES))?;
-        match SegmentHeader::decode_correcting(&head) {
+        let header_bytes = self.io(file.read_at(0, SEGMENT_HEADER_BYTES))?;
+        match SegmentHeader::decode_correcting(&header_bytes) {
             Ok(header) if header.segment == number && header.first > 0 => {
                 let end = AtomicU64::new(self.io(file.size())?);
                 Ok(Some(Segment {
@@ -270,11 +276,11 @@ impl<'a> Reader<'a> {
                 }))
             }
             Ok(_) => self
-                .lost(number, "the header does not match this segment")
+                .report_loss(number, "the header does not match this segment")
                 .map(|()| None),
-            Err(BadHeader::Newer(found)) => Err(OpenError::Newer {
+            Err(BadHeader::Newer(format)) => Err(OpenError::Newer {
                 folder: self.dir.to_owned(),
-                found,
+                found: format,
                 known: SEGMENT_FORMAT,
             }),
             // Groups are written only after the header is durable.
@@ -283,7 +289,7 @@ impl<'a> Reader<'a> {
                 self.io(self.files.sync_dir(self.dir))?;
                 Ok(None)
             }
-            Err(BadHeader::Torn) => self.lost(number, "the header is corrupt").map(|()| None),
+            Err(BadHeader::Torn) => self.report_loss(number, "the header is corrupt").map(|()| None),
         }
     }
 
@@ -304,8 +310,8 @@ impl<'a> Reader<'a> {
             let group = self.io(segment.group(offset))?;
             let Span { end, next, content } = match &group {
                 Some((header, _)) if header.first != first => {
-                    let what = format!("commit {} at byte {offset} follows {}", header.first, recovered.last);
-                    return self.lost(number, &what).map(|()| offset);
+                    let description = format!("commit {} at byte {offset} follows {}", header.first, recovered.last);
+                    return self.report_loss(number, &description).map(|()| offset);
                 }
                 Some((header, payload)) => Span {
                     end: start + payload.len() as u64,
@@ -340,8 +346,8 @@ impl<'a> Reader<'a> {
                 }
                 Content::Unknown if next - 1 <= indexed => {}
                 Content::Unknown => {
-                    let what = format!("commits {first} to {} at byte {offset} are corrupt", next - 1);
-                    self.lost(number, &what)?;
+                    let description = format!("commits {first} to {} at byte {offset} are corrupt", next - 1);
+                    self.report_loss(number, &description)?;
                 }
             }
             recovered.last = next - 1;
@@ -358,24 +364,24 @@ impl<'a> Reader<'a> {
         match self.io(segment.header_after(end))? {
             None => Ok(()),
             Some((later, _)) => {
-                let what = format!("the commit at byte {end} is missing, but a later one is at byte {later}");
-                self.lost(segment.header.segment, &what)
+                let description = format!("the commit at byte {end} is missing, but a later one is at byte {later}");
+                self.report_loss(segment.header.segment, &description)
             }
         }
     }
 
     /// Replaces the last segment with a new file that has the same groups.
     fn rewrite(&self, old: &Segment, ending: &Ending) -> Result<Segment, OpenError> {
-        let fresh = self.dir.join(TEMP_SEGMENT_FILE);
-        let file = self.io(self.files.open(&fresh, OpenFor::Create))?;
+        let temp_path = self.dir.join(TEMP_SEGMENT_FILE);
+        let file = self.io(self.files.open(&temp_path, OpenFor::Create))?;
         let written = copy(old, ending, file.as_ref()).and_then(|()| file.sync_data());
         if written.is_err() {
             // The file may have used the last free space. If the removal fails, the next start retries it.
-            let _ = self.files.remove(&fresh);
+            let _ = self.files.remove(&temp_path);
         }
         self.io(written)?;
         let path = segment_path(self.dir, old.header.segment);
-        self.io(self.files.rename(&fresh, &path))?;
+        self.io(self.files.rename(&temp_path, &path))?;
         self.io(self.files.sync_dir(self.dir))?;
         Ok(Segment {
             header: old.header,

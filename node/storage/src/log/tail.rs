@@ -1,15 +1,17 @@
-//! Appending to the commit log.
+//! Appending to the commit log. [`super::format`] defines groups and seals, and [`super::extent`] the record of the
+//! log's length.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+
 use trellis_env::Random;
 
 use super::format::{self, GROUP_HEADER_BYTES, GroupHeader, GroupKind, SegmentHeader};
 use super::parity::Parity;
-use super::{AppendError, AppendedRow, Log, LogPosition, Segment};
+use super::{AppendError, AppendedRow, Log, RecordLocation, Segment};
 use crate::files::is_temporary;
 use crate::rows::{Batch, Change, Position};
 use crate::sync::Ordering;
@@ -22,7 +24,7 @@ const RESERVE_STEP_BYTES: u64 = 4 << 20;
 pub(crate) struct Tail {
     segment: Arc<Segment>,
     reserved: u64,
-    /// Whether the extent has this segment, its reserved length and this start.
+    /// Whether the extent file records this segment, its reserved length and the current start count.
     is_recorded: bool,
     /// The next position.
     pub next: u64,
@@ -33,8 +35,8 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// The end of a chain with `starts` starts whose next position is `next`. Creates the first segment if there is
-    /// none.
+    /// Opens the end of a log that has been opened `starts` times, and whose next position is `next`. Creates the first
+    /// segment if there is none.
     pub(crate) fn open(
         log: &Log,
         starts: u64,
@@ -46,7 +48,7 @@ impl Tail {
         let segment = match last {
             Some(segment) => segment,
             None => {
-                let header = fresh_header(1, starts, next, 0, random.as_ref());
+                let header = new_segment_header(1, starts, next, 0, random.as_ref());
                 log.add_segment(header, reserve_step(segment_bytes))?
             }
         };
@@ -70,7 +72,7 @@ impl Tail {
     ) -> Result<Vec<AppendedRow>, AppendError> {
         self.rotate_if_full(log)?;
         let start = self.segment.used();
-        let mut placed = Vec::new();
+        let mut appended_rows = Vec::new();
         self.group.clear();
         self.group.resize(GROUP_HEADER_BYTES, 0);
         let (mut parity, mut last_batch) = (Parity::new(self.segment_bytes), 0);
@@ -84,10 +86,10 @@ impl Tail {
                     offset - GROUP_HEADER_BYTES,
                     bytes,
                 );
-                let place = LogPosition::new(self.segment.header.segment, start, offset, bytes)?;
-                placed.push(AppendedRow {
+                let location = RecordLocation::new(self.segment.header.segment, start, offset, bytes)?;
+                appended_rows.push(AppendedRow {
                     key: key.clone(),
-                    row: change.clone().into_value().map(|value| (place, value)),
+                    row: change.clone().into_value().map(|value| (location, value)),
                 });
             }
         }
@@ -95,10 +97,10 @@ impl Tail {
         let extend = |key: Bytes| format::extend_batch(last_batch, &key, &Change::Remove, &mut self.group);
         let parity_bytes = parity.finish().map_or(0, extend);
         self.write_group(log, GroupKind::Rows { batches }, parity_bytes)?;
-        Ok(placed)
+        Ok(appended_rows)
     }
 
-    /// Appends the record of a start.
+    /// Appends the record of a start of the store.
     pub(crate) fn append_start(&mut self, log: &Log) -> Result<(), AppendError> {
         // A new segment must not count this start before its commit exists: peers rely on one commit for each start.
         self.rotate_if_full(log)?;
@@ -156,8 +158,8 @@ impl Tail {
 
     /// Writes a seal after the last group, to mark it as durable. The seal itself may be lost in a power failure.
     pub(crate) fn seal(&self, log: &Log) -> io::Result<()> {
-        let noted = log.extent.write(|extent| extent.durable = self.next - 1);
-        noted.or_else(|error| if is_temporary(&error) { Ok(()) } else { Err(error) })?;
+        let recorded = log.extent.write(|extent| extent.durable = self.next - 1);
+        recorded.or_else(|error| if is_temporary(&error) { Ok(()) } else { Err(error) })?;
         let end = self.segment.used();
         if end + GROUP_HEADER_BYTES as u64 > self.reserved {
             return Ok(());
@@ -191,7 +193,7 @@ impl Tail {
         self.segment.file.truncate(end)?;
         self.reserved = end;
         let next = self.segment.header.segment + 1;
-        let header = fresh_header(next, self.starts, self.next, end, self.random.as_ref());
+        let header = new_segment_header(next, self.starts, self.next, end, self.random.as_ref());
         self.segment = log.add_segment(header, reserve_step(self.segment_bytes))?;
         self.reserved = self.segment.file.size()?;
         Ok(())
@@ -201,13 +203,13 @@ impl Tail {
 /// The batches of a group without the changes that later ones replace. A group is atomic, so they can never be
 /// observed. They are common, because every write to a bucket changes its usage row.
 fn last_changes(batches: &[(Position, Arc<Batch>)]) -> Vec<Batch> {
-    let mut later = BTreeSet::new();
-    let mut kept = vec![Batch::new(); batches.len()];
-    for ((_, batch), kept) in batches.iter().zip(&mut kept).rev() {
-        kept.extend(batch.iter().rev().filter(|(key, _)| later.insert(key)).cloned());
-        kept.reverse();
+    let mut later_keys = BTreeSet::new();
+    let mut filtered = vec![Batch::new(); batches.len()];
+    for ((_, batch), filtered) in batches.iter().zip(&mut filtered).rev() {
+        filtered.extend(batch.iter().rev().filter(|(key, _)| later_keys.insert(key)).cloned());
+        filtered.reverse();
     }
-    kept
+    filtered
 }
 
 /// How far a segment is extended at a time.
@@ -215,7 +217,13 @@ pub(crate) fn reserve_step(segment_bytes: u64) -> u64 {
     RESERVE_STEP_BYTES.min(segment_bytes)
 }
 
-fn fresh_header(segment: u64, starts: u64, first: u64, previous_bytes: u64, random: &dyn Random) -> SegmentHeader {
+fn new_segment_header(
+    segment: u64,
+    starts: u64,
+    first: u64,
+    previous_bytes: u64,
+    random: &dyn Random,
+) -> SegmentHeader {
     let mut salt = [0; 16];
     random.fill(&mut salt);
     SegmentHeader {
@@ -232,10 +240,11 @@ mod tests {
     use std::collections::BTreeMap;
     use std::path::Path;
 
+    use proptest::prelude::{any, prop_assert_eq, proptest};
+
     use super::*;
     use crate::log::{segment_number, segment_path};
     use crate::rows::Change;
-    use proptest::prelude::{any, prop_assert_eq, proptest};
 
     proptest! {
         #[test]
@@ -245,10 +254,10 @@ mod tests {
                 (Bytes::from(vec![u8::from(a), u8::from(b)]), change)
             };
             let group = rows.map(|batch| (Position::default(), Arc::new(batch.map(row).to_vec())));
-            let kept = last_changes(&group);
+            let filtered = last_changes(&group);
             let last: BTreeMap<_, _> = rows.concat().into_iter().map(row).collect();
-            prop_assert_eq!((kept.len(), kept.concat().len()), (group.len(), last.len()));
-            prop_assert_eq!(kept.concat().into_iter().collect::<BTreeMap<_, _>>(), last);
+            prop_assert_eq!((filtered.len(), filtered.concat().len()), (group.len(), last.len()));
+            prop_assert_eq!(filtered.concat().into_iter().collect::<BTreeMap<_, _>>(), last);
         }
 
         #[test]

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+
 use trellis_env::{Boxed, Env};
 
 use crate::blocks::{Block, BlockName, BlockNames, Blocks, BlocksError, Urgency};
@@ -21,13 +22,13 @@ pub struct MemoryBlockDisk(Arc<Mutex<Contents>>);
 #[derive(Debug, Default)]
 struct Contents {
     blocks: BTreeMap<BlockName, Bytes>,
-    damaged: Vec<(BlockName, Bytes)>,
+    quarantined: Vec<(BlockName, Bytes)>,
     full: bool,
     /// The maximum total size of the blocks, if there is a limit.
     capacity: Option<u64>,
     next_write_fails: bool,
     closed: bool,
-    away: bool,
+    offline: bool,
 }
 
 impl MemoryBlockDisk {
@@ -56,27 +57,27 @@ impl MemoryBlockDisk {
     }
 
     /// Sets whether the disk is offline, which makes reads and writes fail.
-    pub fn set_away(&self, away: bool) {
-        self.contents().away = away;
+    pub fn set_offline(&self, offline: bool) {
+        self.contents().offline = offline;
     }
 
-    /// The next put or removal fails, which closes the store for writing until it is opened again.
+    /// Makes the next put or removal fail, which closes the store for writing until it is opened again.
     pub fn fail_next_write(&self) {
         self.contents().next_write_fails = true;
     }
 
     /// Flips a bit of the block. Returns whether the block exists.
-    pub fn rot(&self, name: BlockName) -> bool {
+    pub fn corrupt(&self, name: BlockName) -> bool {
         let mut contents = self.contents();
         let Some(data) = contents.blocks.get_mut(&name) else {
             return false;
         };
-        let mut rotten = data.to_vec();
-        match rotten.first_mut() {
+        let mut corrupted = data.to_vec();
+        match corrupted.first_mut() {
             Some(byte) => *byte ^= 1,
-            None => rotten.push(1),
+            None => corrupted.push(1),
         }
-        *data = rotten.into();
+        *data = corrupted.into();
         true
     }
 
@@ -86,13 +87,13 @@ impl MemoryBlockDisk {
     }
 
     /// The blocks whose data does not match their hash.
-    pub fn rotten(&self) -> Vec<BlockName> {
+    pub fn corrupt_blocks(&self) -> Vec<BlockName> {
         let contents = self.contents();
-        let rotten = contents
+        let mismatched = contents
             .blocks
             .iter()
             .filter(|(name, data)| BlockName::of(data) != **name);
-        rotten.map(|(name, _)| *name).collect()
+        mismatched.map(|(name, _)| *name).collect()
     }
 
     /// Whether the block exists, even if it is corrupt.
@@ -103,6 +104,21 @@ impl MemoryBlockDisk {
     /// The hashes of all stored blocks.
     pub fn names(&self) -> Vec<BlockName> {
         self.contents().blocks.keys().copied().collect()
+    }
+
+    #[doc(hidden)]
+    pub fn set_away(&self, offline: bool) {
+        self.set_offline(offline);
+    }
+
+    #[doc(hidden)]
+    pub fn rot(&self, name: BlockName) -> bool {
+        self.corrupt(name)
+    }
+
+    #[doc(hidden)]
+    pub fn rotten(&self) -> Vec<BlockName> {
+        self.corrupt_blocks()
     }
 
     fn contents(&self) -> MutexGuard<'_, Contents> {
@@ -118,7 +134,7 @@ impl Contents {
     }
 
     fn check_online(&self) -> Result<(), BlocksError> {
-        match self.away {
+        match self.offline {
             true => Err(BlocksError::Away {
                 folder: PathBuf::from("memory"),
             }),
@@ -173,8 +189,8 @@ impl MemoryBlocks {
         block.check()?;
         self.simulate_latency().await;
         let mut contents = self.disk.contents();
-        let is_here = contents.blocks.get(&block.name()) == Some(block.data());
-        if !is_here && !contents.has_space_for(&block) {
+        let is_stored = contents.blocks.get(&block.name()) == Some(block.data());
+        if !is_stored && !contents.has_space_for(&block) {
             return Err(BlocksError::Full {
                 folder: PathBuf::from("memory"),
                 min_free_bytes: 0,
@@ -195,7 +211,7 @@ impl MemoryBlocks {
             return Ok(Some(data));
         }
         contents.blocks.remove(&name);
-        contents.damaged.push((name, data));
+        contents.quarantined.push((name, data));
         Err(BlocksError::Damaged {
             name,
             kept: PathBuf::from("memory"),
@@ -205,7 +221,7 @@ impl MemoryBlocks {
 
 impl Blocks for MemoryBlocks {
     fn name(&self, data: Bytes, _: Urgency) -> Boxed<'_, Result<Block, BlocksError>> {
-        Box::pin(std::future::ready(Ok(Block::named(data))))
+        Box::pin(std::future::ready(Ok(Block::from_data(data))))
     }
 
     fn put(&self, block: Block) -> Boxed<'_, Result<(), BlocksError>> {
@@ -256,6 +272,6 @@ impl Blocks for MemoryBlocks {
     }
 
     fn is_disk_away(&self) -> bool {
-        self.disk.contents().away
+        self.disk.contents().offline
     }
 }

@@ -1,4 +1,6 @@
 //! The simulated disk of a row store, which survives the crashes of a simulated process.
+//!
+//! A *step* is one recorded operation of the underlying [`SimDisk`].
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -6,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use fastrand::Rng;
+
 use trellis_env::Random;
 
 use super::damage::{FileDamage, StoreFile};
@@ -17,8 +20,8 @@ use crate::engine::{Engine, OpenReport, RowsConfig, Step};
 use crate::files::{Files, read_file};
 use crate::rows::{Batch, Change, KEYS_END};
 
-/// The number of newest segments that [`MemoryDisk::rot`] never corrupts. Only later data proves that a commit was
-/// durable, so corruption of the last one could pass as a torn write.
+/// The number of newest segments that [`MemoryDisk::flip_bit_in_older_commit`] never corrupts. Only later data proves
+/// that a commit was durable, so corruption of the last one could pass as a torn write.
 const PROTECTED_SEGMENTS: usize = 2;
 /// An injected failure hits one of this many next operations. A commit performs two.
 const FAILS_WITHIN: usize = 4;
@@ -29,7 +32,7 @@ pub struct MemoryDisk(Arc<Mutex<Contents>>);
 
 struct Contents {
     files: SimDisk,
-    sizes: RowsConfig,
+    config: RowsConfig,
     /// The durable rows, for tests that inspect the disk directly.
     durable: BTreeMap<Bytes, Bytes>,
     process: Option<Arc<Process>>,
@@ -46,7 +49,7 @@ pub struct Process {
 impl MemoryDisk {
     /// An empty disk with short log segments, so that segments are started and cleaned frequently.
     pub fn new() -> Self {
-        Self::with(RowsConfig {
+        Self::with_config(RowsConfig {
             min_free_bytes: 1 << 20,
             reserve_bytes: 768 << 10,
             segment_bytes: 16 << 10,
@@ -55,15 +58,15 @@ impl MemoryDisk {
         })
     }
 
-    /// An empty disk for a store of these sizes.
-    pub fn with(sizes: RowsConfig) -> Self {
-        Self::holding(SimDisk::new(), sizes, BTreeMap::new())
+    /// An empty disk for a store with these limits.
+    pub fn with_config(config: RowsConfig) -> Self {
+        Self::from_parts(SimDisk::new(), config, BTreeMap::new())
     }
 
-    fn holding(files: SimDisk, sizes: RowsConfig, durable: BTreeMap<Bytes, Bytes>) -> Self {
+    fn from_parts(files: SimDisk, config: RowsConfig, durable: BTreeMap<Bytes, Bytes>) -> Self {
         Self(Arc::new(Mutex::new(Contents {
             files,
-            sizes,
+            config,
             durable,
             process: None,
             format: u32::MAX,
@@ -82,25 +85,25 @@ impl MemoryDisk {
     /// Crashes the store that uses the disk. Everything that is not durable is lost.
     pub fn crash(&self) {
         let mut contents = self.contents();
-        contents.end_process();
+        contents.stop_process();
         let steps = contents.files.steps();
-        contents.lose(steps, Loss::Everything, 0);
+        contents.lose_unsynced(steps, Loss::Everything, 0);
     }
 
     /// Simulates a power failure in the middle of the store's current work. `seed` determines which unsynced data
     /// survives.
     pub fn cut_power(&self, seed: u64) {
         let mut random = Rng::with_seed(seed);
-        let (mut contents, steps) = self.end_midway(&mut random);
+        let (mut contents, steps) = self.stop_midway(&mut random);
         let loss = LOSSES[random.usize(..LOSSES.len())];
-        contents.lose(steps, loss, random.u64(..));
+        contents.lose_unsynced(steps, loss, random.u64(..));
     }
 
     /// Simulates `kill -9` at a moment determined by `seed`. The next store also sees unsynced writes, unless the page
     /// cache has evicted them.
     pub fn kill(&self, seed: u64) {
         let mut random = Rng::with_seed(seed);
-        let (mut contents, steps) = self.end_midway(&mut random);
+        let (mut contents, steps) = self.stop_midway(&mut random);
         contents.files = contents.files.after_kill(steps);
         if random.bool() {
             contents.files.evict_cache();
@@ -108,7 +111,7 @@ impl MemoryDisk {
     }
 
     /// Calls either [`Self::cut_power`] or [`Self::kill`], as determined by `seed`.
-    pub fn end(&self, seed: u64) {
+    pub fn cut_power_or_kill(&self, seed: u64) {
         match Rng::with_seed(!seed).bool() {
             true => self.cut_power(seed),
             false => self.kill(seed),
@@ -116,15 +119,15 @@ impl MemoryDisk {
     }
 
     /// Runs the pending work and stops the process. Returns a random number of disk steps within that work.
-    fn end_midway(&self, random: &mut Rng) -> (MutexGuard<'_, Contents>, usize) {
+    fn stop_midway(&self, random: &mut Rng) -> (MutexGuard<'_, Contents>, usize) {
         let mut contents = self.contents();
         let before = contents.files.steps();
         if let Some(process) = &contents.process {
-            process.end_write();
-            process.engine.settle_step();
+            process.finish_write();
+            process.engine.index_step();
             process.engine.clean_step();
         }
-        contents.end_process();
+        contents.stop_process();
         let steps = random.usize(before..=contents.files.steps());
         (contents, steps)
     }
@@ -135,13 +138,13 @@ impl MemoryDisk {
             self.crash();
         }
         let mut contents = self.contents();
-        let (files, sizes) = (Arc::new(contents.files.clone()), contents.sizes.clone());
-        let open = || Engine::open(files.clone(), Path::new("/"), sizes.clone(), random.clone());
-        let (mut engine, mut opened) = open()?;
+        let (files, config) = (Arc::new(contents.files.clone()), contents.config.clone());
+        let open = || Engine::open(files.clone(), Path::new("/"), config.clone(), random.clone());
+        let (mut engine, mut report) = open()?;
         let rows = match engine.scan(&[], &KEYS_END, usize::MAX) {
             // A corrupt index fails the store once, and is rebuilt by the restart that follows.
             Err(_) => {
-                (engine, opened) = open()?;
+                (engine, report) = open()?;
                 engine.scan(&[], &KEYS_END, usize::MAX)
             }
             rows => rows,
@@ -157,13 +160,13 @@ impl MemoryDisk {
             writing: Mutex::new(None),
         });
         contents.process = Some(process.clone());
-        Ok((process, opened))
+        Ok((process, report))
     }
 
     /// Finishes the write that `process` started, and records the rows that became durable.
-    pub(super) fn end_write(&self, process: &Process) -> Step {
+    pub(super) fn finish_write(&self, process: &Process) -> Step {
         let mut contents = self.contents();
-        let (step, written) = process.end_write();
+        let (step, written) = process.finish_write();
         written.iter().for_each(|batch| contents.record_durable(batch));
         contents.files.compact_steps();
         step
@@ -171,7 +174,7 @@ impl MemoryDisk {
 
     /// Sets whether the disk is full except for its reserve. A store notices this after its next commit.
     pub fn set_full(&self, full: bool) {
-        let free = self.contents().sizes.min_free_bytes.saturating_sub(1);
+        let free = self.contents().config.min_free_bytes.saturating_sub(1);
         self.set_free(if full { free } else { u64::MAX });
     }
 
@@ -193,9 +196,9 @@ impl MemoryDisk {
         self.contents().files.fail_after(successes);
     }
 
-    /// Flips a bit of an older commit, chosen by `seed`, until [`Self::mend`] is called. Returns whether there is such
-    /// a commit.
-    pub fn rot(&self, seed: u64) -> bool {
+    /// Flips a bit of an older commit, chosen by `seed`, until [`Self::restore_flipped_bits`] is called. Returns
+    /// whether there is such a commit.
+    pub fn flip_bit_in_older_commit(&self, seed: u64) -> bool {
         let (mut random, contents) = (Rng::with_seed(seed), self.contents());
         let segments = contents.files.files(Path::new("/log"));
         let older = segments.len().saturating_sub(PROTECTED_SEGMENTS);
@@ -204,7 +207,7 @@ impl MemoryDisk {
         };
         let bytes = contents.files.size(path).ok().flatten().unwrap_or(0);
         let bit = random.u64(..=8 * bytes);
-        usize::try_from(bit).is_ok_and(|bit| contents.files.rot(path, bit).is_ok())
+        usize::try_from(bit).is_ok_and(|bit| contents.files.flip_bit(path, bit).is_ok())
     }
 
     /// Permanently damages one file of this kind, drawn from `seed`. Returns its path, or `None` if there is no such
@@ -220,25 +223,25 @@ impl MemoryDisk {
         let flip = |path: &PathBuf| {
             let data = read_file(files, path).ok()??;
             let at = data.windows(value.len()).position(|window| window == value)?;
-            files.rot(path, 8 * (at + value.len() / 2)).ok()
+            files.flip_bit(path, 8 * (at + value.len() / 2)).ok()
         };
         files.files(Path::new("/log")).iter().filter_map(flip).count() > 0
     }
 
     /// Restores all flipped bits.
-    pub fn mend(&self) {
-        self.contents().files.mend();
+    pub fn restore_flipped_bits(&self) {
+        self.contents().files.restore_flipped_bits();
     }
 
     /// An independent copy of the durable state, like a backup that can be restored later.
     pub fn copy(&self) -> Self {
         let contents = self.contents();
         let files = &contents.files;
-        let left = files.after_power_cut(files.steps(), Loss::Everything, 0);
-        Self::holding(left, contents.sizes.clone(), contents.durable.clone())
+        let durable_files = files.after_power_cut(files.steps(), Loss::Everything, 0);
+        Self::from_parts(durable_files, contents.config.clone(), contents.durable.clone())
     }
 
-    /// Drops a settled row from the index, as corruption could. Returns whether it existed.
+    /// Drops an indexed row from the index, as corruption could. Returns whether it existed.
     pub fn lose(&self, key: &[u8]) -> bool {
         let contents = self.contents();
         let process = contents.process.as_ref();
@@ -246,13 +249,33 @@ impl MemoryDisk {
             process
                 .engine
                 .with_index(|index| index.set(key, None))
-                .is_ok_and(|lost| lost.is_some())
+                .is_ok_and(|removed| removed.is_some())
         })
     }
 
     /// The durable value of a key.
     pub fn durable(&self, key: &[u8]) -> Option<Bytes> {
         self.contents().durable.get(key).cloned()
+    }
+
+    #[doc(hidden)]
+    pub fn with(config: RowsConfig) -> Self {
+        Self::with_config(config)
+    }
+
+    #[doc(hidden)]
+    pub fn end(&self, seed: u64) {
+        self.cut_power_or_kill(seed);
+    }
+
+    #[doc(hidden)]
+    pub fn rot(&self, seed: u64) -> bool {
+        self.flip_bit_in_older_commit(seed)
+    }
+
+    #[doc(hidden)]
+    pub fn mend(&self) {
+        self.restore_flipped_bits();
     }
 
     fn contents(&self) -> MutexGuard<'_, Contents> {
@@ -267,7 +290,7 @@ impl Default for MemoryDisk {
 }
 
 impl Contents {
-    fn end_process(&mut self) {
+    fn stop_process(&mut self) {
         if let Some(process) = self.process.take() {
             *process.writing() = None;
             process.engine.abandon();
@@ -275,7 +298,7 @@ impl Contents {
     }
 
     /// Cuts the power after the first `steps` steps. The capacity is preserved.
-    fn lose(&mut self, steps: usize, loss: Loss, seed: u64) {
+    fn lose_unsynced(&mut self, steps: usize, loss: Loss, seed: u64) {
         let capacity = self.files.capacity();
         self.files = self.files.after_power_cut(steps, loss, seed);
         self.files.set_capacity(capacity);
@@ -294,15 +317,15 @@ impl Contents {
 impl Process {
     /// Dequeues the next group, and returns whether there was one. None of it reaches the disk until the write
     /// finishes.
-    pub(super) fn begin_write(&self) -> bool {
+    pub(super) fn start_write(&self) -> bool {
         let group = self.engine.next_group();
-        let begins = group.is_some();
+        let has_group = group.is_some();
         *self.writing() = group;
-        begins
+        has_group
     }
 
     /// Writes and syncs the dequeued group. Returns the batches that became durable.
-    fn end_write(&self) -> (Step, Vec<Arc<Batch>>) {
+    fn finish_write(&self) -> (Step, Vec<Arc<Batch>>) {
         let Some(group) = self.writing().take() else {
             return (Step::Idle, Vec::new());
         };

@@ -34,7 +34,7 @@ struct Content {
 }
 
 impl Content {
-    fn rename(&mut self, change: &EntryChange) {
+    fn change_entry(&mut self, change: &EntryChange) {
         match change {
             EntryChange::Created(path, node) => self.names.insert(path.clone(), *node),
             EntryChange::Moved(from, to, node) => {
@@ -53,7 +53,7 @@ impl Content {
 
     fn change(&mut self, step: &Step) {
         match step {
-            Step::Entry(change) => self.rename(change),
+            Step::Entry(change) => self.change_entry(change),
             Step::Write { file, offset, data } => self.write(*file, *offset, data),
             Step::Resize { file, bytes } => self.files[*file].resize(*bytes, 0),
             Step::Sync { .. } | Step::FailedSync { .. } | Step::SyncDir(_) | Step::FailedSyncDir(_) => {}
@@ -69,10 +69,10 @@ impl Content {
 
     /// Frees the content of unlinked files. None of them may be open.
     fn drop_unlinked(&mut self) {
-        let named: BTreeSet<usize> = self.names.values().filter_map(Node::file).collect();
+        let linked: BTreeSet<usize> = self.names.values().filter_map(Node::file).collect();
         let files = self.files.iter_mut().enumerate();
-        let nameless = files.filter(|(file, _)| !named.contains(file));
-        nameless.for_each(|(_, content)| *content = Vec::new());
+        let unlinked = files.filter(|(file, _)| !linked.contains(file));
+        unlinked.for_each(|(_, content)| *content = Vec::new());
     }
 }
 
@@ -93,7 +93,7 @@ struct Inner {
     live: Content,
     capacity: u64,
     is_read_only: bool,
-    /// Successful changes left before one fails.
+    /// The number of operations that still succeed before one fails.
     fails_after: Option<usize>,
     flipped: BTreeSet<Bit>,
 }
@@ -106,10 +106,10 @@ impl SimDisk {
     pub(crate) fn new() -> Self {
         let mut base = Content::default();
         base.names.insert(PathBuf::from("/"), Node::Dir);
-        Self::with(base, BTreeSet::new())
+        Self::from_content(base, BTreeSet::new())
     }
 
-    fn with(mut base: Content, flipped: BTreeSet<Bit>) -> Self {
+    fn from_content(mut base: Content, flipped: BTreeSet<Bit>) -> Self {
         base.drop_unlinked();
         let live = base.clone();
         let inner = Inner {
@@ -137,13 +137,13 @@ impl SimDisk {
         for step in surviving_steps(&inner.steps[..steps], loss, &mut Rng::with_seed(seed)) {
             content.change(&step);
         }
-        Self::with(content, inner.flipped.clone())
+        Self::from_content(content, inner.flipped.clone())
     }
 
     /// The disk after the process was killed following the first `steps` steps. The page cache survives.
     pub(crate) fn after_kill(&self, steps: usize) -> Self {
         let inner = self.inner();
-        let mut left = Inner {
+        let mut survivor = Inner {
             base: inner.base.clone(),
             steps: inner.steps[..steps].to_vec(),
             live: inner.live.clone(),
@@ -152,8 +152,8 @@ impl SimDisk {
             fails_after: None,
             flipped: inner.flipped.clone(),
         };
-        left.reload_cache();
-        Self(Arc::new(Mutex::new(left)))
+        survivor.reload_cache();
+        Self(Arc::new(Mutex::new(survivor)))
     }
 
     /// Evicts the changes whose sync failed from the page cache.
@@ -176,7 +176,7 @@ impl SimDisk {
         for (index, step) in std::mem::take(&mut inner.steps).into_iter().enumerate() {
             if synced.contains(&index) {
                 inner.base.change(&step);
-            } else if !step.is_success() {
+            } else if !step.is_successful_sync() {
                 inner.steps.push(step);
             }
         }
@@ -206,7 +206,7 @@ impl SimDisk {
     }
 
     /// Flips a bit for all reads.
-    pub(crate) fn rot(&self, path: &Path, bit: usize) -> io::Result<()> {
+    pub(crate) fn flip_bit(&self, path: &Path, bit: usize) -> io::Result<()> {
         let mut inner = self.inner();
         let file = inner.live.file(path)?;
         inner.flipped.insert((file, bit));
@@ -214,7 +214,7 @@ impl SimDisk {
     }
 
     /// Restores all flipped bits.
-    pub(crate) fn mend(&self) {
+    pub(crate) fn restore_flipped_bits(&self) {
         self.inner().flipped.clear();
     }
 
@@ -233,10 +233,10 @@ impl SimDisk {
 
 impl Inner {
     fn step(&mut self, step: Step) -> io::Result<()> {
-        if let Some(left) = self.fails_after {
-            self.fails_after = left.checked_sub(1);
-            if left == 0 {
-                self.steps.extend(step.failed());
+        if let Some(remaining) = self.fails_after {
+            self.fails_after = remaining.checked_sub(1);
+            if remaining == 0 {
+                self.steps.extend(step.into_failed());
                 return Err(io::Error::other("an injected fault"));
             }
         }
@@ -271,9 +271,10 @@ impl Inner {
     }
 
     fn write(&mut self, file: usize, offset: usize, data: Bytes) -> io::Result<()> {
-        let fresh = 8 * offset..8 * (offset + data.len());
+        let overwritten_bits = 8 * offset..8 * (offset + data.len());
         self.step(Step::Write { file, offset, data })?;
-        self.flipped.retain(|(at, bit)| *at != file || !fresh.contains(bit));
+        self.flipped
+            .retain(|(at, bit)| *at != file || !overwritten_bits.contains(bit));
         Ok(())
     }
 }
@@ -360,7 +361,7 @@ impl FileHandle for SimFile {
     fn read_at(&self, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
         let inner = self.disk.inner();
         let size = inner.live.files[self.file].len();
-        let start = size.min(index(offset)?);
+        let start = size.min(to_usize(offset)?);
         Ok(inner.read(self.file, start..size.min(start + bytes)))
     }
 
@@ -369,12 +370,12 @@ impl FileHandle for SimFile {
         if inner.is_read_only {
             return Err(io::ErrorKind::ReadOnlyFilesystem.into());
         }
-        let offset = index(offset)?;
-        let grows = (offset + data.len()).saturating_sub(inner.live.files[self.file].len());
-        let shortfall = (grows as u64).saturating_sub(inner.free());
+        let offset = to_usize(offset)?;
+        let growth = (offset + data.len()).saturating_sub(inner.live.files[self.file].len());
+        let shortfall = (growth as u64).saturating_sub(inner.free());
         // Write as much as fits.
-        let fits = data.len() - index(shortfall)?;
-        inner.write(self.file, offset, Bytes::copy_from_slice(&data[..fits]))?;
+        let writable = data.len() - to_usize(shortfall)?;
+        inner.write(self.file, offset, Bytes::copy_from_slice(&data[..writable]))?;
         if shortfall > 0 {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -384,7 +385,7 @@ impl FileHandle for SimFile {
     fn reserve(&self, bytes: u64) -> io::Result<()> {
         let mut inner = self.disk.inner();
         let size = inner.live.files[self.file].len();
-        let bytes = index(bytes)?.max(size);
+        let bytes = to_usize(bytes)?.max(size);
         if (bytes - size) as u64 > inner.free() {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -392,7 +393,7 @@ impl FileHandle for SimFile {
     }
 
     fn truncate(&self, bytes: u64) -> io::Result<()> {
-        let bytes = index(bytes)?;
+        let bytes = to_usize(bytes)?;
         self.disk.inner().step(Step::Resize { file: self.file, bytes })
     }
 
@@ -405,7 +406,7 @@ impl FileHandle for SimFile {
     }
 }
 
-fn index(bytes: u64) -> io::Result<usize> {
+fn to_usize(bytes: u64) -> io::Result<usize> {
     usize::try_from(bytes).map_err(io::Error::other)
 }
 
@@ -450,8 +451,8 @@ mod tests {
         file.sync_data().unwrap_err();
         file.sync_data().unwrap();
         disk.compact_steps();
-        let left = disk.after_power_cut(disk.steps(), Loss::Everything, 1);
-        assert_eq!(content(&left, "/file").unwrap(), b"");
+        let recovered = disk.after_power_cut(disk.steps(), Loss::Everything, 1);
+        assert_eq!(content(&recovered, "/file").unwrap(), b"");
     }
 
     #[test]
@@ -460,11 +461,11 @@ mod tests {
         let path = Path::new("/file");
         let file = disk.open(path, OpenFor::Create).unwrap();
         file.write_at(0, b"abc").unwrap();
-        disk.rot(path, 8).unwrap();
+        disk.flip_bit(path, 8).unwrap();
         assert_eq!(file.read_at(0, 3).unwrap(), b"acc");
         assert_eq!(file.read_at(1, 1).unwrap(), b"c");
-        let left = disk.after_power_cut(disk.steps(), Loss::Nothing, 1);
-        assert_eq!(content(&left, "/file").unwrap(), b"acc");
+        let recovered = disk.after_power_cut(disk.steps(), Loss::Nothing, 1);
+        assert_eq!(content(&recovered, "/file").unwrap(), b"acc");
         file.write_at(0, b"a").unwrap();
         assert_eq!(file.read_at(0, 3).unwrap(), b"acc");
         file.write_at(1, b"b").unwrap();

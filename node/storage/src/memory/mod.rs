@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::Notify;
+
 use trellis_env::{Boxed, Env};
 
 use crate::data_dir::OpenError;
@@ -58,36 +59,36 @@ struct Store {
     env: Env,
     process: Arc<Process>,
     to_write: Notify,
-    to_settle: Notify,
+    to_index: Notify,
     to_clean: Notify,
 }
 
 /// The bounds on the duration of each step.
 #[derive(Clone, Copy)]
 struct Latency {
-    least: Duration,
-    most: Duration,
+    min: Duration,
+    max: Duration,
 }
 
 impl MemoryRows {
     /// Starts a store on `disk`. Any store that is still using it crashes first.
     pub fn open(disk: &MemoryDisk, env: Env, flush: Flush) -> Result<(Self, OpenReport), OpenError> {
-        let (process, opened) = disk.open(env.random.clone())?;
+        let (process, report) = disk.open(env.random.clone())?;
         let store = Arc::new(Store {
             disk: disk.clone(),
             env,
             process,
             to_write: Notify::new(),
-            to_settle: Notify::new(),
+            to_index: Notify::new(),
             to_clean: Notify::new(),
         });
         if let Flush::After { least, most } = flush {
-            let (latency, spawner) = (Latency { least, most }, &store.env.spawner);
+            let (latency, spawner) = (Latency { min: least, max: most }, &store.env.spawner);
             spawner.spawn("rows-write", Box::pin(store.clone().write(latency)));
-            spawner.spawn("rows-settle", Box::pin(store.clone().settle(latency)));
+            spawner.spawn("rows-index", Box::pin(store.clone().index(latency)));
             spawner.spawn("rows-clean", Box::pin(store.clone().clean(latency)));
         }
-        Ok((Self(store), opened))
+        Ok((Self(store), report))
     }
 
     /// Makes all applied batches durable, and finishes all background work.
@@ -95,10 +96,10 @@ impl MemoryRows {
         let Store { disk, process, .. } = &*self.0;
         let engine = &process.engine;
         let write = || {
-            process.begin_write();
-            disk.end_write(process)
+            process.start_write();
+            disk.finish_write(process)
         };
-        while [write(), engine.settle_step(), engine.clean_step()].contains(&Step::Worked) {}
+        while [write(), engine.index_step(), engine.clean_step()].contains(&Step::Worked) {}
     }
 
     /// Shuts down cleanly: makes all applied batches durable, and rejects new ones.
@@ -114,21 +115,21 @@ impl Store {
     async fn write(self: Arc<Self>, latency: Latency) {
         loop {
             self.to_write.notified().await;
-            while self.process.begin_write() {
-                self.env.clock.sleep(self.between(latency)).await;
-                if self.disk.end_write(&self.process) == Step::Stalled {
+            while self.process.start_write() {
+                self.env.clock.sleep(self.random_duration(latency)).await;
+                if self.disk.finish_write(&self.process) == Step::Stalled {
                     self.env.clock.sleep(STALL_RETRY_INTERVAL).await;
                 }
-                self.to_settle.notify_one();
+                self.to_index.notify_one();
             }
         }
     }
 
-    async fn settle(self: Arc<Self>, latency: Latency) {
+    async fn index(self: Arc<Self>, latency: Latency) {
         loop {
-            self.to_settle.notified().await;
-            self.env.clock.sleep(self.between(latency)).await;
-            while self.process.engine.settle_step() == Step::Worked {
+            self.to_index.notified().await;
+            self.env.clock.sleep(self.random_duration(latency)).await;
+            while self.process.engine.index_step() == Step::Worked {
                 self.to_clean.notify_one();
             }
         }
@@ -139,14 +140,14 @@ impl Store {
             self.to_clean.notified().await;
             while self.process.engine.clean_step() == Step::Worked {
                 self.to_write.notify_one();
-                self.env.clock.sleep(self.between(latency)).await;
+                self.env.clock.sleep(self.random_duration(latency)).await;
             }
         }
     }
 
-    fn between(&self, Latency { least, most }: Latency) -> Duration {
-        let width = u64::try_from(most.saturating_sub(least).as_nanos()).unwrap_or(u64::MAX - 1);
-        least + Duration::from_nanos(self.env.random_u64() % (width + 1))
+    fn random_duration(&self, Latency { min, max }: Latency) -> Duration {
+        let width = u64::try_from(max.saturating_sub(min).as_nanos()).unwrap_or(u64::MAX - 1);
+        min + Duration::from_nanos(self.env.random_u64() % (width + 1))
     }
 }
 
@@ -182,7 +183,7 @@ impl Rows for MemoryRows {
     }
 
     fn taking(&self) -> WriteAdmission {
-        self.0.process.engine.taking()
+        self.0.process.engine.admission()
     }
 
     fn fault(&self) -> Option<StorageFault> {

@@ -1,4 +1,4 @@
-//! Determines which steps of a simulated disk survive a power failure.
+//! Determines which steps (recorded operations) of a [simulated disk](super::files) survive a power failure.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -52,12 +52,12 @@ pub(crate) enum Step {
 
 impl Step {
     /// Whether the step is a successful sync.
-    pub(super) fn is_success(&self) -> bool {
+    pub(super) fn is_successful_sync(&self) -> bool {
         matches!(self, Self::Sync { .. } | Self::SyncDir(_))
     }
 
     /// The step to record if this one fails.
-    pub(super) fn failed(self) -> Option<Self> {
+    pub(super) fn into_failed(self) -> Option<Self> {
         match self {
             Self::Sync { file } => Some(Self::FailedSync { file }),
             Self::SyncDir(dir) => Some(Self::FailedSyncDir(dir)),
@@ -70,7 +70,7 @@ impl Step {
     }
 
     /// The file whose content or length it changes.
-    pub(super) fn written(&self) -> Option<usize> {
+    pub(super) fn written_file(&self) -> Option<usize> {
         match self {
             Self::Write { file, .. } | Self::Resize { file, .. } => Some(*file),
             Self::Entry(_)
@@ -107,29 +107,29 @@ impl EntryChange {
 /// The steps that survive a power failure, in their original order.
 pub(crate) fn surviving_steps(steps: &[Step], loss: Loss, random: &mut Rng) -> Vec<Step> {
     let synced = sync_outcomes(steps).synced;
-    let mut kept = Vec::new();
+    let mut surviving = Vec::new();
     let mut cut_files = BTreeSet::new();
     for (index, step) in steps.iter().enumerate() {
         if synced.contains(&index) {
-            kept.push(step.clone());
+            surviving.push(step.clone());
             continue;
         }
         match step {
             Step::Entry(_) => match loss {
-                Loss::Nothing | Loss::Data | Loss::Suffix | Loss::Torn => kept.push(step.clone()),
+                Loss::Nothing | Loss::Data | Loss::Suffix | Loss::Torn => surviving.push(step.clone()),
                 Loss::Everything | Loss::Names => {}
-                Loss::Scattered => kept.extend(random.bool().then(|| step.clone())),
+                Loss::Scattered => surviving.extend(random.bool().then(|| step.clone())),
             },
             Step::Write { file, .. } | Step::Resize { file, .. } => match loss {
-                Loss::Nothing | Loss::Names => kept.push(step.clone()),
+                Loss::Nothing | Loss::Names => surviving.push(step.clone()),
                 Loss::Everything | Loss::Data => {}
                 Loss::Suffix | Loss::Torn => {
                     if cut_files.contains(file) {
                     } else if random.bool() {
-                        kept.push(step.clone());
+                        surviving.push(step.clone());
                     } else {
                         cut_files.insert(*file);
-                        kept.extend(
+                        surviving.extend(
                             (loss == Loss::Torn)
                                 .then(|| sectors(step, random))
                                 .into_iter()
@@ -137,12 +137,12 @@ pub(crate) fn surviving_steps(steps: &[Step], loss: Loss, random: &mut Rng) -> V
                         );
                     }
                 }
-                Loss::Scattered => kept.extend(sectors(step, random)),
+                Loss::Scattered => surviving.extend(sectors(step, random)),
             },
             Step::Sync { .. } | Step::FailedSync { .. } | Step::SyncDir(_) | Step::FailedSyncDir(_) => {}
         }
     }
-    kept
+    surviving
 }
 
 /// The indices of the steps that a sync has covered. Any other step may or may not be on disk.
@@ -161,8 +161,8 @@ pub(super) struct SyncOutcomes {
 pub(super) fn sync_outcomes(steps: &[Step]) -> SyncOutcomes {
     let (mut sync_outcomes, mut failed_files) = (SyncOutcomes::default(), BTreeSet::new());
     let mut unsynced: Vec<usize> = Vec::new();
-    let is_written = |at: usize, file: usize| steps[at].written() == Some(file);
-    let is_in = |at: usize, dir: &Path| matches!(&steps[at], Step::Entry(name) if name.is_in(dir));
+    let is_written = |at: usize, file: usize| steps[at].written_file() == Some(file);
+    let is_in = |at: usize, dir: &Path| matches!(&steps[at], Step::Entry(change) if change.is_in(dir));
     for (index, step) in steps.iter().enumerate() {
         match step {
             Step::Entry(_) | Step::Resize { .. } | Step::Write { .. } => unsynced.push(index),
@@ -182,8 +182,9 @@ pub(super) fn sync_outcomes(steps: &[Step]) -> SyncOutcomes {
                         .synced
                         .extend(sync_outcomes.failed.extract_if(.., |at| is_in(*at, dir)));
                 }
-                let with = |at: &mut usize| matches!(&steps[*at], Step::Entry(name) if name.is_synced_with(dir));
-                sync_outcomes.synced.extend(unsynced.extract_if(.., with));
+                let is_covered =
+                    |at: &mut usize| matches!(&steps[*at], Step::Entry(change) if change.is_synced_with(dir));
+                sync_outcomes.synced.extend(unsynced.extract_if(.., is_covered));
             }
             Step::FailedSyncDir(dir) => sync_outcomes
                 .failed
@@ -198,14 +199,14 @@ fn sectors(step: &Step, random: &mut Rng) -> Vec<Step> {
     let Step::Write { file, offset, data } = step else {
         return if random.bool() { vec![step.clone()] } else { Vec::new() };
     };
-    let mut kept = Vec::new();
+    let mut surviving = Vec::new();
     let mut at = 0;
     while at < data.len() {
         let end = data
             .len()
             .min((offset + at + 1).next_multiple_of(SECTOR_BYTES) - offset);
         if random.bool() {
-            kept.push(Step::Write {
+            surviving.push(Step::Write {
                 file: *file,
                 offset: offset + at,
                 data: data.slice(at..end),
@@ -213,5 +214,5 @@ fn sectors(step: &Step, random: &mut Rng) -> Vec<Step> {
         }
         at = end;
     }
-    kept
+    surviving
 }

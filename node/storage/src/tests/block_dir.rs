@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::Seeded;
+use super::SeededRandom;
 use super::blocks::block;
 use crate::blocks::directory::BlockDir;
 use crate::blocks::packing::Packing;
@@ -14,10 +14,10 @@ use crate::memory::{LOSSES, Loss, SimDisk};
 use crate::{BlockName, BlocksError};
 
 fn open_dir(disk: &SimDisk, min_free_bytes: u64) -> BlockDir {
-    open_packing(disk, min_free_bytes, Packing::Uncompressed)
+    open_with_packing(disk, min_free_bytes, Packing::Uncompressed)
 }
 
-fn open_packing(disk: &SimDisk, min_free_bytes: u64, packing: Packing) -> BlockDir {
+fn open_with_packing(disk: &SimDisk, min_free_bytes: u64, packing: Packing) -> BlockDir {
     BlockDir::open(Arc::new(disk.clone()), Path::new("/"), min_free_bytes, packing).unwrap()
 }
 
@@ -30,39 +30,41 @@ fn acknowledged_changes_survive_power_failure_at_every_step() {
 
 fn cut_the_power_at_every_step(packing: Packing) {
     let disk = SimDisk::new();
-    let dir = open_packing(&disk, 0, packing);
-    let random = Seeded::new(1);
+    let dir = open_with_packing(&disk, 0, packing);
+    let random = SeededRandom::new(1);
     // For each block, the disk steps at which a put (`true`) or a removal (`false`) was acknowledged.
     let mut acks: BTreeMap<BlockName, Vec<(usize, bool)>> = BTreeMap::new();
     let mut started: BTreeMap<BlockName, Vec<usize>> = BTreeMap::new();
     for _ in 0..60 {
         let block = block(random.below(12) as u64);
-        let removes = random.below(3) == 0;
+        let is_removal = random.below(3) == 0;
         started.entry(block.name()).or_default().push(disk.steps());
-        if removes {
+        if is_removal {
             dir.remove(block.name())
         } else {
             dir.put(&block)
         }
         .unwrap();
-        acks.entry(block.name()).or_default().push((disk.steps(), !removes));
+        acks.entry(block.name()).or_default().push((disk.steps(), !is_removal));
     }
     for steps in 0..=disk.steps() {
         let loss = LOSSES[steps % LOSSES.len()];
-        let left = open_dir(&disk.after_power_cut(steps, loss, steps as u64), 0);
+        let recovered = open_dir(&disk.after_power_cut(steps, loss, steps as u64), 0);
         for (name, acks) in &acks {
-            let found = left
+            let found = recovered
                 .get(*name)
                 .unwrap_or_else(|error| panic!("{steps} steps, {loss:?}: {error}"));
             let acknowledged = acks.iter().rposition(|(at, _)| *at <= steps);
-            let busy = started[name].iter().filter(|at| **at < steps).count() > acknowledged.map_or(0, |at| at + 1);
-            if !busy {
+            let is_in_flight =
+                started[name].iter().filter(|at| **at < steps).count() > acknowledged.map_or(0, |at| at + 1);
+            if !is_in_flight {
                 let expected = acknowledged.is_some_and(|at| acks[at].1);
                 assert_eq!(found.is_some(), expected, "{steps} steps, {loss:?}, {name}");
             }
         }
         assert_eq!(
-            left.list(None, 100)
+            recovered
+                .list(None, 100)
                 .found
                 .iter()
                 .filter(|name| !acks.contains_key(name))
@@ -98,7 +100,7 @@ fn failed_write_closes_directory_for_writes_but_not_reads() {
 }
 
 /// Stores a block. Returns the number of steps up to its rename, which excludes the final sync of its directory.
-fn before_the_last_sync(disk: &SimDisk) -> usize {
+fn steps_before_final_sync(disk: &SimDisk) -> usize {
     let dir = open_dir(disk, 0);
     dir.put(&block(1)).unwrap();
     dir.remove(block(1).name()).unwrap();
@@ -109,18 +111,18 @@ fn before_the_last_sync(disk: &SimDisk) -> usize {
 #[test]
 fn block_left_unsynced_by_killed_process_is_durable_before_it_is_visible() {
     let disk = SimDisk::new();
-    let disk = disk.after_kill(before_the_last_sync(&disk));
-    let lost = disk.after_power_cut(disk.steps(), Loss::Everything, 1);
-    assert!(!open_dir(&lost, 0).has(block(1).name()).unwrap());
+    let disk = disk.after_kill(steps_before_final_sync(&disk));
+    let without_restart = disk.after_power_cut(disk.steps(), Loss::Everything, 1);
+    assert!(!open_dir(&without_restart, 0).has(block(1).name()).unwrap());
     assert!(open_dir(&disk, 0).has(block(1).name()).unwrap());
-    let left = disk.after_power_cut(disk.steps(), Loss::Everything, 1);
-    assert!(open_dir(&left, 0).has(block(1).name()).unwrap());
+    let crashed_disk = disk.after_power_cut(disk.steps(), Loss::Everything, 1);
+    assert!(open_dir(&crashed_disk, 0).has(block(1).name()).unwrap());
 }
 
 #[test]
 fn block_is_absent_after_failed_directory_sync() {
     let disk = SimDisk::new();
-    before_the_last_sync(&disk);
+    steps_before_final_sync(&disk);
     let dir = open_dir(&disk, 0);
     dir.remove(block(1).name()).unwrap();
     // The creation, write, sync and rename succeed, and the sync of the directory fails.
@@ -132,8 +134,8 @@ fn block_is_absent_after_failed_directory_sync() {
         assert!(!dir.has(block(1).name()).unwrap());
     }
     restarted.put(&block(1)).unwrap();
-    let left = disk.after_power_cut(disk.steps(), Loss::Everything, 1);
-    assert!(open_dir(&left, 0).has(block(1).name()).unwrap());
+    let crashed_disk = disk.after_power_cut(disk.steps(), Loss::Everything, 1);
+    assert!(open_dir(&crashed_disk, 0).has(block(1).name()).unwrap());
 }
 
 #[test]
@@ -147,8 +149,8 @@ fn block_stored_after_any_failure_is_durable() {
         if dir.put(&block(1)).is_err() {
             open().unwrap().put(&block(1)).unwrap();
         }
-        let left = open_dir(&disk.after_power_cut(disk.steps(), Loss::Everything, 1), 0);
-        let found = left.get(block(1).name()).unwrap();
+        let recovered = open_dir(&disk.after_power_cut(disk.steps(), Loss::Everything, 1), 0);
+        let found = recovered.get(block(1).name()).unwrap();
         assert_eq!(found.as_ref(), Some(block(1).data()), "{fails_after}, {stored}");
     }
 }
@@ -187,8 +189,8 @@ fn both_forms_are_readable_under_any_compression_setting() {
             .filter(|path| path.to_string_lossy().ends_with(suffix))
             .count()
     };
-    open_packing(&disk, 0, raw).put(&block(3)).unwrap();
-    let dir = open_packing(&disk, 0, zstd);
+    open_with_packing(&disk, 0, raw).put(&block(3)).unwrap();
+    let dir = open_with_packing(&disk, 0, zstd);
     for number in [3, 4, 6] {
         dir.put(&block(number)).unwrap();
     }
@@ -197,7 +199,7 @@ fn both_forms_are_readable_under_any_compression_setting() {
         (3, 1),
         "existing blocks and short blocks stay uncompressed"
     );
-    let dir = open_packing(&disk, 0, raw);
+    let dir = open_with_packing(&disk, 0, raw);
     let mut names = [3, 4, 6].map(|number| block(number).name());
     names.sort();
     assert_eq!(dir.list(None, 10).found, names);
@@ -215,24 +217,24 @@ fn both_forms_are_readable_under_any_compression_setting() {
 #[test]
 fn corrupt_compressed_block_is_quarantined_and_repaired() {
     let disk = SimDisk::new();
-    let dir = open_packing(&disk, 0, Packing::Zstd { level: 1 });
+    let dir = open_with_packing(&disk, 0, Packing::Zstd { level: 1 });
     let block = block(3);
     for bit in [0, 40, 100] {
         dir.put(&block).unwrap();
         let files = disk.files(Path::new("/"));
         let file = files.iter().find(|file| file.extension().is_some()).unwrap();
-        disk.rot(file, bit).unwrap();
+        disk.flip_bit(file, bit).unwrap();
         let found = dir.get(block.name());
         assert!(
             matches!(found, Err(BlocksError::Damaged { .. })),
             "bit {bit}: {found:?}"
         );
         assert_eq!(dir.get(block.name()), Ok(None));
-        let kept = disk
+        let quarantined = disk
             .files(Path::new("/damaged"))
             .into_iter()
-            .map(|kept| disk.remove(&kept));
-        assert_eq!(kept.filter(Result::is_ok).count(), 1);
+            .map(|quarantined| disk.remove(&quarantined));
+        assert_eq!(quarantined.filter(Result::is_ok).count(), 1);
         dir.put(&block).unwrap();
         assert_eq!(dir.get(block.name()).unwrap().as_ref(), Some(block.data()));
     }
@@ -243,20 +245,20 @@ fn externally_removed_directories_are_recreated() {
     let home = tempfile::tempdir().unwrap();
     let files = Arc::new(RootedFiles::open(home.path()).unwrap());
     let dir = BlockDir::open(files, home.path(), 0, Packing::Uncompressed).unwrap();
-    let (one, other) = (block(1), block(2));
-    dir.put(&one).unwrap();
-    dir.put(&other).unwrap();
+    let (first, second) = (block(1), block(2));
+    dir.put(&first).unwrap();
+    dir.put(&second).unwrap();
     for entry in std::fs::read_dir(home.path()).unwrap() {
         std::fs::remove_dir_all(entry.unwrap().path()).unwrap();
     }
-    assert_eq!(dir.get(one.name()), Ok(None));
-    dir.remove(other.name()).unwrap();
-    dir.put(&one).unwrap();
-    assert_eq!(dir.get(one.name()).unwrap().as_ref(), Some(one.data()));
+    assert_eq!(dir.get(first.name()), Ok(None));
+    dir.remove(second.name()).unwrap();
+    dir.put(&first).unwrap();
+    assert_eq!(dir.get(first.name()).unwrap().as_ref(), Some(first.data()));
     std::fs::remove_dir_all(home.path().join("damaged")).unwrap();
-    let name = one.name().to_string();
+    let name = first.name().to_string();
     let file = home.path().join(&name[..2]).join(&name[2..3]).join(&name);
-    std::fs::write(file, b"rotten").unwrap();
-    assert!(matches!(dir.get(one.name()), Err(BlocksError::Damaged { .. })));
-    assert_eq!(dir.get(one.name()), Ok(None));
+    std::fs::write(file, b"corrupt").unwrap();
+    assert!(matches!(dir.get(first.name()), Err(BlocksError::Damaged { .. })));
+    assert_eq!(dir.get(first.name()), Ok(None));
 }

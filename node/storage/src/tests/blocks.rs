@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use proptest::prelude::*;
 use tempfile::TempDir;
+
 use trellis_env::size::Capacity;
 
 use super::{block_on, env};
@@ -17,9 +18,9 @@ use crate::{
 };
 
 /// A block store that can be corrupted and crashed.
-trait Subject {
+trait StoreUnderTest {
     fn blocks(&self) -> &dyn Blocks;
-    fn rot(&self, name: BlockName);
+    fn corrupt(&self, name: BlockName);
     fn crash(&mut self);
 }
 
@@ -33,13 +34,13 @@ impl InMemory {
     }
 }
 
-impl Subject for InMemory {
+impl StoreUnderTest for InMemory {
     fn blocks(&self) -> &dyn Blocks {
         &self.1
     }
 
-    fn rot(&self, name: BlockName) {
-        assert!(self.0.rot(name));
+    fn corrupt(&self, name: BlockName) {
+        assert!(self.0.corrupt(name));
     }
 
     fn crash(&mut self) {
@@ -56,7 +57,7 @@ struct OnDisk {
 impl OnDisk {
     /// A store in the default block directory.
     fn new() -> Self {
-        Self::with(tempfile::tempdir().unwrap(), Vec::new())
+        Self::with_dirs(tempfile::tempdir().unwrap(), Vec::new())
     }
 
     /// A compressed store in three separate directories.
@@ -68,44 +69,49 @@ impl OnDisk {
             let capacity = Capacity(tebibytes << 40);
             BlockFolderConfig { path, capacity }
         };
-        let folders = [("one", 1), ("two", 2), ("three", 3)].map(dir);
-        let mut subject = Self::with(home, folders.into());
-        subject.setup.config.compression = Compression::Zstd;
-        subject.crash();
-        subject
+        let dirs = [("one", 1), ("two", 2), ("three", 3)].map(dir);
+        let mut store = Self::with_dirs(home, dirs.into());
+        store.setup.config.compression = Compression::Zstd;
+        store.crash();
+        store
     }
 
-    fn with(home: TempDir, folders: Vec<BlockFolderConfig>) -> Self {
+    fn with_dirs(home: TempDir, dirs: Vec<BlockFolderConfig>) -> Self {
         let setup = BlockSetup {
-            folders,
+            folders: dirs,
             ..BlockSetup::default()
         };
-        let mut subject = Self {
+        let mut store = Self {
             home,
             setup,
             open: None,
         };
-        subject.crash();
-        subject
+        store.crash();
+        store
     }
 
     fn path(&self, name: BlockName) -> PathBuf {
         let text = name.to_string();
         let leaf: PathBuf = [&text[..2], &text[2..3]].iter().collect();
-        let own = self.home.path().join("blocks");
-        let folders = self.setup.folders.iter().map(|dir| dir.path.clone()).chain([own]);
-        let leaves = folders.map(|dir| dir.join(&leaf));
+        let default_dir = self.home.path().join("blocks");
+        let dirs = self
+            .setup
+            .folders
+            .iter()
+            .map(|dir| dir.path.clone())
+            .chain([default_dir]);
+        let leaves = dirs.map(|dir| dir.join(&leaf));
         let mut files = leaves.flat_map(|leaf| [leaf.join(&text), leaf.join(format!("{text}.zst"))]);
         files.find(|file| file.exists()).unwrap()
     }
 }
 
-impl Subject for OnDisk {
+impl StoreUnderTest for OnDisk {
     fn blocks(&self) -> &dyn Blocks {
         &self.open.as_ref().unwrap().1
     }
 
-    fn rot(&self, name: BlockName) {
+    fn corrupt(&self, name: BlockName) {
         let mut data = fs::read(self.path(name)).unwrap();
         match data.first_mut() {
             Some(byte) => *byte ^= 1,
@@ -122,7 +128,7 @@ impl Subject for OnDisk {
     }
 }
 
-fn every_subject(suite: impl Fn(&mut dyn Subject)) {
+fn for_each_store(suite: impl Fn(&mut dyn StoreUnderTest)) {
     suite(&mut InMemory::new());
     suite(&mut OnDisk::new());
     suite(&mut OnDisk::on_three_disks());
@@ -135,7 +141,7 @@ pub(crate) fn block(number: u64) -> Block {
     } else {
         1 + number as usize % 90
     };
-    Block::named(Bytes::from(format!("block {number}").repeat(times)))
+    Block::from_data(Bytes::from(format!("block {number}").repeat(times)))
 }
 
 #[test]
@@ -144,95 +150,95 @@ fn block_hash_is_blake2b_256() {
     let name = "bddd813c634239723171ef3fee98579b94964e3bb1cb3e427262c8c068d52319";
     assert_eq!(BlockName::of(b"abc").to_string(), name);
     assert_eq!(BlockName::parse(name), Some(BlockName::of(b"abc")));
-    for wrong in [&name[1..], &name.to_uppercase(), &format!("{}+1", &name[2..]), "é"] {
-        assert_eq!(BlockName::parse(wrong), None);
+    for invalid in [&name[1..], &name.to_uppercase(), &format!("{}+1", &name[2..]), "é"] {
+        assert_eq!(BlockName::parse(invalid), None);
     }
 }
 
 #[test]
 fn puts_and_removals_survive_crash() {
-    every_subject(|subject| {
-        let (one, two) = (block(1), block(2));
+    for_each_store(|store| {
+        let (first, second) = (block(1), block(2));
         block_on(async {
-            assert_eq!(subject.blocks().get(one.name()).await, Ok(None));
-            assert_eq!(subject.blocks().remove(one.name()).await, Ok(()));
-            subject.blocks().put(one.clone()).await.unwrap();
-            subject.blocks().put(one.clone()).await.unwrap();
-            subject
+            assert_eq!(store.blocks().get(first.name()).await, Ok(None));
+            assert_eq!(store.blocks().remove(first.name()).await, Ok(()));
+            store.blocks().put(first.clone()).await.unwrap();
+            store.blocks().put(first.clone()).await.unwrap();
+            store
                 .blocks()
-                .put(Block::received(two.name(), two.data().clone()))
+                .put(Block::received(second.name(), second.data().clone()))
                 .await
                 .unwrap();
             for urgency in [Urgency::Now, Urgency::WithOthers] {
-                let named = subject.blocks().name(two.data().clone(), urgency).await;
-                assert_eq!(named.unwrap(), two);
+                let hashed = store.blocks().name(second.data().clone(), urgency).await;
+                assert_eq!(hashed.unwrap(), second);
             }
         });
-        subject.crash();
+        store.crash();
         block_on(async {
             assert_eq!(
-                subject.blocks().get(one.name()).await.unwrap().as_ref(),
-                Some(one.data())
+                store.blocks().get(first.name()).await.unwrap().as_ref(),
+                Some(first.data())
             );
-            assert_eq!(subject.blocks().has(two.name()).await, Ok(true));
-            subject.blocks().remove(two.name()).await.unwrap();
+            assert_eq!(store.blocks().has(second.name()).await, Ok(true));
+            store.blocks().remove(second.name()).await.unwrap();
         });
-        subject.crash();
+        store.crash();
         block_on(async {
-            assert_eq!(subject.blocks().has(one.name()).await, Ok(true));
-            assert_eq!(subject.blocks().get(two.name()).await, Ok(None));
+            assert_eq!(store.blocks().has(first.name()).await, Ok(true));
+            assert_eq!(store.blocks().get(second.name()).await, Ok(None));
         });
     });
 }
 
 #[test]
 fn blocks_are_accepted_only_up_to_maximum_size() {
-    every_subject(|subject| {
+    for_each_store(|store| {
         block_on(async {
             for size in [0, 1, 65_536, BLOCK_MAX_BYTES] {
-                let block = Block::named(vec![3; size].into());
-                subject.blocks().put(block.clone()).await.unwrap();
+                let block = Block::from_data(vec![3; size].into());
+                store.blocks().put(block.clone()).await.unwrap();
                 assert_eq!(
-                    subject.blocks().get(block.name()).await.unwrap().as_ref(),
+                    store.blocks().get(block.name()).await.unwrap().as_ref(),
                     Some(block.data())
                 );
             }
-            let large = Block::named(vec![3; BLOCK_MAX_BYTES + 1].into());
+            let large = Block::from_data(vec![3; BLOCK_MAX_BYTES + 1].into());
             let bytes = BLOCK_MAX_BYTES + 1;
-            assert_eq!(subject.blocks().put(large).await, Err(BlocksError::TooLarge { bytes }));
+            assert_eq!(store.blocks().put(large).await, Err(BlocksError::TooLarge { bytes }));
         });
     });
 }
 
 #[test]
 fn block_with_wrong_hash_is_rejected() {
-    every_subject(|subject| {
+    for_each_store(|store| {
         let name = block(1).name();
         block_on(async {
-            let wrong = Block::received(name, Bytes::from_static(b"something else"));
-            assert_eq!(subject.blocks().put(wrong).await, Err(BlocksError::Mismatch { name }));
-            assert_eq!(subject.blocks().has(name).await, Ok(false));
+            let invalid = Block::received(name, Bytes::from_static(b"something else"));
+            assert_eq!(store.blocks().put(invalid).await, Err(BlocksError::Mismatch { name }));
+            assert_eq!(store.blocks().has(name).await, Ok(false));
         });
     });
 }
 
 #[test]
 fn corrupt_block_is_quarantined_and_can_be_stored_again() {
-    every_subject(|subject| {
+    for_each_store(|store| {
         for round in 0..2 {
-            for block in [block(1), Block::named(Bytes::new())] {
-                block_on(subject.blocks().put(block.clone())).unwrap();
-                subject.rot(block.name());
+            for block in [block(1), Block::from_data(Bytes::new())] {
+                block_on(store.blocks().put(block.clone())).unwrap();
+                store.corrupt(block.name());
                 if round == 1 {
-                    subject.crash();
+                    store.crash();
                 }
                 block_on(async {
-                    let found = subject.blocks().get(block.name()).await;
+                    let found = store.blocks().get(block.name()).await;
                     assert!(matches!(found, Err(BlocksError::Damaged { name, .. }) if name == block.name()));
-                    assert_eq!(subject.blocks().get(block.name()).await, Ok(None));
-                    subject.blocks().put(block.clone()).await.unwrap();
+                    assert_eq!(store.blocks().get(block.name()).await, Ok(None));
+                    store.blocks().put(block.clone()).await.unwrap();
                     assert_eq!(
-                        subject.blocks().get(block.name()).await.unwrap().as_ref(),
+                        store.blocks().get(block.name()).await.unwrap().as_ref(),
                         Some(block.data())
                     );
                 });
@@ -243,13 +249,13 @@ fn corrupt_block_is_quarantined_and_can_be_stored_again() {
 
 #[test]
 fn storing_corrupt_block_again_repairs_it() {
-    every_subject(|subject| {
-        for block in [block(1), Block::named(Bytes::new())] {
-            block_on(subject.blocks().put(block.clone())).unwrap();
-            subject.rot(block.name());
-            block_on(subject.blocks().put(block.clone())).unwrap();
-            subject.crash();
-            let found = block_on(subject.blocks().get(block.name()));
+    for_each_store(|store| {
+        for block in [block(1), Block::from_data(Bytes::new())] {
+            block_on(store.blocks().put(block.clone())).unwrap();
+            store.corrupt(block.name());
+            block_on(store.blocks().put(block.clone())).unwrap();
+            store.crash();
+            let found = block_on(store.blocks().get(block.name()));
             assert_eq!(found.unwrap().as_ref(), Some(block.data()));
         }
     });
@@ -257,16 +263,16 @@ fn storing_corrupt_block_again_repairs_it() {
 
 #[test]
 fn listing_returns_sorted_pages() {
-    every_subject(|subject| {
+    for_each_store(|store| {
         let mut names: Vec<BlockName> = (0..60).map(|number| block(number).name()).collect();
         names.sort();
         block_on(async {
             for number in 0..60 {
-                subject.blocks().put(block(number)).await.unwrap();
+                store.blocks().put(block(number)).await.unwrap();
             }
             let mut listed = Vec::new();
             loop {
-                let page = subject.blocks().list(listed.last().copied(), 7).await.unwrap().found;
+                let page = store.blocks().list(listed.last().copied(), 7).await.unwrap().found;
                 if page.is_empty() {
                     break;
                 }
@@ -279,15 +285,13 @@ fn listing_returns_sorted_pages() {
 
 #[test]
 fn concurrent_puts_are_all_stored() {
-    every_subject(|subject| {
+    for_each_store(|store| {
         block_on(async {
-            let mut puts: Vec<_> = (0..200)
-                .map(|number| subject.blocks().put(block(number % 150)))
-                .collect();
+            let mut puts: Vec<_> = (0..200).map(|number| store.blocks().put(block(number % 150))).collect();
             // Poll all puts together, so that they run concurrently in the pool.
             std::future::poll_fn(|context| {
                 puts.retain_mut(|put| match put.as_mut().poll(context) {
-                    std::task::Poll::Ready(done) => done.map(|()| false).unwrap(),
+                    std::task::Poll::Ready(result) => result.map(|()| false).unwrap(),
                     std::task::Poll::Pending => true,
                 });
                 if puts.is_empty() {
@@ -298,11 +302,11 @@ fn concurrent_puts_are_all_stored() {
             })
             .await;
         });
-        subject.crash();
+        store.crash();
         for number in 0..150 {
             let block = block(number);
             assert_eq!(
-                block_on(subject.blocks().get(block.name())).unwrap().as_ref(),
+                block_on(store.blocks().get(block.name())).unwrap().as_ref(),
                 Some(block.data())
             );
         }
@@ -311,23 +315,25 @@ fn concurrent_puts_are_all_stored() {
 
 #[test]
 fn partial_files_are_removed_or_replaced() {
-    let mut subject = OnDisk::new();
-    let left = subject.home.path().join("blocks/incoming/half");
-    fs::write(&left, b"half").unwrap();
-    subject.crash();
-    assert!(!left.exists());
-    let cut = block(1);
-    block_on(subject.blocks().put(cut.clone())).unwrap();
-    fs::write(subject.path(cut.name()), b"cut").unwrap();
-    block_on(subject.blocks().put(cut.clone())).unwrap();
+    let mut store = OnDisk::new();
+    let partial = store.home.path().join("blocks/incoming/half");
+    fs::write(&partial, b"half").unwrap();
+    store.crash();
+    assert!(!partial.exists());
+    let truncated = block(1);
+    block_on(store.blocks().put(truncated.clone())).unwrap();
+    fs::write(store.path(truncated.name()), b"cut").unwrap();
+    block_on(store.blocks().put(truncated.clone())).unwrap();
     assert_eq!(
-        block_on(subject.blocks().get(cut.name())).unwrap().as_ref(),
-        Some(cut.data()),
+        block_on(store.blocks().get(truncated.name())).unwrap().as_ref(),
+        Some(truncated.data()),
         "truncated files are replaced"
     );
-    let kept = fs::read_dir(subject.home.path().join("blocks/damaged")).unwrap();
-    let kept: Vec<_> = kept.map(|entry| fs::read(entry.unwrap().path()).unwrap()).collect();
-    assert_eq!(kept, [b"cut"], "the truncated file is kept for inspection");
+    let quarantined = fs::read_dir(store.home.path().join("blocks/damaged")).unwrap();
+    let quarantined: Vec<_> = quarantined
+        .map(|entry| fs::read(entry.unwrap().path()).unwrap())
+        .collect();
+    assert_eq!(quarantined, [b"cut"], "the truncated file is kept for inspection");
 }
 
 #[derive(Debug, Clone)]
@@ -349,24 +355,24 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-fn check(subject: &mut dyn Subject, actions: &[Action]) {
+fn check(store: &mut dyn StoreUnderTest, actions: &[Action]) {
     let mut model: BTreeMap<BlockName, Bytes> = BTreeMap::new();
     for action in actions {
         match *action {
             Action::Put(number) => {
                 let block = block(number);
                 model.insert(block.name(), block.data().clone());
-                block_on(subject.blocks().put(block)).unwrap();
+                block_on(store.blocks().put(block)).unwrap();
             }
             Action::Get(number) => {
                 let name = block(number).name();
-                assert_eq!(block_on(subject.blocks().get(name)).unwrap().as_ref(), model.get(&name));
-                assert_eq!(block_on(subject.blocks().has(name)).unwrap(), model.contains_key(&name));
+                assert_eq!(block_on(store.blocks().get(name)).unwrap().as_ref(), model.get(&name));
+                assert_eq!(block_on(store.blocks().has(name)).unwrap(), model.contains_key(&name));
             }
             Action::Remove(number) => {
                 let name = block(number).name();
                 model.remove(&name);
-                block_on(subject.blocks().remove(name)).unwrap();
+                block_on(store.blocks().remove(name)).unwrap();
             }
             Action::List(after, limit) => {
                 let after = block(after).name();
@@ -377,11 +383,11 @@ fn check(subject: &mut dyn Subject, actions: &[Action]) {
                     .copied()
                     .collect();
                 assert_eq!(
-                    block_on(subject.blocks().list(Some(after), limit)).unwrap().found,
+                    block_on(store.blocks().list(Some(after), limit)).unwrap().found,
                     expected
                 );
             }
-            Action::Crash => subject.crash(),
+            Action::Crash => store.crash(),
         }
     }
 }

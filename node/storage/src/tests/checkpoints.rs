@@ -2,16 +2,16 @@
 
 use std::path::Path;
 
-use super::subjects::{open_engine, small};
+use super::subjects::{open_engine, small_config};
 use super::workload::{content, rows};
-use super::{Seeded, put, remove};
+use super::{SeededRandom, put, remove};
 use crate::engine::{Engine, Step};
 use crate::files::{Files, replace_file};
 use crate::memory::{Loss, SimDisk};
 use crate::{IndexStart, OpenError, RowsConfig, SpaceClass, WriteAdmission};
 
-fn finish(engine: &Engine) {
-    while [engine.write_step(), engine.settle_step(), engine.clean_step()].contains(&Step::Worked) {}
+fn finish_work(engine: &Engine) {
+    while [engine.write_step(), engine.index_step(), engine.clean_step()].contains(&Step::Worked) {}
 }
 
 fn crashed(disk: &SimDisk) -> SimDisk {
@@ -19,12 +19,12 @@ fn crashed(disk: &SimDisk) -> SimDisk {
 }
 
 /// The disk after a crash of a store with `rows` rows of `bytes` bytes each.
-fn holding(rows: usize, bytes: usize) -> SimDisk {
+fn disk_with_rows(rows: usize, bytes: usize) -> SimDisk {
     let disk = SimDisk::new();
-    let (engine, _) = open_engine(&disk, small()).unwrap();
+    let (engine, _) = open_engine(&disk, small_config()).unwrap();
     for row in 0..rows {
         engine.apply(vec![put(format!("key{row}"), vec![1; bytes])]).unwrap();
-        finish(&engine);
+        finish_work(&engine);
         disk.compact_steps();
     }
     crashed(&disk)
@@ -32,30 +32,30 @@ fn holding(rows: usize, bytes: usize) -> SimDisk {
 
 #[test]
 fn replay_after_crash_is_bounded_by_checkpoints() {
-    for (bytes, most) in [(20, 8), (5000, 4)] {
+    for (bytes, max_rows) in [(20, 8), (5000, 4)] {
         for count in 100..109 {
-            let (engine, opened) = open_engine(&holding(count, bytes), small()).unwrap();
-            let is_short = matches!(opened.index, IndexStart::Resumed { rows } if rows < most);
-            assert!(is_short || opened.index == IndexStart::Kept, "{opened:?}");
+            let (engine, report) = open_engine(&disk_with_rows(count, bytes), small_config()).unwrap();
+            let is_short = matches!(report.index, IndexStart::Resumed { rows } if rows < max_rows);
+            assert!(is_short || report.index == IndexStart::Kept, "{report:?}");
             assert_eq!(rows(&engine).len(), count);
         }
     }
 }
 
 #[test]
-fn a_flipped_bit_in_the_index_costs_a_restart_at_most() {
-    let disk = holding(60, 20);
-    let state = rows(&open_engine(&crashed(&disk), small()).unwrap().0);
+fn flipped_bit_in_index_causes_at_most_a_restart() {
+    let disk = disk_with_rows(60, 20);
+    let state = rows(&open_engine(&crashed(&disk), small_config()).unwrap().0);
     for path in disk.files(Path::new("/index")) {
         for bit in (0..content(&disk, &path).len() * 8).step_by(61) {
             let corrupt = crashed(&disk);
-            corrupt.rot(&path, bit).unwrap();
-            let (mut engine, mut opened) = open_engine(&corrupt, small()).unwrap();
+            corrupt.flip_bit(&path, bit).unwrap();
+            let (mut engine, mut report) = open_engine(&corrupt, small_config()).unwrap();
             if let Err(error) = engine.scan(b"", b"z", 1000) {
                 assert!(error.to_string().contains(path.to_str().unwrap()), "{error}");
-                (engine, opened) = open_engine(&corrupt, small()).unwrap();
+                (engine, report) = open_engine(&corrupt, small_config()).unwrap();
             }
-            assert_eq!(opened.index, IndexStart::Rebuilt { rows: 60 }, "{path:?}, bit {bit}");
+            assert_eq!(report.index, IndexStart::Rebuilt { rows: 60 }, "{path:?}, bit {bit}");
             assert_eq!(rows(&engine), state, "{path:?}, bit {bit}");
         }
     }
@@ -64,22 +64,28 @@ fn a_flipped_bit_in_the_index_costs_a_restart_at_most() {
 #[test]
 fn log_behind_its_checkpoint_is_rejected_until_index_is_removed() {
     for rows_before in [30, 300] {
-        let (older, newer) = (holding(10, 20), holding(rows_before, 20));
+        let (older, newer) = (disk_with_rows(10, 20), disk_with_rows(rows_before, 20));
         for path in newer.files(Path::new("/index")) {
             replace_file(&older, &path, &content(&newer, &path)).unwrap();
         }
-        assert!(matches!(open_engine(&older, small()), Err(OpenError::Damaged { .. })));
+        assert!(matches!(
+            open_engine(&older, small_config()),
+            Err(OpenError::Damaged { .. })
+        ));
         older.remove(Path::new("/index/manifest")).unwrap();
-        assert_eq!(rows(&open_engine(&older, small()).unwrap().0).len(), 10);
+        assert_eq!(rows(&open_engine(&older, small_config()).unwrap().0).len(), 10);
     }
 }
 
 #[test]
 fn lost_oldest_segment_is_detected_after_crash() {
-    let disk = holding(20, 5000);
+    let disk = disk_with_rows(20, 5000);
     disk.remove(Path::new("/log/00000001.log")).unwrap();
     for _ in 0..2 {
-        assert!(matches!(open_engine(&disk, small()), Err(OpenError::Damaged { .. })));
+        assert!(matches!(
+            open_engine(&disk, small_config()),
+            Err(OpenError::Damaged { .. })
+        ));
     }
 }
 
@@ -91,16 +97,16 @@ fn deleting_newest_small_rows_frees_space_on_full_disk() {
         min_free_bytes: 256 << 10,
         reserve_bytes: 192 << 10,
         segment_bytes: 32 << 10,
-        ..small()
+        ..small_config()
     };
     let (engine, _) = open_engine(&disk, config).unwrap();
     disk.set_capacity(2 << 20);
     let keys = |batch: u32| (0..10).map(move |row| format!("{:08x}", (batch * 10 + row).reverse_bits()));
     let work = || {
-        finish(&engine);
+        finish_work(&engine);
         disk.compact_steps();
     };
-    let (mut batches, random) = (0, Seeded::new(1));
+    let (mut batches, random) = (0, SeededRandom::new(1));
     while engine
         .apply(
             keys(batches)
@@ -119,7 +125,7 @@ fn deleting_newest_small_rows_frees_space_on_full_disk() {
         engine.write_step();
     }
     work();
-    assert_eq!(engine.taking(), WriteAdmission::Everything);
+    assert_eq!(engine.admission(), WriteAdmission::Everything);
     assert_eq!(
         engine.scan(b"", b"z", usize::MAX).unwrap().value.len(),
         batches as usize / 2 * 10

@@ -1,4 +1,4 @@
-//! Tests of which block directories a node accepts and rejects.
+//! Tests of which block directories a node accepts and rejects, given their marker files (see [`crate::disks::claim`]).
 
 use std::fs;
 use std::sync::atomic::Ordering;
@@ -21,15 +21,15 @@ fn start_with_missing_disk_fails_and_changes_nothing() {
     fs::remove_dir(fixture.path("a")).unwrap();
     assert!(matches!(fixture.rejection(), BlockFolderError::NotMounted { .. }));
     // The disk is also accepted at another path.
-    fixture.folders[0].path = fixture.path("unmounted");
+    fixture.dirs[0].path = fixture.path("unmounted");
     assert!((0..10).all(|number| is_readable(&fixture.open(), number)));
-    fixture.folders[0].path = fixture.path("a");
+    fixture.dirs[0].path = fixture.path("a");
     fs::create_dir(fixture.path("a")).unwrap();
     fixture.mount("a");
-    let omitted = fixture.folders.pop().unwrap();
+    let omitted = fixture.dirs.pop().unwrap();
     let error = fixture.rejection();
     assert!(matches!(error, BlockFolderError::NotConfigured { .. }), "{error}");
-    fixture.folders.push(omitted);
+    fixture.dirs.push(omitted);
     assert!((0..10).all(|number| is_readable(&fixture.open(), number)));
 }
 
@@ -41,9 +41,9 @@ fn foreign_or_invalid_block_directory_is_rejected() {
         fixture.open_as([8; 16]),
         Err(OpenError::BlockFolder(BlockFolderError::Foreign { .. }))
     ));
-    fixture.folders.push(fixture.folders[0].clone());
+    fixture.dirs.push(fixture.dirs[0].clone());
     assert!(matches!(fixture.rejection(), BlockFolderError::Twice { .. }));
-    fixture.folders.pop();
+    fixture.dirs.pop();
     fixture.add("b");
     fs::remove_dir(fixture.path("b")).unwrap();
     assert!(matches!(fixture.rejection(), BlockFolderError::NotThere { .. }));
@@ -66,17 +66,17 @@ fn disk_declared_lost_is_replaced_and_never_accepted_again() {
     let data = fixture.path("data");
     let unknown = declare_block_directory_lost(&data, &fixture.path("c"), AllowedLoss::Blocks);
     assert!(matches!(unknown, Err(BlockFolderError::NotOnRecord { .. })));
-    let held = declare_block_directory_lost(&data, &fixture.path("b"), AllowedLoss::Nothing);
-    assert!(matches!(held, Err(BlockFolderError::HoldsBlocks { .. })));
+    let result = declare_block_directory_lost(&data, &fixture.path("b"), AllowedLoss::Nothing);
+    assert!(matches!(result, Err(BlockFolderError::HoldsBlocks { .. })));
     // A directory with files may have lost only its marker.
     fs::write(fixture.path("a/left"), "").unwrap();
-    let held = declare_block_directory_lost(&data, &fixture.path("a"), AllowedLoss::Nothing);
-    assert!(matches!(held, Err(BlockFolderError::HoldsBlocks { .. })));
+    let result = declare_block_directory_lost(&data, &fixture.path("a"), AllowedLoss::Nothing);
+    assert!(matches!(result, Err(BlockFolderError::HoldsBlocks { .. })));
     fs::remove_file(fixture.path("a/left")).unwrap();
     declare_block_directory_lost(&data, &fixture.path("a"), AllowedLoss::Nothing).unwrap();
     let disks = fixture.open();
-    let here = (0..40).filter(|number| is_readable(&disks, *number)).count();
-    assert_eq!(here, fixture.blocks_in("b"));
+    let readable = (0..40).filter(|number| is_readable(&disks, *number)).count();
+    assert_eq!(readable, fixture.blocks_in("b"));
     put_all(&disks, 0..40);
     assert!(fixture.blocks_in("a") > 8, "the new disk receives its share");
     drop(disks);
@@ -95,8 +95,8 @@ fn marked_but_unrecorded_directory_is_accepted() {
     let record = fixture.path("data/block-folders.json");
     let text = fs::read_to_string(&record).unwrap();
     let mut parsed: serde_json::Value = serde_json::from_str(&text).unwrap();
-    let folders = parsed["folders"].as_object_mut().unwrap();
-    folders.retain(|_, path| !path.as_str().unwrap().ends_with("/b"));
+    let dirs = parsed["folders"].as_object_mut().unwrap();
+    dirs.retain(|_, path| !path.as_str().unwrap().ends_with("/b"));
     fs::write(&record, parsed.to_string()).unwrap();
     assert!((0..10).all(|number| is_readable(&fixture.open(), number)));
     assert_eq!(fs::read_to_string(&record).unwrap(), text);
@@ -105,14 +105,17 @@ fn marked_but_unrecorded_directory_is_accepted() {
 #[test]
 fn default_block_directory_needs_no_configuration() {
     let mut fixture = Fixture::new(0);
-    let own = fixture.path("data/blocks");
-    fs::create_dir_all(own.join("ab/c")).unwrap();
+    let default_dir = fixture.path("data/blocks");
+    fs::create_dir_all(default_dir.join("ab/c")).unwrap();
     put_all(&fixture.open(), 0..10);
-    assert!(own.join("block-folder.json").exists());
+    assert!(default_dir.join("block-folder.json").exists());
     fixture.add("b");
     assert!(matches!(fixture.rejection(), BlockFolderError::NotConfigured { .. }));
     let capacity = Capacity(0);
-    fixture.folders.push(BlockFolderConfig { path: own, capacity });
+    fixture.dirs.push(BlockFolderConfig {
+        path: default_dir,
+        capacity,
+    });
     let disks = fixture.open();
     rebalance_all(&disks);
     assert_eq!((fixture.blocks_in("data"), fixture.blocks_in("b")), (0, 10));
@@ -121,18 +124,18 @@ fn default_block_directory_needs_no_configuration() {
 #[test]
 fn emptied_default_block_directory_is_recreated() {
     let fixture = Fixture::new(0);
-    let (own, marker) = (
+    let (default_dir, marker) = (
         fixture.path("data/blocks"),
         fixture.path("data/blocks/block-folder.json"),
     );
     let disks = fixture.open();
     put_all(&disks, 0..10);
-    let marked = fs::read(&marker).unwrap();
+    let marker_content = fs::read(&marker).unwrap();
     let empty = || {
-        fs::remove_dir_all(&own).unwrap();
-        fs::create_dir(&own).unwrap();
+        fs::remove_dir_all(&default_dir).unwrap();
+        fs::create_dir(&default_dir).unwrap();
     };
-    let delete = || fs::remove_dir_all(&own).unwrap();
+    let delete = || fs::remove_dir_all(&default_dir).unwrap();
     for damage in [&empty as &dyn Fn(), &delete] {
         damage();
         assert!(disks.poll(), "the change is detected immediately");
@@ -146,7 +149,7 @@ fn emptied_default_block_directory_is_recreated() {
     for damage in [&empty as &dyn Fn(), &delete] {
         damage();
         let disks = fixture.open();
-        assert!(!is_readable(&disks, 3) && fs::read(&marker).unwrap() == marked);
+        assert!(!is_readable(&disks, 3) && fs::read(&marker).unwrap() == marker_content);
         put_all(&disks, 0..10);
     }
 }

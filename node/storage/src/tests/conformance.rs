@@ -5,22 +5,22 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::subjects::{InMemory, OnDisk, Subject, small};
+use super::subjects::{InMemory, OnDisk, StoreUnderTest, small_config};
 use super::{apply_to, block_on, put, remove};
 use crate::{BATCH_MAX_BYTES, Batch, Change, Position, RowsError};
 
-fn every_subject(suite: impl Fn(&mut dyn Subject)) {
+fn for_each_store(suite: impl Fn(&mut dyn StoreUnderTest)) {
     suite(&mut InMemory::new(1));
-    suite(&mut OnDisk::new(small()));
+    suite(&mut OnDisk::new(small_config()));
 }
 
-fn value(subject: &dyn Subject, key: &str) -> Option<Bytes> {
+fn value(subject: &dyn StoreUnderTest, key: &str) -> Option<Bytes> {
     subject.rows().get(key.as_bytes()).unwrap().value
 }
 
 #[test]
 fn a_batch_is_visible_at_once_and_durable_after_its_flush() {
-    every_subject(|subject| {
+    for_each_store(|subject| {
         let position = subject
             .rows()
             .apply(vec![put("a", "1"), put("b", "2"), remove("c")])
@@ -37,7 +37,7 @@ fn a_batch_is_visible_at_once_and_durable_after_its_flush() {
 
 #[test]
 fn reads_return_position_of_change_until_it_is_durable() {
-    every_subject(|subject| {
+    for_each_store(|subject| {
         let put_at = subject.rows().apply(vec![put("a", "1")]).unwrap();
         if subject.flushes_manually() {
             assert_eq!(subject.rows().get(b"a").unwrap().written_at, put_at);
@@ -67,7 +67,7 @@ fn reads_return_position_of_change_until_it_is_durable() {
 
 #[test]
 fn scans_are_ordered_bounded_and_exclusive_at_the_end() {
-    every_subject(|subject| {
+    for_each_store(|subject| {
         for key in ["d", "a", "c", "b"] {
             subject.rows().apply(vec![put(key, key)]).unwrap();
         }
@@ -98,7 +98,7 @@ fn scans_are_ordered_bounded_and_exclusive_at_the_end() {
 
 #[test]
 fn values_of_every_size_round_trip() {
-    every_subject(|subject| {
+    for_each_store(|subject| {
         let sizes = [0, 1, 511, 512, 513, 4096, 65_536, 300_000];
         for size in sizes {
             subject
@@ -123,7 +123,7 @@ fn values_of_every_size_round_trip() {
 
 #[test]
 fn oversized_batch_is_rejected_and_store_stays_open() {
-    every_subject(|subject| {
+    for_each_store(|subject| {
         let rejection = subject.rows().apply(vec![put("a", vec![0; BATCH_MAX_BYTES])]);
         assert!(matches!(rejection, Err(RowsError::TooLarge { .. })));
         assert_eq!(value(subject, "a"), None);
@@ -134,7 +134,7 @@ fn oversized_batch_is_rejected_and_store_stays_open() {
 
 #[test]
 fn counters_rise_with_every_start_and_every_commit() {
-    every_subject(|subject| {
+    for_each_store(|subject| {
         let first = subject.restart();
         let position = subject.rows().apply(vec![put("a", "1")]).unwrap();
         assert!(position.0 > first.commit_counter);
@@ -194,12 +194,12 @@ struct Model {
 }
 
 impl Model {
-    fn now(&self) -> &State {
+    fn current(&self) -> &State {
         self.states.last().unwrap()
     }
 
     fn apply(&mut self, batch: &Batch, position: Position) {
-        let mut state = self.now().clone();
+        let mut state = self.current().clone();
         apply_to(&mut state, batch);
         self.states.push(state);
         for (key, _) in batch {
@@ -213,7 +213,7 @@ impl Model {
     }
 }
 
-fn check(subject: &mut dyn Subject, actions: &[Action]) {
+fn check(subject: &mut dyn StoreUnderTest, actions: &[Action]) {
     let mut model = Model {
         states: vec![State::new()],
         ..Model::default()
@@ -228,7 +228,7 @@ fn check(subject: &mut dyn Subject, actions: &[Action]) {
             Action::Scan(from, to, limit) => check_scan(subject, &model, &key(*from), &key(*to), *limit),
             Action::Flush => {
                 subject.flush();
-                model.set_durable(model.now().clone());
+                model.set_durable(model.current().clone());
             }
             Action::Crash => {
                 subject.crash();
@@ -244,25 +244,30 @@ fn check(subject: &mut dyn Subject, actions: &[Action]) {
             }
             Action::Restart => {
                 subject.restart();
-                model.set_durable(model.now().clone());
+                model.set_durable(model.current().clone());
                 check_scan(subject, &model, b"", b"z", 100);
             }
         }
     }
 }
 
-fn check_get(subject: &dyn Subject, model: &Model, key: &Bytes) {
+fn check_get(subject: &dyn StoreUnderTest, model: &Model, key: &Bytes) {
     let found = subject.rows().get(key).unwrap();
-    assert_eq!(found.value.as_ref(), model.now().get(key));
+    assert_eq!(found.value.as_ref(), model.current().get(key));
     if subject.flushes_manually() {
         assert_eq!(found.written_at, model.changed.get(key).copied().unwrap_or_default());
     }
 }
 
-fn check_scan(subject: &dyn Subject, model: &Model, from: &[u8], to: &[u8], limit: usize) {
+fn check_scan(subject: &dyn StoreUnderTest, model: &Model, from: &[u8], to: &[u8], limit: usize) {
     let found = subject.rows().scan(from, to, limit).unwrap();
-    let inside = |key: &[u8]| key >= from && key < to;
-    let expected: Vec<_> = model.now().iter().filter(|(key, _)| inside(key)).take(limit).collect();
+    let is_in_range = |key: &[u8]| key >= from && key < to;
+    let expected: Vec<_> = model
+        .current()
+        .iter()
+        .filter(|(key, _)| is_in_range(key))
+        .take(limit)
+        .collect();
     assert_eq!(
         found.value.iter().map(|(key, value)| (key, value)).collect::<Vec<_>>(),
         expected
@@ -274,14 +279,14 @@ fn check_scan(subject: &dyn Subject, model: &Model, from: &[u8], to: &[u8], limi
         } else {
             to
         };
-        let seen = model
+        let covered_changes = model
             .changed
             .iter()
-            .filter(|(key, _)| limit > 0 && inside(key) && (&key[..] <= end));
-        let least = seen.map(|(_, at)| *at).max().unwrap_or_default();
+            .filter(|(key, _)| limit > 0 && is_in_range(key) && (&key[..] <= end));
+        let min_position = covered_changes.map(|(_, at)| *at).max().unwrap_or_default();
         assert!(
-            found.written_at >= least,
-            "{:?} does not cover {least:?}",
+            found.written_at >= min_position,
+            "{:?} does not cover {min_position:?}",
             found.written_at
         );
         assert!(model.changed.values().any(|at| *at == found.written_at) || found.written_at == Position::default());
@@ -303,6 +308,6 @@ proptest! {
 
     #[test]
     fn disk_store_matches_model(actions in prop::collection::vec(action(), 1..60)) {
-        check(&mut OnDisk::new(small()), &actions);
+        check(&mut OnDisk::new(small_config()), &actions);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::subjects::{OnDisk, Subject, small};
+use super::subjects::{OnDisk, StoreUnderTest, small_config};
 use super::{block_on, env, put, remove};
 use crate::files::RealFiles;
 use crate::index::{Entry, Index};
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// A store with 300 rows, some of which were rewritten and removed, all durable.
-fn filled(config: RowsConfig) -> (OnDisk, Vec<(Bytes, Bytes)>) {
+fn filled_store(config: RowsConfig) -> (OnDisk, Vec<(Bytes, Bytes)>) {
     let subject = OnDisk::new(config);
     for round in 0..3 {
         for row in 0..300 {
@@ -64,7 +64,7 @@ fn copy_dir(from: &Path, to: &Path) {
 
 #[test]
 fn start_replays_only_rows_after_checkpoint() {
-    let (mut subject, _) = filled(RowsConfig::default());
+    let (mut subject, _) = filled_store(RowsConfig::default());
     assert_eq!(subject.restart().index, IndexStart::Kept);
     assert_eq!(subject.crash().index, IndexStart::Kept);
     subject
@@ -80,8 +80,8 @@ fn start_replays_only_rows_after_checkpoint() {
     assert_eq!(content(&subject), rows);
 }
 
-/// Replaces the index of a closed store with the sled index of earlier versions, omitting `lost` entries.
-fn write_sled(subject: &OnDisk, lost: usize) {
+/// Replaces the index of a closed store with the sled index of earlier versions, omitting `omitted` entries.
+fn write_sled(subject: &OnDisk, omitted: usize) {
     let dir = index_dir(subject);
     let index = Index::open(Arc::new(RealFiles), &dir, subject.config.index_sizes()).unwrap();
     fs::remove_dir_all(&dir).unwrap();
@@ -92,9 +92,9 @@ fn write_sled(subject: &OnDisk, lost: usize) {
         .flush_every_ms(None)
         .open()
         .unwrap();
-    for (key, Entry { place, value }) in index.range(b"", b"z", usize::MAX).unwrap().into_iter().skip(lost) {
-        let mut entry = place.segment.to_le_bytes().to_vec();
-        entry.extend([place.offset, place.bytes].map(u32::to_le_bytes).as_flattened());
+    for (key, Entry { location, value }) in index.range(b"", b"z", usize::MAX).unwrap().into_iter().skip(omitted) {
+        let mut entry = location.segment.to_le_bytes().to_vec();
+        entry.extend([location.offset, location.bytes].map(u32::to_le_bytes).as_flattened());
         entry.extend(value.iter().flat_map(|value| [&[1], &value[..]].concat()));
         db.insert(key, entry).unwrap();
     }
@@ -106,17 +106,17 @@ fn write_sled(subject: &OnDisk, lost: usize) {
 
 #[test]
 fn the_index_of_earlier_versions_is_converted_if_it_can_be_trusted() {
-    let (mut subject, rows) = filled(RowsConfig::default());
-    for (lost, was_closed) in [(0, true), (1, true), (0, false)] {
+    let (mut subject, rows) = filled_store(RowsConfig::default());
+    for (omitted, was_closed) in [(0, true), (1, true), (0, false)] {
         subject.store().close().unwrap();
         subject.kill();
-        write_sled(&subject, lost);
+        write_sled(&subject, omitted);
         if !was_closed {
             fs::remove_file(subject.path().join("rows/closed")).unwrap();
         }
         assert_eq!(
             subject.start().unwrap().index == IndexStart::Kept,
-            lost == 0 && was_closed
+            omitted == 0 && was_closed
         );
         assert_eq!(content(&subject), rows);
         assert!(!subject.path().join("rows/index.old").exists() && !index_dir(&subject).join("db").exists());
@@ -125,7 +125,7 @@ fn the_index_of_earlier_versions_is_converted_if_it_can_be_trusted() {
 
 #[test]
 fn rows_survive_any_damage_to_index() {
-    let (mut subject, rows) = filled(small());
+    let (mut subject, rows) = filled_store(small_config());
     let older = subject.path().join("older");
     subject.kill();
     copy_dir(&index_dir(&subject), &older);
@@ -167,7 +167,7 @@ fn rows_survive_any_damage_to_index() {
 
 #[test]
 fn stale_or_missing_index_is_updated_after_clean_shutdown() {
-    let (mut subject, _) = filled(small());
+    let (mut subject, _) = filled_store(small_config());
     subject.restart();
     subject.store().close().unwrap();
     subject.kill();
@@ -190,8 +190,8 @@ fn stale_or_missing_index_is_updated_after_clean_shutdown() {
 
 #[test]
 fn second_open_fails_and_names_locked_directory() {
-    let subject = OnDisk::new(small());
-    let mut second = OnDisk::new(small());
+    let subject = OnDisk::new(small_config());
+    let mut second = OnDisk::new(small_config());
     let error = crate::DataFolder::open(subject.path()).unwrap_err();
     assert!(matches!(&error, OpenError::Locked { folder: dir } if dir == subject.path()));
     second.kill();
@@ -200,10 +200,10 @@ fn second_open_fails_and_names_locked_directory() {
 
 #[test]
 fn damaged_log_is_rejected_with_its_path() {
-    let (mut subject, _) = filled(RowsConfig {
+    let (mut subject, _) = filled_store(RowsConfig {
         segment_bytes: 1 << 24,
         waste_bytes: 1 << 30,
-        ..small()
+        ..small_config()
     });
     // One more commit, which proves that those before it were on disk.
     subject.flush();
@@ -224,32 +224,32 @@ fn damaged_log_is_rejected_with_its_path() {
 
 #[test]
 fn corrupt_row_does_not_affect_other_rows() {
-    let (mut subject, _) = filled(RowsConfig {
+    let (mut subject, _) = filled_store(RowsConfig {
         segment_bytes: 1 << 24,
         waste_bytes: 1 << 30,
-        ..small()
+        ..small_config()
     });
-    subject.store().apply(vec![put("rotten", vec![0xaa; 9000])]).unwrap();
+    subject.store().apply(vec![put("broken", vec![0xaa; 9000])]).unwrap();
     subject.restart();
     let path = subject.path().join("rows/log/00000001.log");
     let mut data = fs::read(&path).unwrap();
     let at = data.windows(5000).position(|window| window == [0xaa; 5000]).unwrap();
     data[at + 100] ^= 1;
     fs::write(&path, data).unwrap();
-    assert!(matches!(subject.store().get(b"rotten"), Err(RowsError::Corrupt)));
+    assert!(matches!(subject.store().get(b"broken"), Err(RowsError::Corrupt)));
     assert!(subject.store().get(b"key001").is_ok());
     subject.restart();
-    assert!(matches!(subject.store().get(b"rotten"), Err(RowsError::Corrupt)));
+    assert!(matches!(subject.store().get(b"broken"), Err(RowsError::Corrupt)));
 }
 
 #[test]
 fn full_disk_rejects_writes_and_serves_reads() {
-    let (mut subject, rows) = filled(small());
+    let (mut subject, rows) = filled_store(small_config());
     subject.kill();
     let mut full = OnDisk {
         config: RowsConfig {
             min_free_bytes: u64::MAX,
-            ..small()
+            ..small_config()
         },
         ..subject
     };
@@ -263,7 +263,7 @@ fn full_disk_rejects_writes_and_serves_reads() {
 
 #[test]
 fn many_threads_share_commits_while_the_log_is_cleaned() {
-    let mut subject = OnDisk::new(small());
+    let mut subject = OnDisk::new(small_config());
     let oldest = subject.path().join("rows/log/00000001.log");
     std::thread::scope(|scope| {
         for thread in 0..4u8 {
@@ -295,7 +295,7 @@ fn many_threads_share_commits_while_the_log_is_cleaned() {
 
 #[test]
 fn scan_sees_batches_atomically_while_index_changes() {
-    let subject = OnDisk::new(small());
+    let subject = OnDisk::new(small_config());
     let between = (0..400).map(|row| put(format!("m{row}"), "between")).collect();
     subject.store().apply(between).unwrap();
     std::thread::scope(|scope| {
@@ -308,8 +308,13 @@ fn scan_sees_batches_atomically_while_index_changes() {
             }
         });
         while !writer.is_finished() {
-            let seen = rows.scan(b"", b"zz", 1000).unwrap().value;
-            let value_at = |end: &str| seen.iter().find(|(key, _)| key == end).map(|(_, value)| value.clone());
+            let scanned = rows.scan(b"", b"zz", 1000).unwrap().value;
+            let value_at = |end: &str| {
+                scanned
+                    .iter()
+                    .find(|(key, _)| key == end)
+                    .map(|(_, value)| value.clone())
+            };
             assert_eq!(value_at("a"), value_at("z"));
         }
     });
@@ -337,43 +342,46 @@ fn memory_store_flushes_after_delay_and_injects_faults() {
             assert!(matches!(result, Ok(()) | Err(RowsError::Closed(_))));
         }
         assert!(matches!(rows.get(b"a"), Err(RowsError::Closed(_))));
-        let (again, opened) = MemoryRows::open(&disk, env(), flush).unwrap();
-        assert_eq!(again.get(b"a").unwrap().value.unwrap(), [19].as_slice());
+        let (restarted, report) = MemoryRows::open(&disk, env(), flush).unwrap();
+        assert_eq!(restarted.get(b"a").unwrap().value.unwrap(), [19].as_slice());
         assert!(
             matches!(rows.apply(vec![]), Err(RowsError::Closed(_))),
-            "the crashed process is gone"
+            "the crashed store rejects writes"
         );
         let (_, older) = MemoryRows::open(&copy, env(), flush).unwrap();
-        assert!(older.commit_counter <= opened.commit_counter);
+        assert!(older.commit_counter <= report.commit_counter);
         disk.set_full(true);
-        let position = again.apply(vec![put("a", "notices")]).unwrap();
-        again.durable(position).await.unwrap();
-        assert!(matches!(again.apply(vec![put("b", "")]), Err(RowsError::Full { .. })));
-        let position = again.apply_within(vec![remove("a")], SpaceClass::Upkeep).unwrap();
-        again.durable(position).await.unwrap();
+        let position = restarted.apply(vec![put("a", "notices")]).unwrap();
+        restarted.durable(position).await.unwrap();
+        assert!(matches!(
+            restarted.apply(vec![put("b", "")]),
+            Err(RowsError::Full { .. })
+        ));
+        let position = restarted.apply_within(vec![remove("a")], SpaceClass::Upkeep).unwrap();
+        restarted.durable(position).await.unwrap();
     });
 }
 
 #[test]
 fn memory_store_rejects_corrupt_log_until_bits_are_restored() {
-    let disk = MemoryDisk::with(small());
+    let disk = MemoryDisk::with_config(small_config());
     let open = || MemoryRows::open(&disk, env(), Flush::ByHand);
     let (rows, _) = open().unwrap();
-    assert!(!disk.rot(1), "there is no older commit");
+    assert!(!disk.flip_bit_in_older_commit(1), "there is no older commit");
     for round in 0..12 {
         rows.apply(vec![put(format!("key{round}"), vec![round; 1000])]).unwrap();
         rows.flush();
     }
-    assert!((0..5000).all(|seed| disk.rot(seed)));
+    assert!((0..5000).all(|seed| disk.flip_bit_in_older_commit(seed)));
     assert!(open().is_err());
-    disk.mend();
+    disk.restore_flipped_bits();
     let (rows, _) = open().unwrap();
     assert_eq!(rows.scan(b"", b"z", 100).unwrap().value.len(), 12);
 }
 
 #[test]
 fn last_change_wins_if_batch_repeats_a_key() {
-    let mut subject = OnDisk::new(small());
+    let mut subject = OnDisk::new(small_config());
     let batch = vec![
         put("a", "1"),
         remove("a"),
@@ -393,7 +401,7 @@ fn last_change_wins_if_batch_repeats_a_key() {
 #[test]
 fn a_store_whose_log_was_removed_acknowledges_nothing_more() {
     for checks_first in [false, true] {
-        let subject = OnDisk::new(small());
+        let subject = OnDisk::new(small_config());
         subject.store().apply(vec![put("a", "1")]).unwrap();
         subject.flush();
         subject.store().check().unwrap();

@@ -7,10 +7,11 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use tempfile::TempDir;
+
 use trellis_env::size::Capacity;
 
-use super::Seeded;
-use super::faulty::{Faults, Faulty};
+use super::SeededRandom;
+use super::faulty::{Faults, FaultyFiles};
 use crate::data_dir::block_dirs::BlockFolderError;
 use crate::disks::rooted::RootedFiles;
 use crate::disks::{Disks, FolderState};
@@ -23,9 +24,9 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 /// A data directory and separate block directories. Faults can be injected into the first one.
 pub(super) struct Fixture {
     home: TempDir,
-    pub(crate) folders: Vec<BlockFolderConfig>,
+    pub(crate) dirs: Vec<BlockFolderConfig>,
     pub(super) faults: Arc<Faults>,
-    random: Seeded,
+    random: SeededRandom,
 }
 
 impl Fixture {
@@ -34,9 +35,9 @@ impl Fixture {
         fs::create_dir(home.path().join("data")).unwrap();
         let mut fixture = Fixture {
             home,
-            folders: Vec::new(),
+            dirs: Vec::new(),
             faults: Arc::default(),
-            random: Seeded::new(1),
+            random: SeededRandom::new(1),
         };
         NAMES[..disks].iter().for_each(|name| fixture.add(name));
         fixture
@@ -50,18 +51,18 @@ impl Fixture {
         let path = self.path(name);
         fs::create_dir(&path).unwrap();
         let capacity = Capacity(1 << 40);
-        self.folders.push(BlockFolderConfig { path, capacity });
+        self.dirs.push(BlockFolderConfig { path, capacity });
     }
 
     pub(super) fn open_as(&self, node: [u8; 16]) -> Result<Disks, OpenError> {
         let setup = BlockSetup {
             node,
-            folders: self.folders.clone(),
+            folders: self.dirs.clone(),
             min_free_bytes: 1,
             ..BlockSetup::default()
         };
         let (first, faults) = (self.path("a"), self.faults.clone());
-        let is_only = self.folders.is_empty();
+        let is_only = self.dirs.is_empty();
         let open = move |path: &Path| -> io::Result<Arc<dyn Files>> {
             let inner = RootedFiles::open(path)?;
             let faults = if is_only || path == first {
@@ -69,7 +70,7 @@ impl Fixture {
             } else {
                 Arc::default()
             };
-            Ok(Arc::new(Faulty { inner, faults }))
+            Ok(Arc::new(FaultyFiles { inner, faults }))
         };
         Disks::open_with(Arc::new(open), &self.path("data"), &setup, &self.random)
     }
@@ -116,7 +117,7 @@ pub(super) fn walk(dir: &Path) -> Vec<String> {
 }
 
 pub(crate) fn block(number: u32) -> Block {
-    Block::named(Bytes::from(format!("block {number}")))
+    Block::from_data(Bytes::from(format!("block {number}")))
 }
 
 pub(super) fn put_all(disks: &Disks, numbers: std::ops::Range<u32>) {
@@ -196,7 +197,7 @@ fn a_new_disk_gets_its_share_and_one_without_capacity_is_emptied() {
     assert_eq!(fixture.blocks_in("a") + fixture.blocks_in("b"), 60);
     drop(disks);
 
-    fixture.folders[0].capacity = Capacity(0);
+    fixture.dirs[0].capacity = Capacity(0);
     let disks = fixture.open();
     put_all(&disks, 60..80);
     rebalance_all(&disks);
@@ -218,9 +219,9 @@ fn blocks_overflow_to_next_disk_until_preferred_one_has_space() {
     assert!(fixture.blocks_in("a") > 8);
     assert_eq!(fixture.blocks_in("a") + fixture.blocks_in("b"), 40);
     // A single full disk returns an error.
-    let alone = Fixture::new(1);
-    alone.faults.full.store(true, Ordering::Relaxed);
-    assert!(matches!(alone.open().put(&block(1)), Err(BlocksError::Full { .. })));
+    let single = Fixture::new(1);
+    single.faults.full.store(true, Ordering::Relaxed);
+    assert!(matches!(single.open().put(&block(1)), Err(BlocksError::Full { .. })));
 }
 
 #[test]
@@ -228,15 +229,15 @@ fn unmounted_disk_goes_offline_and_returns_when_mounted() {
     let fixture = Fixture::new(2);
     let disks = fixture.open();
     put_all(&disks, 0..40);
-    let lost = fixture.blocks_in("a");
+    let blocks_on_a = fixture.blocks_in("a");
     fixture.unmount("a");
     assert!(disks.poll());
     assert!(!disks.poll(), "the change is reported only once");
     assert!(matches!(disks.statuses()[0].how, FolderState::Away(_)));
-    let (here, gone): (Vec<u32>, Vec<u32>) = (0..40).partition(|number| is_readable(&disks, *number));
-    assert_eq!(gone.len(), lost);
+    let (readable, unavailable): (Vec<u32>, Vec<u32>) = (0..40).partition(|number| is_readable(&disks, *number));
+    assert_eq!(unavailable.len(), blocks_on_a);
     assert!(matches!(
-        disks.has(block(gone[0]).name()),
+        disks.has(block(unavailable[0]).name()),
         Err(BlocksError::Away { .. })
     ));
     put_all(&disks, 0..60);
@@ -247,7 +248,7 @@ fn unmounted_disk_goes_offline_and_returns_when_mounted() {
         "nothing is written below the mount point"
     );
     // The removal fails, because the block may still be on the offline disk.
-    let (removed, kept) = (gone[0], gone[1]);
+    let (removed, retained) = (unavailable[0], unavailable[1]);
     assert!(matches!(
         disks.remove(block(removed).name()),
         Err(BlocksError::Away { .. })
@@ -256,9 +257,9 @@ fn unmounted_disk_goes_offline_and_returns_when_mounted() {
     fixture.mount("a");
     assert!(disks.poll());
     assert_eq!(disks.statuses()[0].how, FolderState::InUse);
-    assert!(is_readable(&disks, removed) && is_readable(&disks, kept));
+    assert!(is_readable(&disks, removed) && is_readable(&disks, retained));
     disks.remove(block(removed).name()).unwrap();
-    disks.remove(block(here[0]).name()).unwrap();
+    disks.remove(block(readable[0]).name()).unwrap();
     rebalance_all(&disks);
     assert_eq!(
         fixture.blocks_in("a") + fixture.blocks_in("b"),
@@ -276,10 +277,10 @@ fn disk_unmounted_on_host_goes_offline_although_still_visible() {
     let on_a = fixture.blocks_in("a");
     fixture.faults.detached.store(true, Ordering::Relaxed);
     assert!(disks.poll());
-    let how = &disks.statuses()[0].how;
+    let state = &disks.statuses()[0].how;
     assert!(
-        matches!(how, FolderState::Away(why) if why.contains("ReadWritePaths=")),
-        "{how}"
+        matches!(state, FolderState::Away(reason) if reason.contains("ReadWritePaths=")),
+        "{state}"
     );
     put_all(&disks, 0..60);
     assert_eq!((fixture.blocks_in("a"), fixture.blocks_in("b")), (on_a, 60));
@@ -303,7 +304,7 @@ fn directory_emptied_while_in_use_is_used_again() {
     let fixture = Fixture::new(2);
     let disks = fixture.open();
     put_all(&disks, 0..40);
-    let lost = fixture.blocks_in("a");
+    let blocks_on_a = fixture.blocks_in("a");
     for entry in fs::read_dir(fixture.path("a")).unwrap() {
         let path = entry.unwrap().path();
         fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path)).unwrap();
@@ -317,9 +318,12 @@ fn directory_emptied_while_in_use_is_used_again() {
     assert!(!disks.poll() && !disks.poll(), "the marker is rewritten");
     assert!(disks.poll(), "the directory is back in use");
     assert_eq!(disks.statuses()[0].how, FolderState::InUse);
-    assert_eq!((0..40).filter(|number| !is_readable(&disks, *number)).count(), lost);
+    assert_eq!(
+        (0..40).filter(|number| !is_readable(&disks, *number)).count(),
+        blocks_on_a
+    );
     put_all(&disks, 0..40);
-    assert!(lost > 0 && fixture.blocks_in("a") == lost);
+    assert!(blocks_on_a > 0 && fixture.blocks_in("a") == blocks_on_a);
 }
 
 #[test]
@@ -405,7 +409,7 @@ fn copy_on_another_disk_replaces_corrupt_one() {
     let inner: PathBuf = [&name[..2], &name[2..3], &name].iter().collect();
     let corrupt = fixture.path("a").join(inner);
     fs::create_dir_all(corrupt.parent().unwrap()).unwrap();
-    fs::write(&corrupt, b"rotten").unwrap();
+    fs::write(&corrupt, b"corrupt").unwrap();
     let found = disks.get(block(3).name()).unwrap();
     assert_eq!(found.as_ref(), Some(block(3).data()));
     rebalance_all(&disks);

@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
-use super::subjects::{open_engine, small};
+use super::subjects::{open_engine, small_config};
 use super::workload::{Run, check, rows, run_workload};
-use super::{Seeded, put};
+use super::{SeededRandom, put};
 use crate::OpenError;
 use crate::engine::{Engine, OpenReport, Step};
 use crate::files::{Files, OpenFor, force_dir_sync, read_file, replace_file};
@@ -15,7 +15,7 @@ use crate::memory::{LOSSES, Loss, SimDisk};
 const START_OPERATIONS_MAX: usize = 60;
 
 /// Starts the store until that succeeds. Each attempt may suffer a failed operation or a cache eviction.
-fn start(disk: &SimDisk, random: &Seeded) -> (Engine, OpenReport) {
+fn start(disk: &SimDisk, random: &SeededRandom) -> (Engine, OpenReport) {
     loop {
         if random.below(2) == 0 {
             disk.fail_after(random.below(START_OPERATIONS_MAX));
@@ -23,10 +23,10 @@ fn start(disk: &SimDisk, random: &Seeded) -> (Engine, OpenReport) {
         if random.below(4) == 0 {
             disk.evict_cache();
         }
-        let opened = open_engine(disk, small());
+        let report = open_engine(disk, small_config());
         disk.fail_after(usize::MAX);
-        match opened {
-            Ok(opened) => return opened,
+        match report {
+            Ok(report) => return report,
             Err(OpenError::Io { .. }) => {}
             Err(damaged) => panic!("{damaged}"),
         }
@@ -34,22 +34,27 @@ fn start(disk: &SimDisk, random: &Seeded) -> (Engine, OpenReport) {
 }
 
 /// Checks a power failure at every step since the start of `run`.
-fn cut_everywhere(run: &Run, found: u64, what: &str) {
+fn check_power_cut_at_every_step(run: &Run, recovered_position: u64, context: &str) {
     for steps in 0..=run.disk.steps() {
         let loss = LOSSES[steps % LOSSES.len()];
-        let left = run.disk.after_power_cut(steps, loss, steps as u64);
-        let what = format!("{what}, then {steps} steps, {loss:?}");
-        check(run, &left, run.acknowledged(steps).max(found), &what);
+        let crashed_disk = run.disk.after_power_cut(steps, loss, steps as u64);
+        let context = format!("{context}, then {steps} steps, {loss:?}");
+        check(
+            run,
+            &crashed_disk,
+            run.acknowledged(steps).max(recovered_position),
+            &context,
+        );
     }
 }
 
 #[test]
 fn repeated_restarts_lose_no_recovered_or_acknowledged_rows() {
     for seed in 0..30 {
-        let random = Seeded::new(seed);
+        let random = SeededRandom::new(seed);
         let mut run = run_workload(seed, 60);
         for incarnation in 0..5 {
-            let what = format!("seed {seed}, incarnation {incarnation}");
+            let context = format!("seed {seed}, incarnation {incarnation}");
             match random.below(4) {
                 0 => run.close(),
                 1 | 2 => {
@@ -60,25 +65,25 @@ fn repeated_restarts_lose_no_recovered_or_acknowledged_rows() {
             }
             let steps = run.disk.steps() - random.below(4);
             let disk = run.disk.after_kill(steps);
-            let (engine, opened) = start(&disk, &random);
-            let (found, rows) = (opened.commit_counter - 1, rows(&engine));
+            let (engine, report) = start(&disk, &random);
+            let (recovered_position, rows) = (report.commit_counter - 1, rows(&engine));
             // Rows that the cache lost were never acknowledged. Failed starts also occupy positions.
-            let mut possible = run.acknowledged(steps)..=found;
-            assert!(possible.any(|last| run.state_at(last) == rows), "{what}: {rows:?}");
+            let mut possible = run.acknowledged(steps)..=recovered_position;
+            assert!(possible.any(|last| run.state_at(last) == rows), "{context}: {rows:?}");
             disk.compact_steps();
-            run = Run::next(disk, engine, found, seed + incarnation);
+            run = Run::after_restart(disk, engine, recovered_position, seed + incarnation);
             for _ in 0..40 {
                 run.step();
             }
-            cut_everywhere(&run, found, &what);
+            check_power_cut_at_every_step(&run, recovered_position, &context);
         }
     }
 }
 
 /// A store with one durable row, and one whose sync failed.
-fn after_a_failed_sync() -> SimDisk {
+fn disk_after_failed_sync() -> SimDisk {
     let disk = SimDisk::new();
-    let (engine, _) = open_engine(&disk, small()).unwrap();
+    let (engine, _) = open_engine(&disk, small_config()).unwrap();
     for (key, successes) in [("durable", usize::MAX), ("doubtful", 1)] {
         engine.apply(vec![put(key, [1; 1000])]).unwrap();
         disk.fail_after(successes);
@@ -89,24 +94,24 @@ fn after_a_failed_sync() -> SimDisk {
 }
 
 fn keys(disk: &SimDisk) -> Vec<String> {
-    let (engine, _) = open_engine(disk, small()).unwrap();
+    let (engine, _) = open_engine(disk, small_config()).unwrap();
     let keys = rows(&engine).into_keys();
     keys.map(|key| String::from_utf8(key.to_vec()).unwrap()).collect()
 }
 
 #[test]
 fn row_with_failed_sync_is_durable_before_it_is_served() {
-    let disk = after_a_failed_sync();
+    let disk = disk_after_failed_sync();
     assert_eq!(keys(&disk), ["doubtful", "durable"]);
     disk.evict_cache();
     assert_eq!(keys(&disk), ["doubtful", "durable"]);
-    let left = disk.after_power_cut(disk.steps(), Loss::Everything, 1);
-    assert_eq!(keys(&left), ["doubtful", "durable"]);
+    let crashed_disk = disk.after_power_cut(disk.steps(), Loss::Everything, 1);
+    assert_eq!(keys(&crashed_disk), ["doubtful", "durable"]);
 }
 
 #[test]
 fn row_with_failed_sync_is_absent_after_cache_eviction() {
-    let disk = after_a_failed_sync();
+    let disk = disk_after_failed_sync();
     disk.evict_cache();
     assert_eq!(keys(&disk), ["durable"]);
 }
@@ -114,7 +119,7 @@ fn row_with_failed_sync_is_absent_after_cache_eviction() {
 #[test]
 fn end_of_full_segment_is_durable_before_next_one_starts() {
     let disk = SimDisk::new();
-    let (engine, _) = open_engine(&disk, small()).unwrap();
+    let (engine, _) = open_engine(&disk, small_config()).unwrap();
     engine.apply(vec![put("killed before the sync", [1; 5000])]).unwrap();
     assert_eq!(engine.write_step(), Step::Worked);
     let unsynced = disk.steps() - 2;
@@ -125,17 +130,17 @@ fn end_of_full_segment_is_durable_before_next_one_starts() {
         2,
         "the start created a new segment"
     );
-    let left = killed.after_power_cut(killed.steps(), Loss::Everything, 1);
-    assert_eq!(keys(&left), ["killed before the sync"]);
+    let crashed_disk = killed.after_power_cut(killed.steps(), Loss::Everything, 1);
+    assert_eq!(keys(&crashed_disk), ["killed before the sync"]);
 }
 
 #[test]
 fn start_without_space_to_rewrite_last_segment_fails_without_loss() {
-    let disk = after_a_failed_sync();
+    let disk = disk_after_failed_sync();
     let in_use = disk.in_use();
     disk.set_capacity(in_use + 1000);
     for _ in 0..2 {
-        let rejection = open_engine(&disk, small()).map(drop);
+        let rejection = open_engine(&disk, small_config()).map(drop);
         assert!(matches!(rejection, Err(OpenError::Io { .. })), "{rejection:?}");
         assert_eq!(disk.in_use(), in_use);
     }
@@ -146,13 +151,13 @@ fn start_without_space_to_rewrite_last_segment_fails_without_loss() {
 #[test]
 fn sealed_segment_is_not_rewritten() {
     let disk = SimDisk::new();
-    let (engine, _) = open_engine(&disk, small()).unwrap();
+    let (engine, _) = open_engine(&disk, small_config()).unwrap();
     let log = || disk.open(Path::new("/log/00000001.log"), OpenFor::Read).unwrap();
     let before = log();
     engine.apply(vec![put("key", "value")]).unwrap();
     engine.write_step();
     drop(engine);
-    let (engine, _) = open_engine(&disk, small()).unwrap();
+    let (engine, _) = open_engine(&disk, small_config()).unwrap();
     engine.apply(vec![put("key", "another")]).unwrap();
     engine.write_step();
     assert_eq!(before.read_at(0, 4096).unwrap(), log().read_at(0, 4096).unwrap());
@@ -161,18 +166,18 @@ fn sealed_segment_is_not_rewritten() {
 #[test]
 fn forced_directory_sync_persists_entries_after_failed_sync() {
     let disk = SimDisk::new();
-    let is_left = || {
-        let left = disk.after_power_cut(disk.steps(), Loss::Everything, 1);
-        read_file(&left, Path::new("/file")).unwrap().is_some()
+    let survives_power_cut = || {
+        let crashed_disk = disk.after_power_cut(disk.steps(), Loss::Everything, 1);
+        read_file(&crashed_disk, Path::new("/file")).unwrap().is_some()
     };
     // The open, write, sync and rename succeed, and the sync of the directory fails.
     disk.fail_after(4);
     replace_file(&disk, Path::new("/file"), b"content").unwrap_err();
     disk.sync_dir(Path::new("/")).unwrap();
-    assert!(!is_left(), "a sync has nothing to write");
+    assert!(!survives_power_cut(), "a sync has nothing to write");
     for _ in 0..2 {
         force_dir_sync(&disk, Path::new("/scratch")).unwrap();
-        assert!(is_left());
+        assert!(survives_power_cut());
         assert_eq!(disk.list(Path::new("/")).unwrap(), ["file"]);
         // Leave the scratch file behind, as an interrupted call would.
         disk.open(Path::new("/scratch"), OpenFor::Create).unwrap();

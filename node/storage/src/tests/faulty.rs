@@ -22,13 +22,13 @@ pub(super) struct Faults {
     pub(super) detached: AtomicBool,
 }
 
-pub(super) struct Faulty {
+pub(super) struct FaultyFiles {
     pub(crate) inner: RootedFiles,
     pub(super) faults: Arc<Faults>,
 }
 
-impl Faulty {
-    fn may_change(&self) -> io::Result<()> {
+impl FaultyFiles {
+    fn check_writable(&self) -> io::Result<()> {
         match self.faults.read_only.load(Ordering::Relaxed) {
             true => Err(io::ErrorKind::ReadOnlyFilesystem.into()),
             false => Ok(()),
@@ -36,11 +36,11 @@ impl Faulty {
     }
 }
 
-impl Files for Faulty {
+impl Files for FaultyFiles {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         match self.inner.size(path)? {
             Some(_) => Ok(()),
-            None => self.may_change().and_then(|()| self.inner.create_dir(path)),
+            None => self.check_writable().and_then(|()| self.inner.create_dir(path)),
         }
     }
 
@@ -51,7 +51,7 @@ impl Files for Faulty {
     fn open(&self, path: &Path, mode: OpenFor) -> io::Result<Arc<dyn FileHandle>> {
         let is_block = path.extension().is_none();
         if mode != OpenFor::Read {
-            self.may_change()?;
+            self.check_writable()?;
         }
         match mode {
             OpenFor::Read if is_block && self.faults.reads_fail.load(Ordering::Relaxed) => Err(fault()),
@@ -65,12 +65,12 @@ impl Files for Faulty {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.may_change()?;
+        self.check_writable()?;
         self.inner.rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.may_change()?;
+        self.check_writable()?;
         self.inner.remove(path)
     }
 

@@ -6,29 +6,30 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::{any, prop_assert_eq, proptest};
+
 use trellis_env::tags::table::INLINE_BODIES;
 
-use super::Seeded;
-use super::subjects::small;
+use super::SeededRandom;
+use super::subjects::small_config;
 use crate::index::{Checkpoint, Entry, Index, IndexSizes};
-use crate::log::LogPosition;
+use crate::log::RecordLocation;
 use crate::memory::{LOSSES, SimDisk};
 
 fn open(disk: &SimDisk) -> Index {
     let sizes = IndexSizes {
         cache_bytes: 0,
-        ..small().index_sizes()
+        ..small_config().index_sizes()
     };
     Index::open(Arc::new(disk.clone()), Path::new("/"), sizes).unwrap()
 }
 
 fn entry(number: u64) -> Entry {
-    let place = LogPosition {
+    let location = RecordLocation {
         segment: number,
         offset: 1,
         bytes: 2,
     };
-    Entry::new(b"", place, &vec![7; (number % 20) as usize].into())
+    Entry::new(b"", location, &vec![7; (number % 20) as usize].into())
 }
 
 fn key(number: usize) -> Bytes {
@@ -47,7 +48,7 @@ fn add_run(index: &Index, keys: impl Iterator<Item = usize>, entry: Option<&Entr
     checkpoint(index);
 }
 
-fn all(index: &Index) -> BTreeMap<Bytes, Entry> {
+fn all_entries(index: &Index) -> BTreeMap<Bytes, Entry> {
     index.range(b"", b"z", usize::MAX).unwrap().into_iter().collect()
 }
 
@@ -59,7 +60,7 @@ proptest! {
         value in any::<Option<Vec<u8>>>(),
     ) {
         let entry = Entry {
-            place: LogPosition { segment, offset, bytes },
+            location: RecordLocation { segment, offset, bytes },
             value: value.map(Bytes::from),
         };
         let disk = SimDisk::new();
@@ -73,7 +74,7 @@ proptest! {
 #[test]
 fn index_matches_map_across_checkpoints_merges_and_power_failures() {
     for seed in 0..12 {
-        let (random, mut disk) = (Seeded::new(seed), SimDisk::new());
+        let (random, mut disk) = (SeededRandom::new(seed), SimDisk::new());
         let mut index = open(&disk);
         let (mut map, mut durable) = (BTreeMap::new(), BTreeMap::new());
         let keys = [100, 1000, 10_000][random.below(3)];
@@ -107,7 +108,7 @@ fn index_matches_map_across_checkpoints_merges_and_power_failures() {
                     let steps = before + random.below(disk.steps() - before + 1);
                     disk = disk.after_power_cut(steps, LOSSES[random.below(LOSSES.len())], seed);
                     (index, map) = (open(&disk), durable.clone());
-                    assert_eq!(all(&index), map, "seed {seed}");
+                    assert_eq!(all_entries(&index), map, "seed {seed}");
                 }
             }
         }
@@ -123,7 +124,7 @@ fn keys_may_be_empty_longer_than_pages_and_prefixes_of_each_other() {
         index.set(key, Some(entry)).unwrap();
     }
     checkpoint(&index);
-    assert_eq!(all(&index), map);
+    assert_eq!(all_entries(&index), map);
     assert!(
         map.iter()
             .all(|(key, entry)| index.get(key).unwrap().as_ref() == Some(entry))
@@ -136,16 +137,16 @@ fn merge_needs_little_space_and_reclaims_garbage() {
     let disk = SimDisk::new();
     let index = open(&disk);
     add_run(&index, 0..2000, Some(&entry(19)));
-    let whole = disk.in_use();
+    let full_size = disk.in_use();
     add_run(&index, (0..2000).step_by(2), None);
     disk.set_capacity(disk.in_use() + 2000);
     let before = disk.in_use();
     assert!(!index.merge_step().unwrap(), "there is no space for the manifest");
-    assert!(disk.in_use() <= before + 2000 && all(&index).len() == 1000);
-    disk.set_capacity(before + whole / 6);
+    assert!(disk.in_use() <= before + 2000 && all_entries(&index).len() == 1000);
+    disk.set_capacity(before + full_size / 6);
     while index.merge_step().unwrap() {}
-    assert!(disk.in_use() < whole / 10 * 6, "{} of {whole}", disk.in_use());
-    assert_eq!(all(&index).len(), 1000);
+    assert!(disk.in_use() < full_size / 10 * 6, "{} of {full_size}", disk.in_use());
+    assert_eq!(all_entries(&index).len(), 1000);
     disk.set_capacity(u64::MAX);
     add_run(&index, 0..2000, None);
     while index.merge_step().unwrap() {}
@@ -163,7 +164,7 @@ fn merge_does_not_rewrite_disjoint_tables() {
     assert!(index.merge_step().unwrap());
     while index.merge_step().unwrap() {}
     assert!(disk.files(Path::new("/")).contains(&first));
-    assert_eq!(all(&index).len(), 600);
+    assert_eq!(all_entries(&index).len(), 600);
 }
 
 #[test]
@@ -171,13 +172,13 @@ fn runs_are_merged_once_scans_have_read_enough_stale_slots() {
     let index = open(&SimDisk::new());
     add_run(&index, 0..3000, Some(&entry(19)));
     add_run(&index, 0..1000, Some(&entry(18)));
-    let before = all(&index);
+    let before = all_entries(&index);
     assert!(!index.merge_step().unwrap(), "one scan does not justify a merge");
-    (0..4).for_each(|_| drop(all(&index)));
+    (0..4).for_each(|_| drop(all_entries(&index)));
     assert!(index.merge_step().unwrap());
     while index.merge_step().unwrap() {}
     let budget = index.merge_budget();
-    (0..5).for_each(|_| assert_eq!(all(&index), before));
+    (0..5).for_each(|_| assert_eq!(all_entries(&index), before));
     assert_eq!(index.merge_budget(), budget, "no stale slots are left");
     checkpoint(&index);
     assert_eq!(index.merge_budget(), 0);
@@ -190,10 +191,10 @@ fn scan_reads_range_of_removals_only_once() {
     add_run(&index, 0..1000, Some(&entry(19)));
     let tables = disk.files(Path::new("/"));
     add_run(&index, 0..999, None);
-    assert_eq!(all(&index).len(), 1);
-    disk.rot(&tables[tables.len() / 2], 0).unwrap();
+    assert_eq!(all_entries(&index).len(), 1);
+    disk.flip_bit(&tables[tables.len() / 2], 0).unwrap();
     index.set(&key(100), Some(&entry(1))).unwrap();
-    assert!(all(&index).into_keys().eq([key(100), key(999)]));
+    assert!(all_entries(&index).into_keys().eq([key(100), key(999)]));
     assert!(
         open(&disk).range(b"", b"z", 1).is_err(),
         "reading the corrupt table would have failed"
@@ -202,7 +203,7 @@ fn scan_reads_range_of_removals_only_once() {
 
 #[test]
 fn small_bodies_are_not_stored_in_index() {
-    let (place, value) = (entry(1).place, Bytes::from_static(b"small"));
-    assert_eq!(Entry::new(&[INLINE_BODIES, 1], place, &value).value, None);
-    assert_eq!(Entry::new(b"head", place, &value).value, Some(value));
+    let (location, value) = (entry(1).location, Bytes::from_static(b"small"));
+    assert_eq!(Entry::new(&[INLINE_BODIES, 1], location, &value).value, None);
+    assert_eq!(Entry::new(b"head", location, &value).value, Some(value));
 }

@@ -25,15 +25,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+
 use trellis_env::{Boxed, Clock, Env, Random, Spawn};
 
 use super::{Batch, Change};
 
 /// A SplitMix64 generator, which gives the same sequence for a seed on every platform.
 #[derive(Debug)]
-struct Seeded(AtomicU64);
+struct SeededRandom(AtomicU64);
 
-impl Seeded {
+impl SeededRandom {
     fn new(seed: u64) -> Self {
         Self(AtomicU64::new(seed))
     }
@@ -53,7 +54,7 @@ impl Seeded {
     }
 }
 
-impl Random for Seeded {
+impl Random for SeededRandom {
     fn fill(&self, bytes: &mut [u8]) {
         for chunk in bytes.chunks_mut(8) {
             chunk.copy_from_slice(&self.next().to_le_bytes()[..chunk.len()]);
@@ -62,9 +63,9 @@ impl Random for Seeded {
 }
 
 /// Tokio's clock and tasks.
-struct Real;
+struct TokioRuntime;
 
-impl Clock for Real {
+impl Clock for TokioRuntime {
     fn wall_us(&self) -> u64 {
         0
     }
@@ -78,7 +79,7 @@ impl Clock for Real {
     }
 }
 
-impl Spawn for Real {
+impl Spawn for TokioRuntime {
     fn spawn(&self, _: &'static str, task: Boxed<'static, ()>) {
         tokio::runtime::Handle::current().spawn(task);
     }
@@ -86,9 +87,9 @@ impl Spawn for Real {
 
 fn env() -> Env {
     Env {
-        clock: Arc::new(Real),
-        random: Arc::new(Seeded::new(1)),
-        spawner: Arc::new(Real),
+        clock: Arc::new(TokioRuntime),
+        random: Arc::new(SeededRandom::new(1)),
+        spawner: Arc::new(TokioRuntime),
     }
 }
 
@@ -97,7 +98,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
         .enable_all()
         .build()
         .unwrap()
-        // Boxed: the runtime is not compiled once for each future.
+        // Box the future, so that the runtime is not compiled again for each future type.
         .block_on(Box::pin(future) as Pin<Box<dyn Future<Output = T> + '_>>)
 }
 

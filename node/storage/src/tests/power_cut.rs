@@ -4,11 +4,12 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+
 use trellis_env::tags::table::CORRUPT_KEYS;
 
-use super::subjects::{open_engine, small};
+use super::subjects::{open_engine, small_config};
 use super::workload::{Run, State, check, content, rows, run_workload};
-use super::{Seeded, put, remove};
+use super::{SeededRandom, put, remove};
 use crate::engine::Step;
 use crate::files::{Files, OpenFor};
 use crate::log::format::{GROUP_HEADER_BYTES, GroupHeader, GroupKind};
@@ -21,10 +22,10 @@ fn acknowledged_rows_survive_power_failure_at_every_step() {
         let run = run_workload(seed, 400);
         for steps in 0..=run.disk.steps() {
             for loss in LOSSES {
-                let left = run.disk.after_power_cut(steps, loss, seed ^ steps as u64);
+                let crashed_disk = run.disk.after_power_cut(steps, loss, seed ^ steps as u64);
                 check(
                     &run,
-                    &left,
+                    &crashed_disk,
                     run.acknowledged(steps),
                     &format!("seed {seed}, {steps} steps, {loss:?}"),
                 );
@@ -43,28 +44,28 @@ fn acknowledged_rows_survive_power_failure_at_every_step() {
 #[test]
 fn rows_survive_second_power_failure_during_or_after_recovery() {
     for seed in 0..150 {
-        let random = Seeded::new(seed);
+        let random = SeededRandom::new(seed);
         let run = run_workload(seed, 60 + random.below(200));
         let steps = random.below(run.disk.steps() + 1);
         let loss = LOSSES[random.below(LOSSES.len())];
-        let left = run.disk.after_power_cut(steps, loss, seed);
-        let what = format!("seed {seed}, {steps} steps, {loss:?}");
-        let (engine, opened) = check(&run, &left, run.acknowledged(steps), &what);
-        let first_found = opened.commit_counter - 1;
+        let crashed_disk = run.disk.after_power_cut(steps, loss, seed);
+        let context = format!("seed {seed}, {steps} steps, {loss:?}");
+        let (engine, report) = check(&run, &crashed_disk, run.acknowledged(steps), &context);
+        let first_position = report.commit_counter - 1;
 
         // A second run, which starts with the recovered rows and uses one position for its start.
-        let mut second = Run::next(left.clone(), engine, first_found, seed + 1);
+        let mut second = Run::after_restart(crashed_disk.clone(), engine, first_position, seed + 1);
         for _ in 0..60 {
             second.step();
         }
-        for steps in 0..=left.steps() {
+        for steps in 0..=crashed_disk.steps() {
             let loss = LOSSES[random.below(LOSSES.len())];
-            let again = left.after_power_cut(steps, loss, seed + steps as u64);
+            let crashed_again = crashed_disk.after_power_cut(steps, loss, seed + steps as u64);
             check(
                 &second,
-                &again,
-                second.acknowledged(steps).max(first_found),
-                &format!("{what}, then {steps} steps, {loss:?}"),
+                &crashed_again,
+                second.acknowledged(steps).max(first_position),
+                &format!("{context}, then {steps} steps, {loss:?}"),
             );
         }
     }
@@ -94,10 +95,10 @@ fn failed_write_closes_store_and_loses_no_acknowledged_rows() {
         assert!(matches!(run.engine.apply(Batch::new()), Err(RowsError::Closed(_))));
         assert_eq!(run.engine.write_step(), Step::Idle, "the write is not retried");
         for loss in LOSSES {
-            let left = run.disk.after_power_cut(run.disk.steps(), loss, 1);
+            let crashed_disk = run.disk.after_power_cut(run.disk.steps(), loss, 1);
             check(
                 &run,
-                &left,
+                &crashed_disk,
                 run.acknowledged(usize::MAX),
                 &format!("fault after {fails_after}, {loss:?}"),
             );
@@ -111,7 +112,7 @@ fn full_disk_rejects_batches_before_writes_fail_and_serves_reads() {
     let config = RowsConfig {
         min_free_bytes: 20_000,
         reserve_bytes: 15_000,
-        ..small()
+        ..small_config()
     };
     let (engine, _) = open_engine(&disk, config).unwrap();
     disk.set_capacity(60_000);
@@ -122,7 +123,7 @@ fn full_disk_rejects_batches_before_writes_fail_and_serves_reads() {
             Err(error) => break error,
         }
         engine.write_step();
-        engine.settle_step();
+        engine.index_step();
     };
     assert!(
         matches!(
@@ -136,10 +137,10 @@ fn full_disk_rejects_batches_before_writes_fail_and_serves_reads() {
     );
     assert!(written > 50);
     assert_eq!(engine.get(b"key7").unwrap().value.unwrap(), vec![1; 300]);
-    assert_eq!(engine.taking(), WriteAdmission::Upkeep);
+    assert_eq!(engine.admission(), WriteAdmission::Upkeep);
     disk.set_capacity(90_000);
-    assert_eq!(engine.taking(), WriteAdmission::Everything);
-    engine.apply(vec![put("more", "room")]).unwrap();
+    assert_eq!(engine.admission(), WriteAdmission::Everything);
+    engine.apply(vec![put("more", "data")]).unwrap();
 }
 
 #[test]
@@ -148,11 +149,11 @@ fn maintenance_uses_reserve_and_cleaner_uses_remaining_space() {
     let config = RowsConfig {
         min_free_bytes: 40_000,
         reserve_bytes: 20_000,
-        ..small()
+        ..small_config()
     };
     let (engine, _) = open_engine(&disk, config).unwrap();
     disk.set_capacity(120_000);
-    let work = || [engine.write_step(), engine.settle_step(), engine.clean_step()].contains(&Step::Worked);
+    let work = || [engine.write_step(), engine.index_step(), engine.clean_step()].contains(&Step::Worked);
     let fill = |class: SpaceClass, prefix: &str| {
         for written in 0.. {
             match engine.apply_within(vec![put(format!("{prefix}{written}"), vec![1; 300])], class) {
@@ -167,17 +168,17 @@ fn maintenance_uses_reserve_and_cleaner_uses_remaining_space() {
     assert!(new > 100 && limit == 40_000, "{new}, {limit}");
     let (upkeep, limit) = fill(SpaceClass::Upkeep, "upkeep");
     assert!(upkeep > 30 && limit == 20_000, "{upkeep}, {limit}");
-    assert_eq!(engine.taking(), WriteAdmission::Nothing);
+    assert_eq!(engine.admission(), WriteAdmission::Nothing);
     // Once one segment's worth of space is freed externally, deletes can reclaim the rest.
     disk.set_capacity(126_000);
-    assert_eq!(engine.taking(), WriteAdmission::Upkeep);
+    assert_eq!(engine.admission(), WriteAdmission::Upkeep);
     for written in 0..new {
         let deleted = engine.apply_within(vec![remove(format!("new{written}"))], SpaceClass::Upkeep);
         assert!(deleted.is_ok(), "{written}: {deleted:?}");
         while work() {}
     }
-    assert_eq!(engine.taking(), WriteAdmission::Everything);
-    engine.apply(vec![put("more", "room")]).unwrap();
+    assert_eq!(engine.admission(), WriteAdmission::Everything);
+    engine.apply(vec![put("more", "data")]).unwrap();
 }
 
 /// A store that fills its disk must leave space for the next start, which rewrites the last segment.
@@ -198,11 +199,11 @@ fn a_store_that_was_killed_on_a_disk_that_it_filled_starts_again() {
             .is_ok()
         {
             written += 1;
-            while [engine.write_step(), engine.settle_step(), engine.clean_step()].contains(&Step::Worked) {}
+            while [engine.write_step(), engine.index_step(), engine.clean_step()].contains(&Step::Worked) {}
             disk.compact_steps();
         }
     }
-    assert_eq!(engine.taking(), WriteAdmission::Nothing);
+    assert_eq!(engine.admission(), WriteAdmission::Nothing);
     // Omit the last step, which writes the seal.
     let killed = disk.after_kill(disk.steps() - 1);
     let (engine, _) = open_engine(&killed, config).unwrap();
@@ -224,7 +225,7 @@ fn completely_full_disk_stalls_commits_without_data_loss() {
         run.disk.set_capacity(in_use as u64 + free);
         let mut stalled = false;
         for _ in 0..40 {
-            if run.engine.taking() == WriteAdmission::Nothing {
+            if run.engine.admission() == WriteAdmission::Nothing {
                 assert!(matches!(run.engine.apply(Batch::new()), Err(RowsError::Full { .. })));
             } else {
                 run.apply();
@@ -235,10 +236,10 @@ fn completely_full_disk_stalls_commits_without_data_loss() {
         assert!(stalled, "{free} bytes were enough");
         assert_eq!(rows(&run.engine), run.state_at(u64::MAX), "reads continue");
         for loss in LOSSES {
-            let left = run.disk.after_power_cut(run.disk.steps(), loss, free);
+            let crashed_disk = run.disk.after_power_cut(run.disk.steps(), loss, free);
             check(
                 &run,
-                &left,
+                &crashed_disk,
                 run.acknowledged(usize::MAX),
                 &format!("{free} bytes were left, {loss:?}"),
             );
@@ -246,7 +247,7 @@ fn completely_full_disk_stalls_commits_without_data_loss() {
         run.disk.set_capacity(1 << 40);
         while [
             run.engine.write_step(),
-            run.engine.settle_step(),
+            run.engine.index_step(),
             run.engine.clean_step(),
         ]
         .contains(&Step::Worked)
@@ -256,13 +257,18 @@ fn completely_full_disk_stalls_commits_without_data_loss() {
         run.record_acks();
         let last = run.applied.last().unwrap().0;
         assert_eq!(run.acknowledged(usize::MAX), last.0, "the stalled batches are durable");
-        let left = run.disk.after_power_cut(run.disk.steps(), Loss::Everything, free);
-        check(&run, &left, last.0, &format!("{free} bytes were left, and then more"));
+        let crashed_disk = run.disk.after_power_cut(run.disk.steps(), Loss::Everything, free);
+        check(
+            &run,
+            &crashed_disk,
+            last.0,
+            &format!("{free} bytes were free, and space was added"),
+        );
     }
 }
 
 /// The disk and the rows of a store after a clean shutdown.
-fn closed(seed: u64) -> (SimDisk, State) {
+fn closed_store(seed: u64) -> (SimDisk, State) {
     let mut run = run_workload(seed, 300);
     run.close();
     let state = run.state_at(u64::MAX);
@@ -271,22 +277,22 @@ fn closed(seed: u64) -> (SimDisk, State) {
 
 #[test]
 fn flipped_bit_in_closed_log_never_yields_wrong_rows() {
-    let (disk, state) = closed(1);
-    let fresh = || disk.after_power_cut(0, Loss::Nothing, 1);
-    assert_eq!(rows(&open_engine(&fresh(), small()).unwrap().0), state);
-    let random = Seeded::new(1);
+    let (disk, state) = closed_store(1);
+    let copy_of_disk = || disk.after_power_cut(0, Loss::Nothing, 1);
+    assert_eq!(rows(&open_engine(&copy_of_disk(), small_config()).unwrap().0), state);
+    let random = SeededRandom::new(1);
     for path in disk.files(Path::new("/log")) {
         let bits = content(&disk, &path).len() * 8;
         for bit in (0..bits).step_by(1 + bits / 500) {
-            let flipped = fresh();
+            let flipped = copy_of_disk();
             let bit = (bit + random.below(40)).min(bits - 1);
-            flipped.rot(&path, bit).unwrap();
+            flipped.flip_bit(&path, bit).unwrap();
             // Without the index, a start reads the entire log.
             let reads_all = random.below(2) == 0;
             if reads_all {
                 flipped.remove(Path::new("/index/manifest")).unwrap();
             }
-            match open_engine(&flipped, small()) {
+            match open_engine(&flipped, small_config()) {
                 Err(other) => panic!("{path:?}, bit {bit}: {other}"),
                 Ok((engine, _)) => {
                     let is_corrupt = |key: &&Bytes| matches!(engine.get(key), Err(RowsError::Corrupt));
@@ -305,14 +311,17 @@ fn flipped_bit_in_closed_log_never_yields_wrong_rows() {
 
 #[test]
 fn missing_segment_is_detected_after_clean_shutdown() {
-    let (disk, _) = closed(2);
+    let (disk, _) = closed_store(2);
     for path in disk.files(Path::new("/log")) {
-        let left = disk.after_power_cut(0, Loss::Nothing, 1);
-        left.remove(&path).unwrap();
-        let opened = open_engine(&left, small());
-        assert!(matches!(opened, Err(OpenError::Damaged { .. })), "{path:?} is missing");
+        let crashed_disk = disk.after_power_cut(0, Loss::Nothing, 1);
+        crashed_disk.remove(&path).unwrap();
+        let report = open_engine(&crashed_disk, small_config());
+        assert!(matches!(report, Err(OpenError::Damaged { .. })), "{path:?} is missing");
         assert!(
-            matches!(open_engine(&left, small()), Err(OpenError::Damaged { .. })),
+            matches!(
+                open_engine(&crashed_disk, small_config()),
+                Err(OpenError::Damaged { .. })
+            ),
             "the loss is detected again at the next start"
         );
     }
@@ -325,7 +334,7 @@ fn torn_tail_is_distinguished_from_corruption() {
         &disk,
         RowsConfig {
             segment_bytes: 1 << 20,
-            ..small()
+            ..small_config()
         },
     )
     .unwrap();
@@ -348,11 +357,11 @@ fn torn_tail_is_distinguished_from_corruption() {
         ends.push(used(&disk) - GROUP_HEADER_BYTES);
     }
     let rows_with = |damage: &dyn Fn(&SimDisk)| {
-        let left = disk.after_power_cut(disk.steps(), Loss::Nothing, 1);
+        let crashed_disk = disk.after_power_cut(disk.steps(), Loss::Nothing, 1);
         // This file would record the last commit as durable, which a torn commit never is.
-        left.remove(Path::new("/segments")).unwrap();
-        damage(&left);
-        open_engine(&left, small()).map(|(engine, _)| rows(&engine).len())
+        crashed_disk.remove(Path::new("/segments")).unwrap();
+        damage(&crashed_disk);
+        open_engine(&crashed_disk, small_config()).map(|(engine, _)| rows(&engine).len())
     };
     let write_zeros = |disk: &SimDisk, from: usize| {
         let file = Files::open(disk, path, OpenFor::Write).unwrap();
@@ -364,12 +373,12 @@ fn torn_tail_is_distinguished_from_corruption() {
         "the last commit is torn"
     );
     assert_eq!(
-        rows_with(&|disk| disk.rot(path, ends[2] * 8).unwrap()).unwrap(),
+        rows_with(&|disk| disk.flip_bit(path, ends[2] * 8).unwrap()).unwrap(),
         3,
         "only the seal is torn"
     );
     for end in ends {
-        let rows = rows_with(&|disk| disk.rot(path, (end - 3) * 8).unwrap());
+        let rows = rows_with(&|disk| disk.flip_bit(path, (end - 3) * 8).unwrap());
         assert_eq!(rows.unwrap(), 3, "a corrupt commit is not cut off");
     }
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use tempfile::TempDir;
 
-use super::{Seeded, block_on, env};
+use super::{SeededRandom, block_on, env};
 use crate::engine::Engine;
 use crate::memory::SimDisk;
 use crate::{Batch, DataFolder, DiskRows, Flush, MemoryDisk, MemoryRows, OpenError, OpenReport, Rows, RowsConfig};
 
 /// A row store that can be crashed.
-pub(super) trait Subject {
+pub(super) trait StoreUnderTest {
     fn rows(&self) -> &dyn Rows;
     /// Makes everything applied durable.
     fn flush(&self);
@@ -27,28 +27,28 @@ pub(super) trait Subject {
 pub(super) struct InMemory {
     disk: MemoryDisk,
     rows: MemoryRows,
-    random: Seeded,
+    random: SeededRandom,
 }
 
 impl InMemory {
     pub(crate) fn new(seed: u64) -> Self {
-        let disk = MemoryDisk::with(small());
+        let disk = MemoryDisk::with_config(small_config());
         let (rows, _) = MemoryRows::open(&disk, env(), Flush::ByHand).unwrap();
         Self {
             disk,
             rows,
-            random: Seeded::new(seed),
+            random: SeededRandom::new(seed),
         }
     }
 
     fn open(&mut self) -> OpenReport {
-        let (rows, opened) = MemoryRows::open(&self.disk, env(), Flush::ByHand).unwrap();
+        let (rows, report) = MemoryRows::open(&self.disk, env(), Flush::ByHand).unwrap();
         self.rows = rows;
-        opened
+        report
     }
 }
 
-impl Subject for InMemory {
+impl StoreUnderTest for InMemory {
     fn rows(&self) -> &dyn Rows {
         &self.rows
     }
@@ -80,7 +80,7 @@ pub(super) struct OnDisk {
 }
 
 /// Limits that are small enough for segments to be started and cleaned frequently.
-pub(crate) fn small() -> RowsConfig {
+pub(crate) fn small_config() -> RowsConfig {
     RowsConfig {
         min_free_bytes: 0,
         reserve_bytes: 0,
@@ -109,20 +109,20 @@ impl OnDisk {
         &self.open.as_ref().unwrap().1
     }
 
-    /// Stops it as a crash would.
+    /// Stops the store as a crash would.
     pub(crate) fn kill(&mut self) {
         self.open = None;
     }
 
     pub(crate) fn start(&mut self) -> Result<OpenReport, OpenError> {
         let dir = DataFolder::open(self.home.path())?;
-        let (rows, opened) = DiskRows::open(&dir, self.config.clone(), Arc::new(Seeded::new(3)))?;
+        let (rows, report) = DiskRows::open(&dir, self.config.clone(), Arc::new(SeededRandom::new(3)))?;
         self.open = Some((dir, rows));
-        Ok(opened)
+        Ok(report)
     }
 }
 
-impl Subject for OnDisk {
+impl StoreUnderTest for OnDisk {
     fn rows(&self) -> &dyn Rows {
         self.store()
     }
@@ -149,6 +149,6 @@ impl Subject for OnDisk {
 }
 
 pub(super) fn open_engine(disk: &SimDisk, config: RowsConfig) -> Result<(Engine, OpenReport), OpenError> {
-    let random = Arc::new(Seeded::new(5));
+    let random = Arc::new(SeededRandom::new(5));
     Engine::open(Arc::new(disk.clone()), Path::new("/"), config, random)
 }

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use rustix::io::Errno;
 
 use super::disks::{Fixture, block, is_readable, put_all};
-use super::subjects::{open_engine, small};
+use super::subjects::{open_engine, small_config};
 use super::workload::rows;
-use super::{Seeded, apply_to, put};
+use super::{SeededRandom, apply_to, put};
 use crate::blocks::directory::BlockDir;
 use crate::blocks::packing::Packing;
 use crate::engine::{Engine, Step};
@@ -24,31 +24,31 @@ const FAULTS: [StorageFault; 2] = [StorageFault::NoDescriptors, StorageFault::Re
 
 /// A disk that rejects every operation which `fault` affects, once `allowed` of them have succeeded.
 #[derive(Clone)]
-struct Rejecting {
+struct RejectingDisk {
     disk: SimDisk,
     fault: StorageFault,
     allowed: Arc<AtomicUsize>,
 }
 
-struct RejectingFile(Rejecting, Arc<dyn FileHandle>);
+struct RejectingFile(RejectingDisk, Arc<dyn FileHandle>);
 
-impl Rejecting {
+impl RejectingDisk {
     fn new(fault: StorageFault) -> Self {
         let (disk, allowed) = (SimDisk::new(), Arc::new(AtomicUsize::new(usize::MAX)));
-        Rejecting { disk, fault, allowed }
+        RejectingDisk { disk, fault, allowed }
     }
 
     fn allow(&self, operations: usize) {
         self.allowed.store(operations, Ordering::Relaxed);
     }
 
-    fn has_started(&self) -> bool {
+    fn is_fault_active(&self) -> bool {
         self.allowed.load(Ordering::Relaxed) == 0
     }
 
     fn check(&self, fault: StorageFault, errno: Errno) -> io::Result<()> {
         if self.fault == fault {
-            if self.has_started() {
+            if self.is_fault_active() {
                 return Err(errno.into());
             }
             self.allowed.fetch_sub(1, Ordering::Relaxed);
@@ -56,11 +56,11 @@ impl Rejecting {
         Ok(())
     }
 
-    fn opens(&self) -> io::Result<()> {
+    fn check_open(&self) -> io::Result<()> {
         self.check(StorageFault::NoDescriptors, Errno::MFILE)
     }
 
-    fn writes(&self) -> io::Result<()> {
+    fn check_write(&self) -> io::Result<()> {
         self.check(StorageFault::ReadOnly, Errno::ROFS)
     }
 
@@ -69,19 +69,19 @@ impl Rejecting {
     }
 }
 
-impl Files for Rejecting {
+impl Files for RejectingDisk {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.writes().and_then(|()| self.disk.create_dir(path))
+        self.check_write().and_then(|()| self.disk.create_dir(path))
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        self.opens().and_then(|()| self.disk.list(path))
+        self.check_open().and_then(|()| self.disk.list(path))
     }
 
     fn open(&self, path: &Path, mode: OpenFor) -> io::Result<Arc<dyn FileHandle>> {
-        self.opens()?;
+        self.check_open()?;
         if mode != OpenFor::Read {
-            self.writes()?;
+            self.check_write()?;
         }
         Ok(Arc::new(RejectingFile(self.clone(), self.disk.open(path, mode)?)))
     }
@@ -91,15 +91,15 @@ impl Files for Rejecting {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.writes().and_then(|()| self.disk.rename(from, to))
+        self.check_write().and_then(|()| self.disk.rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.writes().and_then(|()| self.disk.remove(path))
+        self.check_write().and_then(|()| self.disk.remove(path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.opens().and_then(|()| self.disk.sync_dir(path))
+        self.check_open().and_then(|()| self.disk.sync_dir(path))
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
@@ -113,15 +113,15 @@ impl FileHandle for RejectingFile {
     }
 
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.writes().and_then(|()| self.1.write_at(offset, data))
+        self.0.check_write().and_then(|()| self.1.write_at(offset, data))
     }
 
     fn reserve(&self, bytes: u64) -> io::Result<()> {
-        self.0.writes().and_then(|()| self.1.reserve(bytes))
+        self.0.check_write().and_then(|()| self.1.reserve(bytes))
     }
 
     fn truncate(&self, bytes: u64) -> io::Result<()> {
-        self.0.writes().and_then(|()| self.1.truncate(bytes))
+        self.0.check_write().and_then(|()| self.1.truncate(bytes))
     }
 
     fn size(&self) -> io::Result<u64> {
@@ -141,27 +141,27 @@ fn open_dir(files: impl Files + 'static) -> BlockDir {
 fn block_directory_recovers_from_a_temporary_fault_at_every_step() {
     for fault in FAULTS {
         for allowed in 0.. {
-            let files = Rejecting::new(fault);
+            let files = RejectingDisk::new(fault);
             let dir = open_dir(files.clone());
-            let [kept, removed, new] = [1, 2, 3].map(block);
-            dir.put(&kept).and_then(|()| dir.put(&removed)).unwrap();
-            let work = || [dir.put(&kept), dir.put(&new), dir.remove(removed.name())];
+            let [retained, removed, new] = [1, 2, 3].map(block);
+            dir.put(&retained).and_then(|()| dir.put(&removed)).unwrap();
+            let work = || [dir.put(&retained), dir.put(&new), dir.remove(removed.name())];
             files.allow(allowed);
             let errors: Vec<BlocksError> = work().into_iter().filter_map(Result::err).collect();
             if errors.is_empty() {
                 break;
             }
             assert!(errors.iter().all(|error| error.fault() == Some(fault)), "{errors:?}");
-            assert!(!dir.follow_mount(), "the fault has not ended");
+            assert!(!dir.refresh_mount_state(), "the fault has not ended");
             let durable = open_dir(files.after_power_cut());
-            assert_eq!(durable.has(kept.name()), Ok(true));
+            assert_eq!(durable.has(retained.name()), Ok(true));
             assert!(dir.has(new.name()) == Ok(false) || durable.has(new.name()) == Ok(true));
 
             files.allow(usize::MAX);
-            dir.follow_mount();
+            dir.refresh_mount_state();
             assert_eq!(work(), [Ok(()), Ok(()), Ok(())], "{fault} after {allowed}");
             for dir in [&dir, &open_dir(files.after_power_cut())] {
-                let found = [&kept, &removed, &new].map(|block| dir.get(block.name()).unwrap().is_some());
+                let found = [&retained, &removed, &new].map(|block| dir.get(block.name()).unwrap().is_some());
                 assert_eq!(found, [true, false, true], "{fault} after {allowed}");
             }
         }
@@ -170,7 +170,7 @@ fn block_directory_recovers_from_a_temporary_fault_at_every_step() {
 
 #[test]
 fn reads_without_descriptors_count_against_neither_the_block_nor_the_disk() {
-    let files = Rejecting::new(StorageFault::NoDescriptors);
+    let files = RejectingDisk::new(StorageFault::NoDescriptors);
     let (dir, block) = (open_dir(files.clone()), block(1));
     dir.put(&block).unwrap();
     files.allow(0);
@@ -184,13 +184,13 @@ fn failed_sync_is_never_temporary() {
     for errno in [Errno::ROFS, Errno::MFILE, Errno::IO] {
         assert_eq!(StorageFault::temporary(&sync_failed(errno.into())), None);
     }
-    let files = Rejecting::new(StorageFault::ReadOnly);
+    let files = RejectingDisk::new(StorageFault::ReadOnly);
     let dir = open_dir(files.clone());
     dir.put(&block(1)).unwrap();
     // The removal succeeds, and the sync of its directory fails.
     files.disk.fail_after(1);
     assert!(dir.remove(block(1).name()).is_err());
-    assert!(!dir.follow_mount());
+    assert!(!dir.refresh_mount_state());
     let error = dir.remove(block(1).name()).unwrap_err();
     assert_eq!(error.fault(), Some(StorageFault::DiskFailed));
 }
@@ -234,9 +234,9 @@ fn row_store_recovers_from_a_temporary_fault_at_every_step() {
     for fault in FAULTS {
         let mut stalls = 0;
         for allowed in 0.. {
-            let files = Rejecting::new(fault);
-            let random = Arc::new(Seeded::new(5));
-            let (engine, _) = Engine::open(Arc::new(files.clone()), Path::new("/"), small(), random).unwrap();
+            let files = RejectingDisk::new(fault);
+            let random = Arc::new(SeededRandom::new(5));
+            let (engine, _) = Engine::open(Arc::new(files.clone()), Path::new("/"), small_config(), random).unwrap();
             let mut expected = BTreeMap::new();
             // Enough for new segments, checkpoints, merges and cleaning.
             let mut work = |values: std::ops::Range<u8>| {
@@ -250,13 +250,13 @@ fn row_store_recovers_from_a_temporary_fault_at_every_step() {
                         assert_eq!(engine.fault(), Some(fault));
                         stalls += 1;
                     }
-                    engine.settle_step();
+                    engine.index_step();
                     engine.clean_step();
                 }
             };
             files.allow(allowed);
             work(0..40);
-            if !files.has_started() {
+            if !files.is_fault_active() {
                 break;
             }
             files.allow(usize::MAX);
@@ -264,7 +264,7 @@ fn row_store_recovers_from_a_temporary_fault_at_every_step() {
             while engine.write_step() == Step::Worked {}
             assert_eq!(engine.fault(), None);
             assert_eq!(rows(&engine), expected, "{fault} after {allowed}");
-            let (restarted, _) = open_engine(&files.after_power_cut(), small()).unwrap();
+            let (restarted, _) = open_engine(&files.after_power_cut(), small_config()).unwrap();
             assert_eq!(rows(&restarted), expected, "{fault} after {allowed}");
         }
         assert!(stalls > 0, "{fault}");

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use super::subjects::{open_engine, small};
-use super::{Seeded, apply_to, block_on, put, remove};
+use super::subjects::{open_engine, small_config};
+use super::{SeededRandom, apply_to, block_on, put, remove};
 use crate::engine::{Engine, OpenReport, Step};
 use crate::files::read_file;
 use crate::memory::SimDisk;
@@ -18,7 +18,7 @@ pub(crate) type State = BTreeMap<Bytes, Bytes>;
 pub(super) struct Run {
     pub(crate) disk: SimDisk,
     pub(crate) engine: Engine,
-    random: Seeded,
+    random: SeededRandom,
     pub(crate) applied: Vec<(Position, Batch)>,
     /// Pairs of a disk step count and the position that was acknowledged by then.
     acknowledged: Vec<(usize, u64)>,
@@ -29,17 +29,17 @@ impl Run {
         Self {
             disk,
             engine,
-            random: Seeded::new(seed),
+            random: SeededRandom::new(seed),
             applied: Vec::new(),
             acknowledged: Vec::new(),
         }
     }
 
-    /// A run after a restart, on a store that has recovered everything up to `found`.
-    pub(crate) fn next(disk: SimDisk, engine: Engine, found: u64, seed: u64) -> Self {
+    /// A run after a restart, on a store that has recovered everything up to `recovered_position`.
+    pub(crate) fn after_restart(disk: SimDisk, engine: Engine, recovered_position: u64, seed: u64) -> Self {
         let rows = rows(&engine).into_iter().map(|(key, value)| put(key, value)).collect();
         let mut next = Self::new(disk, engine, seed);
-        next.applied.push((Position(found), rows));
+        next.applied.push((Position(recovered_position), rows));
         next
     }
 
@@ -66,7 +66,7 @@ impl Run {
                 self.engine.write_step();
                 self.record_acks();
             }
-            6 => drop(self.engine.settle_step()),
+            6 => drop(self.engine.index_step()),
             _ => drop(self.engine.clean_step()),
         }
     }
@@ -83,7 +83,7 @@ impl Run {
     /// Finishes all work and shuts the store down cleanly.
     pub(crate) fn close(&mut self) {
         let engine = &self.engine;
-        while [engine.write_step(), engine.settle_step(), engine.clean_step()].contains(&Step::Worked) {}
+        while [engine.write_step(), engine.index_step(), engine.clean_step()].contains(&Step::Worked) {}
         self.record_acks();
         self.engine.begin_close();
         self.engine.finish_close().unwrap();
@@ -116,7 +116,7 @@ fn is_durable(engine: &Engine, position: Position) -> bool {
     block_on(async {
         tokio::select! {
             biased;
-            done = engine.durable(position) => done.is_ok(),
+            result = engine.durable(position) => result.is_ok(),
             () = std::future::ready(()) => false,
         }
     })
@@ -126,20 +126,21 @@ pub(crate) fn rows(engine: &Engine) -> State {
     engine.scan(b"", b"z", 1000).unwrap().value.into_iter().collect()
 }
 
-/// Opens the disk `left` by a power failure, and compares its rows with the history in `run`.
-pub(crate) fn check(run: &Run, left: &SimDisk, acknowledged: u64, what: &str) -> (Engine, OpenReport) {
-    let (engine, opened) = open_engine(left, small()).unwrap_or_else(|error| panic!("{what}: {error}"));
-    let found = opened.commit_counter - 1;
+/// Opens a store on `crashed_disk`, and compares its rows with the history in `run`.
+pub(crate) fn check(run: &Run, crashed_disk: &SimDisk, acknowledged: u64, context: &str) -> (Engine, OpenReport) {
+    let (engine, report) =
+        open_engine(crashed_disk, small_config()).unwrap_or_else(|error| panic!("{context}: {error}"));
+    let recovered_position = report.commit_counter - 1;
     assert!(
-        found >= acknowledged,
-        "{what}: commit {acknowledged} was acknowledged, but the log ends at {found}"
+        recovered_position >= acknowledged,
+        "{context}: commit {acknowledged} was acknowledged, but the log ends at {recovered_position}"
     );
     assert_eq!(
         rows(&engine),
-        run.state_at(found),
-        "{what}: the rows are not those of commit {found}"
+        run.state_at(recovered_position),
+        "{context}: the rows are not those of commit {recovered_position}"
     );
-    (engine, opened)
+    (engine, report)
 }
 
 pub(crate) fn content(disk: &SimDisk, path: &Path) -> Vec<u8> {
@@ -148,7 +149,7 @@ pub(crate) fn content(disk: &SimDisk, path: &Path) -> Vec<u8> {
 
 pub(super) fn run_workload(seed: u64, steps: usize) -> Run {
     let disk = SimDisk::new();
-    let (engine, _) = open_engine(&disk, small()).unwrap();
+    let (engine, _) = open_engine(&disk, small_config()).unwrap();
     let mut run = Run::new(disk, engine, seed);
     for _ in 0..steps {
         run.step();

@@ -2,6 +2,9 @@
 //!
 //! Blocks are prefetched in order. If the node's download memory is exhausted, a download fetches one block at a time.
 //! Blocks in this node's page cache are not read until the consumer requests them.
+//!
+//! The *manifest* of a large object lists its blocks or parts, and is stored in separate rows, its *pages*. In an
+//! encrypted body, the object or each of its parts is a separate cipher *stream*.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,7 +24,7 @@ use trellis_storage::CachedBlock;
 use super::ingest::block_failed;
 use crate::read_failed;
 
-/// Where the immutable rows that list the blocks of a large object are read.
+/// Where the manifest pages and the part rows of a large object are read from. These rows are immutable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PageReads {
     Quorum,
@@ -108,21 +111,21 @@ fn read_segments(
     key: Option<BodyKey>,
 ) -> ByteStream {
     let limits = &coordinator.limits;
-    let blocks = usize::try_from(length.div_ceil(limits.block_bytes as u64)).unwrap_or(usize::MAX);
-    let window = limits.download_window_blocks.min(blocks).max(1);
+    let block_count = usize::try_from(length.div_ceil(limits.block_bytes as u64)).unwrap_or(usize::MAX);
+    let window = limits.download_window_blocks.min(block_count).max(1);
     let kib = u32::try_from(window * (limits.block_bytes >> 10)).unwrap_or(u32::MAX);
     // The permit covers the prefetched blocks for the entire download. A window of one block needs none.
     let permit = match window {
         1 => None,
         _ => coordinator.download_memory.clone().try_acquire_many_owned(kib).ok(),
     };
-    let ahead = if permit.is_some() { window } else { 1 };
-    let chunk_bytes = if blocks > 1 {
+    let concurrency = if permit.is_some() { window } else { 1 };
+    let chunk_bytes = if block_count > 1 {
         LARGE_BODY_CHUNK_BYTES
     } else {
         CHUNK_BYTES
     };
-    let fetched = segments
+    let fetches = segments
         .map({
             let (coordinator, download, mut position) = (coordinator.clone(), Download::default(), 0);
             move |segment| {
@@ -130,42 +133,44 @@ fn read_segments(
                 fetch(coordinator.clone(), reads, segment, (download.clone(), position))
             }
         })
-        .buffered(ahead);
+        .buffered(concurrency);
     let mut emitted_bytes = 0;
-    let emitted = fetched.map_ok(move |fetched| {
+    let chunks = fetches.map_ok(move |segment_data| {
         // The stream owns the permit until it is dropped.
         let _ = &permit;
-        let yields = should_yield(&mut emitted_bytes, fetched.source.len(), chunk_bytes);
-        emit_chunks(coordinator.clone(), fetched, key.clone(), chunk_bytes, yields)
+        let yields = should_yield(&mut emitted_bytes, segment_data.source.len(), chunk_bytes);
+        emit_chunks(coordinator.clone(), segment_data, key.clone(), chunk_bytes, yields)
     });
-    Box::pin(emitted.try_flatten())
+    Box::pin(chunks.try_flatten())
 }
 
+/// Makes a segment ready to be emitted. `prefetch_order` is the download and the segment's position in it.
 async fn fetch(
     coordinator: Arc<Coordinator>,
     reads: PageReads,
     segment: Result<Segment, StoreError>,
-    turn: (Download, u64),
+    prefetch_order: (Download, u64),
 ) -> Result<FetchedSegment, StoreError> {
     let Segment { data, position } = segment?;
     let source = match data {
         SegmentData::Inline(bytes) => Source::Memory(bytes),
         SegmentData::BlockRange(block, within) if reads == PageReads::Verified => {
-            let fetched = coordinator.prefetch(turn, block, within, Verifier::Both);
-            Source::Memory(fetched.await.map_err(block_failed)?)
+            let fetch = coordinator.prefetch(prefetch_order, block, within, Verifier::Both);
+            Source::Memory(fetch.await.map_err(block_failed)?)
         }
         SegmentData::BlockRange(block, within) => match coordinator.cached_block(block, &within) {
             Some(cached) => Source::PageCache(cached, block, within),
             None => {
-                let fetched = coordinator.prefetch(turn, block, within, Verifier::Replica);
-                Source::Memory(fetched.await.map_err(block_failed)?)
+                let fetch = coordinator.prefetch(prefetch_order, block, within, Verifier::Replica);
+                Source::Memory(fetch.await.map_err(block_failed)?)
             }
         },
     };
     Ok(FetchedSegment { source, position })
 }
 
-/// The future is large, so it is boxed: downloads that hit the page cache do not pay for its size.
+/// Fetches a range of a block from any replica. The future is large, so it is boxed: downloads that hit the page cache
+/// do not pay for its size.
 fn fetch_from_replica(
     coordinator: &Coordinator,
     block: Block,
@@ -197,30 +202,30 @@ pub fn should_yield(emitted_bytes: &mut usize, next_bytes: usize, chunk_bytes: u
 /// before the first one.
 fn emit_chunks(
     coordinator: Arc<Coordinator>,
-    fetched: FetchedSegment,
+    segment_data: FetchedSegment,
     key: Option<BodyKey>,
     chunk_bytes: u32,
     yields: bool,
 ) -> impl futures_util::Stream<Item = Result<Bytes, StoreError>> {
-    stream::try_unfold((fetched, yields), move |(mut fetched, yields)| {
+    stream::try_unfold((segment_data, yields), move |(mut segment_data, yields)| {
         let (coordinator, key) = (coordinator.clone(), key.clone());
         async move {
-            if yields && !fetched.source.is_empty() {
+            if yields && !segment_data.source.is_empty() {
                 yield_now().await;
             }
-            let Some(bytes) = fetched.source.next(&coordinator, chunk_bytes).await? else {
+            let Some(bytes) = segment_data.source.next(&coordinator, chunk_bytes).await? else {
                 return Ok(None);
             };
             let length = bytes.len() as u64;
-            let bytes = match (key, &mut fetched.position) {
+            let bytes = match (key, &mut segment_data.position) {
                 (Some(key), Some(StreamPosition { stream, offset })) => {
-                    let at = *offset;
+                    let start = *offset;
                     *offset += length;
-                    key.decrypt(*stream, at, bytes)
+                    key.decrypt(*stream, start, bytes)
                 }
                 (None, _) | (_, None) => bytes,
             };
-            Ok(Some((bytes, (fetched, true))))
+            Ok(Some((bytes, (segment_data, true))))
         }
     })
 }
@@ -260,11 +265,11 @@ impl Source {
 /// in the stream of its part keeps it.
 fn assign_positions(segments: Segments, stream: Stream, mut offset: u64) -> Segments {
     Box::pin(segments.map_ok(move |Segment { data, position }| {
-        let here = StreamPosition { stream, offset };
+        let current = StreamPosition { stream, offset };
         offset += data.length();
         Segment {
             data,
-            position: position.or(Some(here)),
+            position: position.or(Some(current)),
         }
     }))
 }
@@ -310,23 +315,23 @@ fn slice_inline(inline: &Inline, range: &Range<u64>) -> Bytes {
 
 fn paged_segments(coordinator: Arc<Coordinator>, reads: PageReads, pages: PageRef, range: Range<u64>) -> Segments {
     let manifest = pages.manifest;
-    let numbered = pages.page_bytes.into_iter().zip(0_u32..);
-    let loaded = stream::iter(overlapping(numbered, range)).map(move |(number, within)| {
+    let numbered_pages = pages.page_bytes.into_iter().zip(0_u32..);
+    let page_streams = stream::iter(overlapping(numbered_pages, range)).map(move |(number, within)| {
         let coordinator = coordinator.clone();
         async move {
             let page = load_page(&coordinator, reads, Address::manifest(manifest, number)).await?;
             Ok::<_, StoreError>(page_segments(coordinator, reads, page, within))
         }
     });
-    Box::pin(loaded.buffered(1).try_flatten())
+    Box::pin(page_streams.buffered(1).try_flatten())
 }
 
 fn page_segments(coordinator: Arc<Coordinator>, reads: PageReads, page: Manifest, range: Range<u64>) -> Segments {
     match page {
         Manifest::Blocks(blocks) => segments(coordinator, reads, Body::Blocks(blocks), range),
         Manifest::Parts(parts) => {
-            let sized = parts.into_iter().map(|part| (part.size, part));
-            part_segments(coordinator, reads, overlapping(sized, range))
+            let sized_parts = parts.into_iter().map(|part| (part.size, part));
+            part_segments(coordinator, reads, overlapping(sized_parts, range))
         }
     }
 }
@@ -337,7 +342,7 @@ fn part_segments(
     parts: impl Iterator<Item = (PartRef, Range<u64>)> + Send + 'static,
 ) -> Segments {
     const PARTS_AHEAD: usize = 2;
-    let loaded = stream::iter(parts).map(move |(part, within)| {
+    let part_streams = stream::iter(parts).map(move |(part, within)| {
         let coordinator = coordinator.clone();
         async move {
             let (body, stream) = load_part(&coordinator, reads, part).await?;
@@ -349,7 +354,7 @@ fn part_segments(
             ))
         }
     });
-    Box::pin(loaded.buffered(PARTS_AHEAD).try_flatten())
+    Box::pin(part_streams.buffered(PARTS_AHEAD).try_flatten())
 }
 
 /// Loads a manifest page. A missing page is an error, because pages are written before the row that refers to them.
@@ -360,7 +365,7 @@ pub(crate) async fn load_page(
 ) -> Result<Manifest, StoreError> {
     match load_row(coordinator, reads, address).await? {
         Some(Row::Page(page)) => Ok(page.listed),
-        Some(Row::Manifest(listed)) => Ok(listed),
+        Some(Row::Manifest(manifest)) => Ok(manifest),
         Some(_) | None => Err(StoreError::Internal(
             "a page of the object's manifest is missing".to_owned(),
         )),
@@ -409,12 +414,12 @@ pub fn overlapping<T>(
     items: impl Iterator<Item = (u64, T)>,
     range: Range<u64>,
 ) -> impl Iterator<Item = (T, Range<u64>)> {
-    let mut at = 0_u64;
+    let mut end = 0_u64;
     items.filter_map(move |(length, item)| {
-        let start = at;
-        at = at.saturating_add(length);
-        let within = range.start.max(start) - start..range.end.min(at).saturating_sub(start);
-        (range.start < at && within.start < within.end).then_some((item, within))
+        let start = end;
+        end = end.saturating_add(length);
+        let within = range.start.max(start) - start..range.end.min(end).saturating_sub(start);
+        (range.start < end && within.start < within.end).then_some((item, within))
     })
 }
 

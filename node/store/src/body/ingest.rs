@@ -6,6 +6,8 @@
 //!
 //! On a slow link, the next block is read only when the previous one has been admitted to the link. The reply then
 //! follows the client's last byte closely.
+//!
+//! The *manifest* of a large object lists its blocks or parts, and is stored in separate rows, its *pages*.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -40,18 +42,19 @@ const HASH_BATCH_BLOCKS: usize = 4;
 /// minute, and their socket accepts more data only after several blocks have been read.
 const READ_PAUSE_MAX: Duration = Duration::from_secs(15);
 
-/// The object version that the blocks of an upload belong to.
+/// The object version that the blocks of an upload belong to. Each block is stored with a reference to it, which keeps
+/// the block from being collected.
 #[derive(Clone)]
-pub(crate) struct Owner {
+pub(crate) struct BlockOwner {
     /// The row that will refer to the blocks.
     pub row: Address,
     /// The version in that row.
     pub version: VersionId,
-    /// The row is not proposed under a later stamp than this.
+    /// The deadline for writing the row: it is never proposed under a [stamp](trellis_spec::stamp) with a later time.
     pub(crate) until_us: u64,
 }
 
-impl Owner {
+impl BlockOwner {
     /// This owner's reference to a block.
     pub(super) fn reference(&self, block: BlockName) -> BlockReference {
         BlockReference {
@@ -73,7 +76,7 @@ pub(crate) struct StoredBody {
 #[boxed]
 pub(crate) async fn ingest(
     coordinator: &Arc<Coordinator>,
-    owner: &Owner,
+    owner: &BlockOwner,
     mut incoming: Incoming,
 ) -> Result<StoredBody, StoreError> {
     let limits = &coordinator.limits;
@@ -87,8 +90,9 @@ pub(crate) async fn ingest(
         });
         return Ok(StoredBody { body, digests });
     }
-    // A chain takes an additional round trip, which only a longer body makes up for.
-    let route = if incoming.is_taken() {
+    // On a chained route, replicas behind slow links fetch each block from another replica. That takes an additional
+    // round trip, which only a body of several blocks makes up for.
+    let route = if incoming.is_exhausted() {
         Route::Direct
     } else {
         Route::Chained
@@ -96,7 +100,7 @@ pub(crate) async fn ingest(
     let mut upload = BlockUpload::new(coordinator.clone(), owner.clone(), route);
     while !block.is_empty() {
         let is_batched = limits.upload_window_blocks >= HASH_BATCH_BLOCKS && !coordinator.uplink.is_slow();
-        let urgency = if incoming.is_taken() || !is_batched {
+        let urgency = if incoming.is_exhausted() || !is_batched {
             Urgency::Now
         } else {
             Urgency::WithOthers
@@ -114,14 +118,14 @@ pub(crate) async fn ingest(
 /// Lists the blocks in the row itself or, if there are too many, in the pages of a manifest.
 pub(super) async fn list_blocks(
     coordinator: &Coordinator,
-    owner: &Owner,
+    owner: &BlockOwner,
     blocks: Vec<Block>,
 ) -> Result<Body, StoreError> {
     if blocks.len() <= BLOCKS_IN_ROW_MAX {
         return Ok(Body::Blocks(blocks));
     }
-    let bytes = |page: &[Block]| page.iter().map(|block| u64::from(block.length)).sum();
-    let page_bytes = blocks.chunks(BLOCKS_IN_PAGE).map(bytes).collect();
+    let total_bytes = |page: &[Block]| page.iter().map(|block| u64::from(block.length)).sum();
+    let page_bytes = blocks.chunks(BLOCKS_IN_PAGE).map(total_bytes).collect();
     let pages: Vec<Manifest> = blocks
         .chunks(BLOCKS_IN_PAGE)
         .map(|page| Manifest::Blocks(page.to_vec()))
@@ -137,17 +141,20 @@ pub(super) async fn list_blocks(
 }
 
 /// Writes the pages of a manifest, which are immutable and are read only through the row that refers to them. They need
-/// no deadline, because a page that arrives late is collected like any other page of a dead version.
+/// no deadline, because a page that arrives late is collected like any other page of a version that no longer exists.
 pub(crate) async fn write_pages(
     coordinator: &Coordinator,
     manifest: VersionId,
     needed_by: &NeededBy,
     pages: &[Manifest],
 ) -> Result<(), StoreError> {
-    let writes = (0_u32..).zip(pages).map(|(number, listed)| async move {
+    let writes = (0_u32..).zip(pages).map(|(number, entries)| async move {
         let target = Target::of(Address::manifest(manifest, number));
-        let (needed_by, listed) = (needed_by.clone(), listed.clone());
-        let content = Content::Value(Row::Page(Page { needed_by, listed }));
+        let (needed_by, entries) = (needed_by.clone(), entries.clone());
+        let content = Content::Value(Row::Page(Page {
+            needed_by,
+            listed: entries,
+        }));
         coordinator
             .write_row(&target, coordinator.fresh_op(), content, u64::MAX)
             .await
@@ -165,12 +172,12 @@ struct BlockUpload {
 }
 
 impl BlockUpload {
-    fn new(coordinator: Arc<Coordinator>, owner: Owner, route: Route) -> Self {
+    fn new(coordinator: Arc<Coordinator>, owner: BlockOwner, route: Route) -> Self {
         let sender = BlockSender {
             coordinator,
             owner,
             route,
-            turn: Mutex::new(()),
+            admission_lock: Mutex::new(()),
         };
         BlockUpload {
             sender: Arc::new(sender),
@@ -184,50 +191,50 @@ impl BlockUpload {
     async fn push(&mut self, data: Bytes, urgency: Urgency) -> Result<(), StoreError> {
         let coordinator = self.sender.coordinator.clone();
         while self.pending.len() >= coordinator.limits.upload_window_blocks.max(1) {
-            self.wait_for_one().await?;
+            self.wait_for_oldest().await?;
         }
         let permit = coordinator
             .reserve_block_memory(data.len())
             .await
             .map_err(block_failed)?;
         let sender = self.sender.clone();
-        let (mut done, pending) = oneshot::channel();
-        let (queued, admitted) = oneshot::channel();
+        let (mut result_sender, pending_block) = oneshot::channel();
+        let (admission_signal, admission) = oneshot::channel();
         // A separate task hashes and sends this block while the next one is being received.
         let store = async move {
-            let stored = tokio::select! {
+            let result = tokio::select! {
                 biased;
-                // The upload has failed, or its client has gone.
-                () = done.closed() => return,
-                stored = sender.store(data, urgency, queued) => stored,
+                // The upload has failed, or its client has disconnected.
+                () = result_sender.closed() => return,
+                result = sender.store(data, urgency, admission_signal) => result,
             };
             drop(permit);
-            let _ = done.send(stored);
+            let _ = result_sender.send(result);
         };
         coordinator.env.spawner.spawn("store a block", Box::pin(store));
-        self.pending.push_back(pending);
+        self.pending.push_back(pending_block);
         if coordinator.uplink.is_slow() {
-            let _ = coordinator.env.timeout(READ_PAUSE_MAX, admitted).await;
+            let _ = coordinator.env.timeout(READ_PAUSE_MAX, admission).await;
         }
         while !self.pending.is_empty() && coordinator.is_block_memory_full() {
-            self.wait_for_one().await?;
+            self.wait_for_oldest().await?;
         }
         Ok(())
     }
 
-    async fn wait_for_one(&mut self) -> Result<(), StoreError> {
+    async fn wait_for_oldest(&mut self) -> Result<(), StoreError> {
         if let Some(pending) = self.pending.pop_front() {
-            let stored = pending
+            let result = pending
                 .await
                 .map_err(|_| StoreError::Unavailable("the node is shutting down".to_owned()))?;
-            self.stored.push(stored.map_err(block_failed)?.block());
+            self.stored.push(result.map_err(block_failed)?.block());
         }
         Ok(())
     }
 
     async fn finish(mut self) -> Result<Vec<Block>, StoreError> {
         while !self.pending.is_empty() {
-            self.wait_for_one().await?;
+            self.wait_for_oldest().await?;
         }
         Ok(self.stored)
     }
@@ -236,15 +243,20 @@ impl BlockUpload {
 /// Stores the blocks of one upload.
 struct BlockSender {
     coordinator: Arc<Coordinator>,
-    owner: Owner,
+    owner: BlockOwner,
     route: Route,
     /// Only one block of an upload waits for admission at a time, so that the uploads take turns.
-    turn: Mutex<()>,
+    admission_lock: Mutex<()>,
 }
 
 impl BlockSender {
-    /// Stores a block. `queued` is dropped once the block no longer waits for a slow link.
-    async fn store(&self, data: Bytes, urgency: Urgency, queued: oneshot::Sender<()>) -> Result<Stored, BlockFailure> {
+    /// Stores a block. `admission_signal` is dropped once the block no longer waits for a slow link.
+    async fn store(
+        &self,
+        data: Bytes,
+        urgency: Urgency,
+        admission_signal: oneshot::Sender<()>,
+    ) -> Result<Stored, BlockFailure> {
         let coordinator = &self.coordinator;
         let length = u32::try_from(data.len()).expect("blocks are at most a few MiB");
         let block = coordinator.hash_block(data, urgency).await?;
@@ -252,12 +264,12 @@ impl BlockSender {
         if coordinator.uplink.deduplicates() && self.route == Route::Chained {
             match coordinator.refer_block(reference.clone(), length).await {
                 Err(BlockError::NeedData) => {}
-                referred => return Ok(referred?),
+                result => return Ok(result?),
             }
         }
-        let turn = self.turn.lock().await;
+        let guard = self.admission_lock.lock().await;
         let admission = coordinator.admit_block(&block).await;
-        drop((turn, queued));
+        drop((guard, admission_signal));
         coordinator
             .store_admitted(reference, block, self.route, admission)
             .await

@@ -1,4 +1,7 @@
 //! Reads the part rows of a multipart upload.
+//!
+//! Each write of a part is a separate immutable row, so one part number can have several rows, of which the newest
+//! counts.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +20,11 @@ use crate::read_failed;
 /// The row of a part, with its address.
 pub struct StoredPart {
     pub address: Address,
+    /// The ID of the operation that wrote the row.
     pub op: OpId,
     /// Orders the writes of one part number: each exceeds those that had finished before it started.
-    pub turn: u32,
-    /// As stored: the ETag and the checksums may be encrypted.
+    pub sequence: u32,
+    /// The description of the part as it is stored: the ETag and the checksums may be encrypted.
     pub info: PartInfo,
     pub checksums: Headers,
 }
@@ -49,12 +53,12 @@ pub(crate) async fn parts_between(
     let placement = Placement::Upload(upload);
     let mut parts: BTreeMap<u16, Vec<StoredPart>> = BTreeMap::new();
     loop {
-        let rows = coordinator.limits.scan_max_rows;
+        let max_rows = coordinator.limits.scan_max_rows;
         let span = Span {
             placement,
             from,
             to: to.clone(),
-            limit: rows,
+            limit: max_rows,
             gate: None,
         };
         let page = coordinator
@@ -80,8 +84,8 @@ pub(crate) async fn parts_between(
 }
 
 /// The current part among those stored under one number. Of two concurrent uploads, either may win.
-pub(crate) fn newest(versions: &[StoredPart]) -> Option<&StoredPart> {
-    versions.iter().max_by_key(|part| (part.turn, part.op))
+pub(crate) fn newest_part(writes: &[StoredPart]) -> Option<&StoredPart> {
+    writes.iter().max_by_key(|part| (part.sequence, part.op))
 }
 
 fn stored_part(placement: Placement, key: RowKey, op: OpId, row: Part) -> StoredPart {
@@ -96,7 +100,7 @@ fn stored_part(placement: Placement, key: RowKey, op: OpId, row: Part) -> Stored
     StoredPart {
         address: Address { placement, key },
         op,
-        turn: row.turn,
+        sequence: row.turn,
         info,
         checksums: row.checksums,
     }

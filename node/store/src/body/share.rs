@@ -1,4 +1,7 @@
 //! Gives a copy the blocks of its source, so that data which the replicas already have is not sent again.
+//!
+//! The copy adds its own reference to each block, which keeps the block after the source is deleted. The *manifest* of
+//! a large object lists its blocks or parts, and is stored in separate rows, its *pages*.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,7 +17,7 @@ use trellis_spec::row::{Block, Body};
 use trellis_storage::Urgency;
 
 use super::download::{SegmentData, stored_segments};
-use super::ingest::{BLOCKS_IN_ROW_MAX, Owner, StoredBody, block_failed, ingest, list_blocks};
+use super::ingest::{BLOCKS_IN_ROW_MAX, BlockOwner, StoredBody, block_failed, ingest, list_blocks};
 
 /// A range of a stored body.
 pub(crate) struct StoredRange {
@@ -22,12 +25,12 @@ pub(crate) struct StoredRange {
     pub(crate) range: Range<u64>,
 }
 
-/// Stores a body. If `source` is given, it must hold exactly the bytes that `incoming` yields. Its blocks are then shared,
-/// and `incoming` is read only for its digests.
+/// Stores a body. If `source` is given, it must hold exactly the bytes that `incoming` yields. Its blocks are then
+/// shared, and `incoming` is read only for its digests.
 #[boxed]
 pub(crate) async fn ingest_or_share<'a>(
     coordinator: &'a Arc<Coordinator>,
-    owner: &'a Owner,
+    owner: &'a BlockOwner,
     incoming: Incoming,
     source: Option<StoredRange>,
 ) -> Result<StoredBody, StoreError> {
@@ -53,21 +56,21 @@ async fn digest(mut incoming: Incoming, block_bytes: usize) -> Result<Digests, S
 #[boxed]
 pub(crate) async fn share<'a>(
     coordinator: &'a Arc<Coordinator>,
-    owner: &'a Owner,
+    owner: &'a BlockOwner,
     source: StoredRange,
 ) -> Result<Body, StoreError> {
-    let shared = stored_segments(coordinator.clone(), source.body, source.range)
+    let blocks = stored_segments(coordinator.clone(), source.body, source.range)
         .map(|segment| share_segment(coordinator, owner, segment))
         .buffered(BLOCKS_IN_ROW_MAX)
         .boxed();
-    list_blocks(coordinator, owner, shared.try_collect().await?).await
+    list_blocks(coordinator, owner, blocks.try_collect().await?).await
 }
 
 /// Adds a reference to a whole block. Any other segment, and a block that too few replicas have, is stored as a new
 /// block.
 async fn share_segment(
     coordinator: &Coordinator,
-    owner: &Owner,
+    owner: &BlockOwner,
     segment: Result<SegmentData, StoreError>,
 ) -> Result<Block, StoreError> {
     let segment = segment?;

@@ -1,4 +1,6 @@
 //! Bucket aliases: additional names that work like the original name, both in S3 requests and for websites.
+//!
+//! Each name is a separate row that points to the ID of its bucket.
 
 use std::collections::BTreeMap;
 
@@ -37,8 +39,8 @@ impl Buckets {
 
     /// Removes an alias. The name under which the bucket was created cannot be removed.
     pub async fn remove_alias(&self, bucket: &BucketInfo, alias: &BucketName) -> Result<(), StoreError> {
-        let named = self.resolve_name(alias).await?;
-        let (op, _) = named
+        let resolution = self.resolve_name(alias).await?;
+        let (op, _) = resolution
             .filter(|(_, id)| *id == bucket_id(bucket) && *alias != bucket.name)
             .ok_or(StoreError::NoSuchBucket)?;
         let (guard, content) = (Guard::MadeBy(op), Content::Tombstone);
@@ -47,13 +49,13 @@ impl Buckets {
 
     async fn swap_name(&self, name: &BucketName, swap: Swap) -> Result<(), StoreError> {
         let target = Target::of(Address::name(name.as_str()));
-        let swapped = self
+        let swap_result = self
             .coordinator
             .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)
             .await;
         // Evict the entry even after a failure, because the swap may have taken effect.
         self.cache.remove(name);
-        match swapped.map_err(write_failed)? {
+        match swap_result.map_err(write_failed)? {
             Swapped::Written(_) => Ok(()),
             Swapped::Refused(_) => Err(StoreError::SlowDown),
         }

@@ -1,7 +1,7 @@
-//! Reads the system rows that authorise a request: names, buckets, access keys and encryption keys.
+//! Reads the *control rows*, which authorise a request: bucket names, buckets, access keys and encryption keys.
 //!
-//! They are read from a quorum. If no quorum is reachable, an [offline candidate](offline) in a bucket that allows it
-//! uses a reachable replica instead.
+//! They are read from a quorum. If no quorum is reachable, and the request is a [candidate](offline) for an offline
+//! read in a bucket that allows such reads, they are read from any reachable replica instead.
 
 use trellis_cluster::{ClusterError, Coordinator, Found, Replicas, Target};
 use trellis_env::boxed;
@@ -15,7 +15,7 @@ use super::name_row;
 use super::row::BucketRow;
 use crate::read_failed;
 
-/// Reads a system row for the current request.
+/// Reads a control row for the current request.
 #[boxed]
 pub(crate) async fn read_control(
     coordinator: &Coordinator,
@@ -23,24 +23,24 @@ pub(crate) async fn read_control(
     fetch: Fetch,
 ) -> Result<Found, StoreError> {
     let target = Target::of(address);
-    let local = async |limit_ms| {
+    let read_locally = async |limit_ms| {
         let Report { accepted, gate, .. } = read_offline(coordinator, &target, fetch, limit_ms).await?;
         Some(Ok(Found { accepted, gate }))
     };
     let found = match (offline::limit_ms(), offline::candidate()) {
-        (Some(limit_ms), _) => local(limit_ms).await.unwrap_or(Err(ClusterError::Unreached)),
+        (Some(limit_ms), _) => read_locally(limit_ms).await.unwrap_or(Err(ClusterError::Unreached)),
         (None, None) => coordinator.read_row(&target, fetch).await,
         (None, Some(candidate)) => {
             let offline = async {
                 let limit_ms = offline_limit_ms(coordinator, &candidate).await?;
-                let found = local(limit_ms).await?;
+                let found = read_locally(limit_ms).await?;
                 offline::enter(limit_ms);
                 Some(found)
             };
-            let is_unreached = |found: &Result<Found, ClusterError>| *found == Err(ClusterError::Unreached);
-            let quorum = coordinator.read_row(&target, fetch);
+            let has_no_quorum = |found: &Result<Found, ClusterError>| *found == Err(ClusterError::Unreached);
+            let quorum_read = coordinator.read_row(&target, fetch);
             coordinator
-                .or_offline(&target.address, quorum, is_unreached, offline)
+                .or_offline(&target.address, quorum_read, has_no_quorum, offline)
                 .await
         }
     };
@@ -53,11 +53,11 @@ async fn offline_limit_ms(coordinator: &Coordinator, candidate: &Candidate) -> O
     for name in &candidate.names {
         let target = Target::of(Address::name(name.as_str()));
         let report = read_offline(coordinator, &target, Fetch::Head, u64::MAX).await?;
-        let Some(id) = live(&report).and_then(name_row) else {
+        let Some(id) = live_row(&report).and_then(name_row) else {
             continue;
         };
         let report = read_offline(coordinator, &Target::of(Address::bucket(id)), Fetch::Full, u64::MAX).await?;
-        let row = BucketRow::read(live(&report)?)?;
+        let row = BucketRow::read(live_row(&report)?)?;
         let consistency = row.settings.consistency();
         let is_allowed = row.bucket.state == BucketState::Active
             && consistency.allows_local_reads()
@@ -75,6 +75,6 @@ async fn read_offline(coordinator: &Coordinator, target: &Target, fetch: Fetch, 
     Some(row.report)
 }
 
-fn live(report: &Report<Row>) -> Option<&Row> {
+fn live_row(report: &Report<Row>) -> Option<&Row> {
     report.accepted.as_ref()?.content.live()
 }

@@ -3,6 +3,10 @@
 //! Only objects, versions, delete markers and live K2V values prevent the deletion. Incomplete multipart uploads are
 //! deleted with the bucket, and the garbage collector reclaims the space of their parts
 //! (`trellis_spec::block::Dead::with_bucket`).
+//!
+//! A deletion *claims* the bucket's row, closes the bucket's [gates](trellis_spec::gate), which then reject writes,
+//! checks that the bucket is empty, and records its decision in the row. To *settle* a row is to have a quorum accept
+//! its newest value again.
 
 use futures_util::future::join_all;
 use trellis_cluster::item_keys::ItemRange;
@@ -30,7 +34,8 @@ use crate::common::index::BucketIndex;
 use crate::common::support::{CoordinatorExt, require_reconciled};
 use crate::{read_failed, write_failed};
 
-/// The maximum number of unconfirmed rows that a deletion settles after they have blocked it.
+/// The maximum number of *unconfirmed* rows, which only a minority of replicas holds, that a deletion settles after
+/// they have blocked it.
 const UNCONFIRMED_MAX: usize = 8;
 
 impl Buckets {
@@ -39,43 +44,47 @@ impl Buckets {
     pub(crate) async fn remove_bucket(&self, bucket: &BucketInfo) -> Result<(), StoreError> {
         let id = bucket_id(bucket);
         require_reconciled(&self.coordinator).await?;
-        let (me, recovery) = (self.coordinator.fresh_op(), self.coordinator.recovery.now());
+        let (deletion_op, recovery) = (self.coordinator.fresh_op(), self.coordinator.recovery.now());
         let mut deletion = recorded::deletion(self.coordinator.replica.recorder(), id);
         let mut unconfirmed = Vec::new();
-        let view = || {
+        // The layout versions of the bucket's shards. If they change, the gates must be closed on the new replicas too.
+        let current_views = || {
             let shards = self.coordinator.shard_maps.of(id).gates().into_iter();
-            let index = shards.map(|shard| self.coordinator.place(&BucketIndex::from_id(shard).placement()).view);
-            let items = self
+            let index_views = shards.map(|shard| self.coordinator.place(&BucketIndex::from_id(shard).placement()).view);
+            let item_places = self
                 .coordinator
                 .item_places(id)
                 .into_iter()
                 .filter(|_| self.marked.contains(id));
-            items.map(|(_, place)| place.view).chain(index).collect::<Vec<_>>()
+            item_places
+                .map(|(_, place)| place.view)
+                .chain(index_views)
+                .collect::<Vec<_>>()
         };
-        let mut closed_under = view();
-        let (mut step, mut open) = (deletion.step(), Gate::Open);
+        let mut views_at_close = current_views();
+        let (mut step, mut open_state) = (deletion.step(), Gate::Open);
         loop {
             let input = match step {
                 DeletionStep::Claim => {
-                    let claimed;
-                    (claimed, open) = self.claim_bucket(id, me).await?;
-                    DeletionInput::Swapped(claimed)
+                    let outcome;
+                    (outcome, open_state) = self.claim_bucket(id, deletion_op).await?;
+                    DeletionInput::Swapped(outcome)
                 }
                 DeletionStep::SetGate(state) => {
-                    closed_under = view();
-                    DeletionInput::Gate(self.write_gates(id, open, state).await?)
+                    views_at_close = current_views();
+                    DeletionInput::Gate(self.write_gates(id, open_state, state).await?)
                 }
-                DeletionStep::List(ballot) => match self.find_contents(id, open, ballot).await {
+                DeletionStep::List(ballot) => match self.find_contents(id, open_state, ballot).await {
                     Ok(Some(rows)) => {
                         unconfirmed = rows;
                         DeletionInput::Listed(Emptiness::Live)
                     }
                     Ok(None) => DeletionInput::Listed(Emptiness::Empty),
-                    Err(_) if view() != closed_under => DeletionInput::View,
+                    Err(_) if current_views() != views_at_close => DeletionInput::View,
                     Err(error) => return Err(error),
                 },
                 DeletionStep::Decide(decision) => {
-                    DeletionInput::Swapped(self.decide_bucket(id, me, decision, recovery).await?)
+                    DeletionInput::Swapped(self.decide_bucket(id, deletion_op, decision, recovery).await?)
                 }
                 DeletionStep::Done(DeletionOutcome::Deleted) => break,
                 DeletionStep::Done(DeletionOutcome::NotEmpty) => {
@@ -91,16 +100,16 @@ impl Buckets {
         Ok(())
     }
 
-    /// Claims the bucket for the deletion `me`. Also returns the open state of the bucket's gate, which is stable
-    /// because the settings cannot change while the claim holds.
-    async fn claim_bucket(&self, id: BucketId, me: OpId) -> Result<(SwapOutcome, Gate), StoreError> {
+    /// Claims the bucket for the deletion `deletion_op`. Also returns the open state of the bucket's gate, which is
+    /// stable because the settings cannot change while the claim holds.
+    async fn claim_bucket(&self, id: BucketId, deletion_op: OpId) -> Result<(SwapOutcome, Gate), StoreError> {
         let mut stored = self.stored_bucket(id).await?.ok_or(StoreError::NoSuchBucket)?;
         if stored.row.bucket.state == BucketState::Deleted {
             return Err(StoreError::NoSuchBucket);
         }
-        stored.row.claim(me, self.coordinator.now_ms());
-        let open = open_gate(&stored.row.settings);
-        Ok((self.swap_row(stored.op, me, stored.row).await?, open))
+        stored.row.claim(deletion_op, self.coordinator.now_ms());
+        let open_state = open_gate(&stored.row.settings);
+        Ok((self.swap_row(stored.op, deletion_op, stored.row).await?, open_state))
     }
 
     /// Records the decision in the bucket's row, if the claim still holds. `recovery` is the state at the start of the
@@ -108,7 +117,7 @@ impl Buckets {
     async fn decide_bucket(
         &self,
         id: BucketId,
-        me: OpId,
+        deletion_op: OpId,
         decision: DeletionDecision,
         recovery: Recovery,
     ) -> Result<SwapOutcome, StoreError> {
@@ -116,7 +125,7 @@ impl Buckets {
             return Ok(SwapOutcome::Lost);
         };
         match stored.row.bucket.state {
-            BucketState::Deleting { by, .. } if may_decide::<NodeRules>(by, me) => {}
+            BucketState::Deleting { by: claimant, .. } if may_decide::<NodeRules>(claimant, deletion_op) => {}
             BucketState::Active | BucketState::Deleting { .. } | BucketState::Deleted => return Ok(SwapOutcome::Lost),
         }
         stored.row.bucket.state = match decision {
@@ -127,7 +136,7 @@ impl Buckets {
             }
             DeletionDecision::Deleted => BucketState::Deleted,
         };
-        // The guard requires the claim that was just read, so the swap fails if another deletion has taken over.
+        // The compare-and-swap requires the claim that was just read, so it fails if another deletion has taken over.
         self.swap_row(stored.op, self.coordinator.fresh_op(), stored.row).await
     }
 
@@ -136,12 +145,12 @@ impl Buckets {
         Ok(ballot.map_or(SwapOutcome::Lost, SwapOutcome::Under))
     }
 
-    async fn write_gates(&self, id: BucketId, open: Gate, state: GateState) -> Result<GateOutcome, StoreError> {
-        let (index, items) = tokio::join!(
-            self.set_gate(id, state.gate.combined(open), state.ballot),
+    async fn write_gates(&self, id: BucketId, open_state: Gate, state: GateState) -> Result<GateOutcome, StoreError> {
+        let (index_result, items_result) = tokio::join!(
+            self.set_gate(id, state.gate.combined(open_state), state.ballot),
             self.set_item_gates(id, state.gate.is_closed(), state.ballot)
         );
-        match index.and(items) {
+        match index_result.and(items_result) {
             Ok(()) => Ok(GateOutcome::Set),
             // Too few replicas accepted the gate: the others hold a newer one or are unreachable. Nothing is decided.
             Err(ClusterError::Unknown) => Ok(GateOutcome::Newer),
@@ -151,10 +160,15 @@ impl Buckets {
 
     /// Searches for live contents on the replicas whose gates this deletion has closed. Returns `None` if the bucket is
     /// empty, and otherwise the rows found that are not on a majority.
-    async fn find_contents(&self, id: BucketId, open: Gate, ballot: Stamp) -> Result<Option<Vec<RowKey>>, StoreError> {
+    async fn find_contents(
+        &self,
+        id: BucketId,
+        open_state: Gate,
+        ballot: Stamp,
+    ) -> Result<Option<Vec<RowKey>>, StoreError> {
         let index = BucketIndex::from_id(id);
         let found = match self.find_live_rows(index, index.objects_from(b""), ballot).await? {
-            None if open.is_versioned() => self.find_live_rows(index, index.versions(), ballot).await?,
+            None if open_state.is_versioned() => self.find_live_rows(index, index.versions(), ballot).await?,
             found => found,
         };
         if found.is_some() || !self.marked.contains(id) {
@@ -172,11 +186,11 @@ impl Buckets {
     ) -> Result<Option<Vec<RowKey>>, StoreError> {
         let mut span = index.span(table, self.coordinator.limits.scan_max_rows);
         loop {
-            let listed = self
+            let listing = self
                 .coordinator
                 .list_unrepaired(&span, ReplyFilter::GateClosedUnder(ballot))
                 .await;
-            let page = listed.map_err(read_failed)?.page;
+            let page = listing.map_err(read_failed)?.page;
             if page.emptiness::<NodeRules>() == Emptiness::Live {
                 let unconfirmed = page.live().filter(|(key, _)| page.suspects.contains(key));
                 return Ok(Some(unconfirmed.map(|(key, _)| key.clone()).collect()));
@@ -201,9 +215,9 @@ impl Buckets {
         join_all(reads).await;
         if self.marked.contains(id) {
             // Reading the index repairs the partition keys on which the replicas disagree.
-            let index = ItemRange::new(id.0.to_vec(), &KeyRange::default());
+            let range = ItemRange::new(id.0.to_vec(), &KeyRange::default());
             let _ = ItemClient::new(&self.coordinator)
-                .read_index(&index, UNCONFIRMED_MAX)
+                .read_index(&range, UNCONFIRMED_MAX)
                 .await;
         }
     }
@@ -211,10 +225,10 @@ impl Buckets {
     /// Releases the name as the last step. If this fails, the next request that creates a bucket with the name takes it
     /// over.
     async fn release_name(&self, bucket: &BucketInfo, id: BucketId) {
-        let Ok(Some((op, named))) = self.resolve_name(&bucket.name).await else {
+        let Ok(Some((op, named_bucket))) = self.resolve_name(&bucket.name).await else {
             return;
         };
-        if named == id {
+        if named_bucket == id {
             let swap = Swap {
                 guard: Guard::MadeBy(op),
                 content: Content::Tombstone,

@@ -18,7 +18,7 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PublicObjects {
     None,
-    /// The key of the first one.
+    /// The key of the first public object.
     Found(String),
     /// The bucket is too large to search within the timeout.
     Unknown,
@@ -47,7 +47,7 @@ impl Buckets {
     }
 
     /// Turns all settings of a bucket's public access block on or off.
-    pub async fn block_public_access(&self, bucket: &BucketInfo, blocks: bool) -> Result<(), StoreError> {
-        self.set(bucket, &block_public_access(blocks)).await
+    pub async fn block_public_access(&self, bucket: &BucketInfo, is_blocked: bool) -> Result<(), StoreError> {
+        self.set(bucket, &block_public_access(is_blocked)).await
     }
 }

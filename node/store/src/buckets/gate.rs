@@ -1,4 +1,7 @@
 //! The gate of a bucket's index: setting it, and finding out why a request encountered a closed one.
+//!
+//! A [gate](trellis_spec::gate) is a row in each shard of a bucket that rejects writes while the bucket is being
+//! deleted, and that records whether the bucket has versioning.
 
 use std::time::Duration;
 
@@ -86,7 +89,7 @@ impl Buckets {
     /// The error for a write, under `stamp` or a later one, whose bucket has been deleted. If a reader may have seen
     /// the write, the outcome is reported as unknown instead of as a failure.
     pub(crate) async fn deleted_write_error(&self, bucket: &BucketInfo, target: &Target, stamp: Stamp) -> StoreError {
-        match self.coordinator.may_have_shown(target, stamp).await {
+        match self.coordinator.may_have_been_read(target, stamp).await {
             true => StoreError::OutcomeUnknown,
             false => self.deleted_error(bucket).await,
         }
@@ -102,17 +105,18 @@ impl Buckets {
     pub(super) async fn reopen_gate(&self, id: BucketId) -> Result<Option<BucketStatus>, StoreError> {
         let recovery = &self.coordinator.recovery;
         if !recovery.now().allows_write::<NodeRules>(recovery.is_metadata_suspect()) {
-            // The gate of a rolled-back row would replace a versioned one.
+            // A forced layout may have rolled back the bucket's row, and a gate derived from that row could replace one
+            // that records versioning.
             return Ok(None);
         }
         let stored = self.stored_bucket(id).await?;
         let Some(stored) = stored else {
             return Ok(Some(BucketStatus::Deleted));
         };
-        let open = open_gate(&stored.row.settings);
+        let open_state = open_gate(&stored.row.settings);
         match stored.row.bucket.state {
             BucketState::Deleted => Ok(Some(BucketStatus::Deleted)),
-            BucketState::Active => self.open_gate(id, open, stored.ballot).await.map(Some),
+            BucketState::Active => self.open_gate(id, open_state, stored.ballot).await.map(Some),
             BucketState::Deleting { since_ms, .. } => {
                 let abandoned_ms = since_ms.saturating_add(self.coordinator.limits.deletion_abandoned_ms);
                 if self.coordinator.now_ms() < abandoned_ms {
@@ -121,16 +125,19 @@ impl Buckets {
                 let mut row = stored.row;
                 row.bucket.state = BucketState::Active;
                 match self.swap_bucket(stored.op, self.coordinator.fresh_op(), row).await? {
-                    Some(ballot) => self.open_gate(id, open, ballot).await.map(Some),
+                    Some(ballot) => self.open_gate(id, open_state, ballot).await.map(Some),
                     None => Ok(None),
                 }
             }
         }
     }
 
-    async fn open_gate(&self, id: BucketId, open: Gate, ballot: Stamp) -> Result<BucketStatus, StoreError> {
-        let (index, items) = tokio::join!(self.set_gate(id, open, ballot), self.set_item_gates(id, false, ballot));
-        match index.and(items) {
+    async fn open_gate(&self, id: BucketId, open_state: Gate, ballot: Stamp) -> Result<BucketStatus, StoreError> {
+        let (index_result, items_result) = tokio::join!(
+            self.set_gate(id, open_state, ballot),
+            self.set_item_gates(id, false, ballot)
+        );
+        match index_result.and(items_result) {
             // If a newer gate rejected this one, the next check sees it.
             Ok(()) | Err(ClusterError::Unknown) => Ok(BucketStatus::Active),
             Err(error) => Err(write_failed(error)),

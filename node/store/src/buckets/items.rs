@@ -1,7 +1,7 @@
 //! Tracks which buckets have K2V items.
 //!
-//! The first write of an item permanently marks the bucket's row. Only a marked bucket has item gates to close when it
-//! is deleted, and item shards to query for its usage.
+//! The first write of an item permanently *marks* the bucket's row. Only a marked bucket has item
+//! [gates](trellis_spec::gate) to close when it is deleted, and item shards to query for its usage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -27,11 +27,12 @@ const MARK_ATTEMPTS: usize = 5;
 
 /// The marked buckets whose rows this node has read.
 pub(super) struct MarkedBuckets {
-    /// Each bucket with the value of [`RecoveryState::metadata_lost`] when its row was read.
+    /// Each bucket with the value of [`RecoveryState::metadata_lost`] when its row was read. A later forced layout may
+    /// roll back the mark, which invalidates the entry.
     ids: RwLock<BTreeMap<BucketId, LayoutVersion>>,
     recovery: Arc<RecoveryState>,
     /// Held while a bucket is being marked, so that concurrent first writes do not compete for its row.
-    marking: tokio::sync::Mutex<()>,
+    mark_lock: tokio::sync::Mutex<()>,
 }
 
 impl MarkedBuckets {
@@ -39,7 +40,7 @@ impl MarkedBuckets {
         MarkedBuckets {
             ids: RwLock::default(),
             recovery,
-            marking: tokio::sync::Mutex::default(),
+            mark_lock: tokio::sync::Mutex::default(),
         }
     }
 
@@ -88,7 +89,7 @@ impl Buckets {
     async fn mark(&self, bucket: &BucketInfo) -> Result<(), StoreError> {
         let (id, coordinator) = (bucket_id(bucket), &self.coordinator);
         let deadline = Duration::from_millis(coordinator.limits.request_deadline_ms);
-        let guard = coordinator.env.timeout(deadline, self.marked.marking.lock()).await;
+        let guard = coordinator.env.timeout(deadline, self.marked.mark_lock.lock()).await;
         let _guard = guard.map_err(|_| StoreError::SlowDown)?;
         if self.marked.contains(id) {
             return Ok(());
@@ -104,13 +105,13 @@ impl Buckets {
                 return Err(self.closed_gate_error(bucket).await);
             }
             require_format(coordinator, SINCE_ITEMS).await?;
-            let marked = stored.row.with_items();
+            let marked_row = stored.row.with_items();
             match self
-                .swap_bucket(stored.op, coordinator.fresh_op(), marked.clone())
+                .swap_bucket(stored.op, coordinator.fresh_op(), marked_row.clone())
                 .await
             {
                 Ok(Some(_)) => {
-                    self.marked.observe(&marked.write());
+                    self.marked.observe(&marked_row.write());
                     return Ok(());
                 }
                 // The next read shows whether this attempt or that of another node succeeded.
@@ -156,6 +157,6 @@ impl Buckets {
         join_all(writes)
             .await
             .into_iter()
-            .try_for_each(|written| written.map(drop))
+            .try_for_each(|result| result.map(drop))
     }
 }

@@ -1,5 +1,8 @@
 //! Pauses the lifecycle rules that a forced layout may have restored, until they are
 //! [confirmed](LifecycleConfirmation).
+//!
+//! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
+//! quorum; it can lose or roll back rows. A rule that was removed can then reappear, and would delete objects.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,13 +33,13 @@ impl Buckets {
         &self,
         bucket: &BucketInfo,
     ) -> Result<Option<Arc<Settings>>, StoreError> {
-        let known = self.find_cached(&bucket.name).await?;
-        if known.info.id != bucket.id {
+        let cached = self.find_cached(&bucket.name).await?;
+        if cached.info.id != bucket.id {
             return Err(StoreError::NoSuchBucket);
         }
         Ok(self
-            .allows_rules(known.lifecycle_confirmation)
-            .then_some(known.settings))
+            .allows_rules(cached.lifecycle_confirmation)
+            .then_some(cached.settings))
     }
 
     /// Whether the bucket has rules that are paused, according to a quorum.
@@ -89,18 +92,18 @@ impl Buckets {
         }
     }
 
-    /// The confirmation of a row after `change` has produced the settings `changed`.
+    /// The confirmation of a row after `change` has produced the settings `new_settings`.
     pub(super) fn confirmation_after(
         &self,
         row: &BucketRow,
         change: &SettingsChange,
-        changed: &Settings,
+        new_settings: &Settings,
     ) -> LifecycleConfirmation {
-        if changed.get(Setting::Lifecycle).is_none() {
+        if new_settings.get(Setting::Lifecycle).is_none() {
             return LifecycleConfirmation::default();
         }
-        let (names_rules, recovery) = (change.contains_key(&Setting::Lifecycle), &self.coordinator.recovery);
-        (row.lifecycle_confirmation()).after_change::<NodeRules>(names_rules, recovery.metadata_lost())
+        let (sets_rules, recovery) = (change.contains_key(&Setting::Lifecycle), &self.coordinator.recovery);
+        (row.lifecycle_confirmation()).after_change::<NodeRules>(sets_rules, recovery.metadata_lost())
     }
 
     #[boxed]
@@ -117,9 +120,10 @@ impl Buckets {
         Ok(paused)
     }
 
-    async fn until_metadata_loss_after(&self, known: LayoutVersion) {
+    /// Returns once a forced layout newer than `version` may have rolled back the rows of buckets.
+    async fn until_metadata_loss_after(&self, version: LayoutVersion) {
         let mut changes = self.coordinator.layouts().changes();
-        while self.coordinator.recovery.metadata_lost() <= known {
+        while self.coordinator.recovery.metadata_lost() <= version {
             changes.changed().await;
         }
     }

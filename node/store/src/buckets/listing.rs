@@ -22,11 +22,13 @@ use crate::common::ids::bucket_id;
 use crate::common::support::system_table;
 use crate::read_failed;
 
-/// Bucket rows that are read concurrently.
+/// The number of bucket rows that are read concurrently.
 const CONCURRENT_READS: usize = 32;
-/// For longer pages, reading both tables is cheaper than reading buckets one by one.
+/// The maximum length of a short page. For longer pages, reading both tables is cheaper than reading buckets one by
+/// one.
 const SHORT_PAGE_MAX_BUCKETS: usize = 1_000;
-/// Names that a short page examines beyond its limit, because some are aliases or name the buckets of other keys.
+/// The number of names that a short page examines beyond its limit, because some are aliases or name the buckets of
+/// other keys.
 const EXTRA_NAMES: usize = 128;
 
 /// A bucket in a listing, which does not include the settings.
@@ -39,30 +41,30 @@ impl Buckets {
     /// All buckets that the caller owns or has a permission for.
     #[boxed]
     pub async fn buckets_of(&self, caller: &AccessKey) -> Result<Vec<BucketInfo>, StoreError> {
-        let mut all = self.all_buckets().await?;
-        all.retain(|bucket| is_listed_for(caller, bucket));
-        Ok(all)
+        let mut buckets = self.all_buckets().await?;
+        buckets.retain(|bucket| is_listed_for(caller, bucket));
+        Ok(buckets)
     }
 
     /// All buckets, ordered by name.
     pub async fn all_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
-        let listed = self.listed_buckets().await?;
-        Ok(listed.into_iter().map(|bucket| bucket.info).collect())
+        let buckets = self.listed_buckets().await?;
+        Ok(buckets.into_iter().map(|bucket| bucket.info).collect())
     }
 
-    /// The buckets that match `wanted` with their settings, ordered by name. Only buckets that have settings need
+    /// The buckets that match `filter` with their settings, ordered by name. Only buckets that have settings need
     /// another read.
     pub async fn buckets_with_settings(
         &self,
-        wanted: impl Fn(&BucketInfo) -> bool,
+        filter: impl Fn(&BucketInfo) -> bool,
     ) -> Result<Vec<(BucketInfo, Arc<Settings>)>, StoreError> {
-        let mut listed = self.listed_buckets().await?;
-        listed.retain(|bucket| wanted(&bucket.info));
-        let reads = listed
+        let mut buckets = self.listed_buckets().await?;
+        buckets.retain(|bucket| filter(&bucket.info));
+        let reads = buckets
             .into_iter()
             .map(|ListedBucket { info, has_settings }| async move {
                 let settings = match has_settings {
-                    true => self.settings_now(&info).await?,
+                    true => self.settings_uncached(&info).await?,
                     false => Arc::default(),
                 };
                 Ok((info, settings))
@@ -75,12 +77,12 @@ impl Buckets {
         let reads = buckets
             .iter()
             .cloned()
-            .map(|bucket| async move { self.settings_now(&bucket).await });
+            .map(|bucket| async move { self.settings_uncached(&bucket).await });
         stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await
     }
 
     /// Reads the settings from a quorum. Bypasses the cache, which a listing would flood.
-    pub async fn settings_now(&self, bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError> {
+    pub async fn settings_uncached(&self, bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError> {
         let stored = self.stored_bucket(bucket_id(bucket)).await?;
         Ok(stored.map(|stored| stored.row.settings).unwrap_or_default())
     }
@@ -91,18 +93,18 @@ impl Buckets {
             system_table(&self.coordinator, b"n"),
             system_table(&self.coordinator, b"b")
         );
-        let named: BTreeSet<BucketId> = names?.iter().filter_map(|(_, row)| name_row(row)).collect();
-        let listed = rows?.into_iter().filter_map(|(_, row)| {
+        let named_ids: BTreeSet<BucketId> = names?.iter().filter_map(|(_, row)| name_row(row)).collect();
+        let buckets = rows?.into_iter().filter_map(|(_, row)| {
             self.observe(&row);
-            let is_in_use = row.bucket()?.state != BucketState::Deleted && named.contains(&row.bucket()?.id);
+            let is_in_use = row.bucket()?.state != BucketState::Deleted && named_ids.contains(&row.bucket()?.id);
             Some(ListedBucket {
                 info: row.bucket().filter(|_| is_in_use).and_then(info)?,
                 has_settings: row.extended().is_some_and(|extended| extended.document.is_some()),
             })
         });
-        let mut listed: Vec<ListedBucket> = listed.collect();
-        listed.sort_by(|a, b| a.info.name.cmp(&b.info.name));
-        Ok(listed)
+        let mut buckets: Vec<ListedBucket> = buckets.collect();
+        buckets.sort_by(|a, b| a.info.name.cmp(&b.info.name));
+        Ok(buckets)
     }
 
     /// One page of the caller's buckets.

@@ -1,8 +1,8 @@
-//! Buckets and their names, which are rows of the system partition.
+//! Buckets and their names, which are rows of the *system partition*, the partition for cluster-wide metadata.
 //!
 //! A bucket's row is stored by ID, and is visible to clients only while a name row points to it. After their creation,
-//! both change only by compare-and-swap. Lookups are cached for `limits.control_cache_ms`; the gates on the
-//! replicas keep a stale entry from hiding a deletion.
+//! both change only by compare-and-swap. Lookups are cached for `limits.control_cache_ms`; the
+//! [gates](trellis_spec::gate) on the replicas keep a stale entry from hiding a deletion.
 
 mod aliases;
 pub(crate) mod control;
@@ -71,6 +71,7 @@ pub struct Buckets {
     coordinator: Arc<Coordinator>,
     cache: Arc<Cache<BucketName, CachedBucket>>,
     credentials: Arc<CredentialCache>,
+    /// The buckets that have K2V items.
     marked: Arc<MarkedBuckets>,
     paused_lifecycles: Arc<PausedLifecycles>,
 }
@@ -89,20 +90,20 @@ impl Buckets {
     /// Looks up a bucket by name, through the cache.
     #[boxed]
     pub(crate) async fn find_bucket(&self, name: &BucketName) -> Result<BucketInfo, StoreError> {
-        self.find_cached(name).await.map(|known| known.info)
+        self.find_cached(name).await.map(|cached| cached.info)
     }
 
     /// Like [`Self::find_bucket`], but also returns the settings.
     async fn find_cached(&self, name: &BucketName) -> Result<CachedBucket, StoreError> {
         match self.cache.get(name) {
-            Lookup::Fresh(known) => Ok(known),
-            Lookup::NeedsRefresh(known) => {
+            Lookup::Fresh(cached) => Ok(cached),
+            Lookup::NeedsRefresh(cached) => {
                 let (this, name) = (self.clone(), name.clone());
                 self.coordinator.spawn_refresh(
                     "bucket-renewal",
                     async move { this.look_up_bucket(&name).await.map(drop) },
                 );
-                Ok(known)
+                Ok(cached)
             }
             Lookup::Miss => self.look_up_bucket(name).await,
         }
@@ -110,12 +111,12 @@ impl Buckets {
 
     async fn look_up_bucket(&self, name: &BucketName) -> Result<CachedBucket, StoreError> {
         let since = self.cache.now();
-        let Some(known) = self.current_bucket(name).await? else {
+        let Some(cached) = self.current_bucket(name).await? else {
             self.cache.remove(name);
             return Err(StoreError::NoSuchBucket);
         };
-        self.cache.insert(name.clone(), known.clone(), since);
-        Ok(known)
+        self.cache.insert(name.clone(), cached.clone(), since);
+        Ok(cached)
     }
 
     async fn current_bucket(&self, name: &BucketName) -> Result<Option<CachedBucket>, StoreError> {
@@ -124,7 +125,7 @@ impl Buckets {
         };
         let bucket = self.stored_bucket(id).await?;
         let bucket = bucket.filter(|stored| stored.row.bucket.state != BucketState::Deleted);
-        let known = |stored: StoredBucket| {
+        let to_cached = |stored: StoredBucket| {
             Some(CachedBucket {
                 info: info(&stored.row.bucket)?,
                 versioned: VersionedBucket::of(&stored),
@@ -132,11 +133,11 @@ impl Buckets {
                 settings: stored.row.settings,
             })
         };
-        Ok(bucket.and_then(known))
+        Ok(bucket.and_then(to_cached))
     }
 
     /// Reads the bucket with this name from a quorum, bypassing the cache.
-    pub async fn bucket_now(&self, name: &BucketName) -> Result<Option<BucketInfo>, StoreError> {
+    pub async fn bucket_uncached(&self, name: &BucketName) -> Result<Option<BucketInfo>, StoreError> {
         match self.resolve_name(name).await? {
             Some((_, id)) => self.bucket_by_id(id).await,
             None => Ok(None),
@@ -152,7 +153,7 @@ impl Buckets {
             .and_then(info))
     }
 
-    /// Records the facts in a bucket's row that outlive the cache. A quorum must hold the row.
+    /// Records the K2V mark and the shard map of a bucket's row, which outlive the cache. A quorum must hold the row.
     fn observe(&self, row: &Row) {
         self.marked.observe(row);
         self.coordinator.shard_maps.observe(row);
@@ -160,7 +161,7 @@ impl Buckets {
 
     /// Evicts a bucket from the cache, under all of its names.
     fn evict_bucket(&self, id: BucketId) {
-        self.cache.remove_where(|known| known.info.id.0 == id.0);
+        self.cache.remove_where(|cached| cached.info.id.0 == id.0);
         // Child keys depend on the owner of the bucket.
         self.credentials.evict_bucket(InfoId(id.0));
     }
@@ -185,17 +186,18 @@ impl Buckets {
         if addressing.is_some() && addressing != stored.row.settings.content_addressing() {
             return Err(StoreError::BucketAlreadyOwnedByYou);
         }
-        let created = info(&stored.row.bucket).ok_or(StoreError::SlowDown)?;
-        let known = CachedBucket {
-            info: created.clone(),
+        let bucket = info(&stored.row.bucket).ok_or(StoreError::SlowDown)?;
+        let cached = CachedBucket {
+            info: bucket.clone(),
             versioned: VersionedBucket::of(&stored),
             lifecycle_confirmation: stored.row.lifecycle_confirmation(),
             settings: stored.row.settings,
         };
-        self.cache.insert(name.clone(), known, self.cache.now());
-        Ok(created)
+        self.cache.insert(name.clone(), cached, self.cache.now());
+        Ok(bucket)
     }
 
+    /// Writes the bucket's row and acquires its name. `invocation` identifies an SDK call across its retries.
     async fn create_for(
         &self,
         owner: &AccessKey,
@@ -235,8 +237,11 @@ impl Buckets {
             .map_err(write_failed)?;
         const ATTEMPTS: usize = 3;
         for _ in 0..ATTEMPTS {
-            let named = Content::Value(Row::Name(rows::BucketName { bucket: id }));
-            let swap = Swap { guard, content: named };
+            let name_content = Content::Value(Row::Name(rows::BucketName { bucket: id }));
+            let swap = Swap {
+                guard,
+                content: name_content,
+            };
             let target = Target::of(Address::name(name.as_str()));
             match self
                 .coordinator
@@ -372,6 +377,7 @@ impl Buckets {
     }
 }
 
+/// The ID of the bucket that a name row points to.
 fn name_row(row: &Row) -> Option<BucketId> {
     let Row::Name(name) = row else {
         return None;
@@ -379,6 +385,7 @@ fn name_row(row: &Row) -> Option<BucketId> {
     Some(name.bucket)
 }
 
+/// Converts a bucket's row to its description for clients.
 pub(crate) fn info(bucket: &rows::Bucket) -> Option<BucketInfo> {
     let grant = |(key, grant): (&String, &rows::Grant)| Grant {
         key: AccessKey(key.clone()),

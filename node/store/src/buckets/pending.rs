@@ -16,11 +16,11 @@ use trellis_spec::listing::ReplyFilter;
 use trellis_spec::row::{UploadId, UploadState};
 
 use super::quota::Quotas;
-use crate::body::parts::{newest, stored_parts};
+use crate::body::parts::{newest_part, stored_parts};
 use crate::common::index::BucketIndex;
 use crate::read_failed;
 
-/// Uploads whose parts are listed concurrently.
+/// The number of uploads whose parts are listed concurrently.
 const CONCURRENT_LISTINGS: usize = 16;
 /// Writes to the bucket wait for a count, so it is abandoned after this time.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -78,19 +78,19 @@ impl Quotas {
             return count.bytes;
         }
         let mut bytes = 0;
-        let counted = env.timeout(COUNT_TIMEOUT, self.sum_parts(bucket, &mut bytes)).await;
-        if !matches!(counted, Ok(Ok(()))) {
+        let result = env.timeout(COUNT_TIMEOUT, self.sum_parts(bucket, &mut bytes)).await;
+        if !matches!(result, Ok(Ok(()))) {
             let name = bucket.name.as_str();
             tracing::warn!(bucket = name, uploads, "could not count all parts against the quota");
             bytes = bytes.max(previous.map_or(0, |count| count.bytes));
         }
         let now = env.clock.monotonic_with_suspend();
-        let took = now.saturating_sub(started);
-        let lifetime = Duration::from_millis(self.coordinator.limits.control_cache_ms).max(took * SLOW_COUNT_REUSE);
+        let elapsed = now.saturating_sub(started);
+        let lifetime = Duration::from_millis(self.coordinator.limits.control_cache_ms).max(elapsed * SLOW_COUNT_REUSE);
         let count = Count {
             bytes,
             uploads,
-            was_slow: took > SLOW_COUNT,
+            was_slow: elapsed > SLOW_COUNT,
             expires: now + lifetime,
         };
         let mut counts = pending.counts();
@@ -104,20 +104,20 @@ impl Quotas {
         let index = BucketIndex::of(bucket);
         let mut span = Some(index.span(index.uploads_from(b"", None), self.coordinator.limits.scan_max_rows));
         while let Some(current) = span {
-            let listed = self.coordinator.list_rows(&current, ReplyFilter::All).await;
-            let page = listed.map_err(read_failed)?.page;
+            let listing = self.coordinator.list_rows(&current, ReplyFilter::All).await;
+            let page = listing.map_err(read_failed)?.page;
             // An upload that is being completed counts as its object.
-            let open = page.live().filter_map(|(key, row)| {
+            let open_uploads = page.live().filter_map(|(key, row)| {
                 let is_open = row.upload()?.state == UploadState::Open;
                 index.upload_key(key).filter(|_| is_open).map(|(_, upload)| upload)
             });
-            let open: Vec<UploadId> = open.collect();
-            let listings = open
+            let open_uploads: Vec<UploadId> = open_uploads.collect();
+            let listings = open_uploads
                 .into_iter()
                 .map(|upload| stored_parts(&self.coordinator, upload, 0, usize::MAX));
             let mut listings = stream::iter(listings).buffer_unordered(CONCURRENT_LISTINGS);
             while let Some((parts, _)) = listings.try_next().await? {
-                let current = parts.values().filter_map(|versions| newest(versions));
+                let current = parts.values().filter_map(|writes| newest_part(writes));
                 *sum += current.map(|part| part.info.size).sum::<u64>();
             }
             span = page.bound.map(|from| Span { from, ..current });

@@ -41,7 +41,7 @@ pub enum RightsError {
 impl Buckets {
     /// Changes the permissions of `key` in a bucket. Other nodes may use the old ones for up to
     /// `limits.control_cache_ms`.
-    pub async fn change_right(
+    pub async fn change_permission(
         &self,
         name: &BucketName,
         key: &AccessKey,
@@ -53,12 +53,12 @@ impl Buckets {
             let stored = self.active_bucket(id).await?;
             let mut row = stored.row;
             apply_change(&mut row.bucket, key, change)?;
-            let now = info(&row.bucket).ok_or(StoreError::NoSuchBucket)?;
-            let swapped = self.swap_bucket(stored.op, self.coordinator.fresh_op(), row).await;
+            let updated_info = info(&row.bucket).ok_or(StoreError::NoSuchBucket)?;
+            let swap_result = self.swap_bucket(stored.op, self.coordinator.fresh_op(), row).await;
             // Evict the bucket even after a failure, because the swap may have taken effect.
             self.evict_bucket(id);
-            if swapped?.is_some() {
-                return Ok(now);
+            if swap_result?.is_some() {
+                return Ok(updated_info);
             }
         }
         Err(StoreError::SlowDown.into())
@@ -87,8 +87,8 @@ fn apply_change(bucket: &mut row::Bucket, key: &AccessKey, change: RightChange) 
         RightChange::DenyAll => _ = bucket.grants.remove(&key),
         RightChange::Own => {
             bucket.grants.remove(&key);
-            let former = std::mem::replace(&mut bucket.owner, key);
-            bucket.grants.insert(former, row::Grant::ReadWrite);
+            let previous_owner = std::mem::replace(&mut bucket.owner, key);
+            bucket.grants.insert(previous_owner, row::Grant::ReadWrite);
         }
     }
     Ok(())

@@ -52,16 +52,16 @@ enum Write {
 #[derive(Debug, Clone, Copy)]
 struct Effect {
     /// The usage of the bucket, without parts.
-    used: Usage,
+    current: Usage,
     /// What the write adds.
-    more: Usage,
+    growth: Usage,
     /// The number of unfinished uploads, if their parts must be counted.
     uploads: Option<u64>,
 }
 
 impl Effect {
     fn usage_with(&self, part_bytes: u64) -> Usage {
-        self.used.plus(Usage {
+        self.current.plus(Usage {
             objects: 0,
             bytes: part_bytes,
         })
@@ -92,7 +92,7 @@ enum QuotaGuard {
 #[derive(Debug)]
 struct Reservation {
     writes: Arc<BucketWrites>,
-    more: Usage,
+    growth: Usage,
 }
 
 impl Quotas {
@@ -118,20 +118,20 @@ impl Quotas {
 }
 
 impl BucketWrites {
-    /// Reserves `more`, and also returns the total of all reservations.
-    fn reserve(self: Arc<Self>, more: Usage) -> (Reservation, Usage) {
-        let all = Usage {
-            objects: self.objects.fetch_add(more.objects, Ordering::Relaxed) + more.objects,
-            bytes: self.bytes.fetch_add(more.bytes, Ordering::Relaxed) + more.bytes,
+    /// Reserves `growth`, and also returns the total of all reservations.
+    fn reserve(self: Arc<Self>, growth: Usage) -> (Reservation, Usage) {
+        let total_reserved = Usage {
+            objects: self.objects.fetch_add(growth.objects, Ordering::Relaxed) + growth.objects,
+            bytes: self.bytes.fetch_add(growth.bytes, Ordering::Relaxed) + growth.bytes,
         };
-        (Reservation { writes: self, more }, all)
+        (Reservation { writes: self, growth }, total_reserved)
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.writes.objects.fetch_sub(self.more.objects, Ordering::Relaxed);
-        self.writes.bytes.fetch_sub(self.more.bytes, Ordering::Relaxed);
+        self.writes.objects.fetch_sub(self.growth.objects, Ordering::Relaxed);
+        self.writes.bytes.fetch_sub(self.growth.bytes, Ordering::Relaxed);
     }
 }
 
@@ -153,20 +153,21 @@ impl Quotas {
             .map(drop)
     }
 
-    /// Rejects a part of the declared size before its body is read. It replaces a part of `replaced` bytes.
+    /// Rejects a part of the declared size before its body is read. `replaced_bytes` is the size of the part that it
+    /// replaces.
     pub(crate) async fn reject_part_over_quota(
         &self,
         bucket: &BucketInfo,
         part: &PartTarget,
         size: Option<u64>,
-        replaced: u64,
+        replaced_bytes: u64,
     ) -> Result<(), StoreError> {
         let Some(size) = size.filter(|size| self.is_streamed(*size)) else {
             return Ok(());
         };
         let (target, write) = (
             BucketIndex::of(bucket).object(&part.key),
-            Write::Part(size.saturating_sub(replaced)),
+            Write::Part(size.saturating_sub(replaced_bytes)),
         );
         self.admit_write(bucket, &target, write).await.map(drop)
     }
@@ -183,31 +184,32 @@ impl Quotas {
         key: &ObjectKey,
         size: u64,
     ) -> Result<QuotaPermit, StoreError> {
-        let new = Usage {
+        let row_usage = Usage {
             objects: 1,
             bytes: size,
         };
-        self.admit_row(bucket, &BucketIndex::of(bucket).object(key), new).await
+        self.admit_row(bucket, &BucketIndex::of(bucket).object(key), row_usage)
+            .await
     }
 
-    /// Reserves space for a row whose usage is `new`.
+    /// Reserves space for a row whose usage is `row_usage`.
     pub(crate) async fn admit_row(
         &self,
         bucket: &BucketInfo,
         target: &Target,
-        new: Usage,
+        row_usage: Usage,
     ) -> Result<QuotaPermit, StoreError> {
-        self.admit_write(bucket, target, Write::Row(new)).await
+        self.admit_write(bucket, target, Write::Row(row_usage)).await
     }
 
     /// Whether the bucket has a quota.
     pub(crate) async fn applies_to(&self, bucket: &BucketInfo) -> Result<bool, StoreError> {
-        Ok(!Quota::of(&*self.buckets.last_known_settings(bucket).await?).is_none())
+        Ok(!Quota::from_settings(&*self.buckets.last_known_settings(bucket).await?).is_none())
     }
 
     /// Reserves space for writes of K2V items that add `growth` to the bucket.
     pub(crate) async fn admit_items(&self, bucket: &BucketInfo, growth: Usage) -> Result<QuotaPermit, StoreError> {
-        // The gate stands in for the replaced row, because its usage is zero.
+        // The bucket's gate row stands in for the replaced row, because its usage is zero.
         self.admit_row(bucket, &Target::of(BucketIndex::of(bucket).gate()), growth)
             .await
     }
@@ -224,22 +226,25 @@ impl Quotas {
             .await
     }
 
-    /// Reserves space for a part that replaces one of `replaced` bytes, until its row is written.
+    /// Reserves space for a part until its row is written. `replaced_bytes` is the size of the part that it replaces.
     pub(crate) async fn reserve_part(
         &self,
         bucket: &BucketInfo,
         part: &PartTarget,
         size: u64,
-        replaced: u64,
+        replaced_bytes: u64,
     ) -> Result<QuotaPermit, StoreError> {
-        let (target, more) = (BucketIndex::of(bucket).object(&part.key), size.saturating_sub(replaced));
-        let admitted = self.admit_write(bucket, &target, Write::Part(more)).await?;
-        self.parts.add(bucket.id, more);
-        Ok(admitted)
+        let (target, growth) = (
+            BucketIndex::of(bucket).object(&part.key),
+            size.saturating_sub(replaced_bytes),
+        );
+        let permit = self.admit_write(bucket, &target, Write::Part(growth)).await?;
+        self.parts.add(bucket.id, growth);
+        Ok(permit)
     }
 
     async fn admit_write(&self, bucket: &BucketInfo, target: &Target, write: Write) -> Result<QuotaPermit, StoreError> {
-        let quota = Quota::of(&*self.buckets.last_known_settings(bucket).await?);
+        let quota = Quota::from_settings(&*self.buckets.last_known_settings(bucket).await?);
         if quota.is_none() {
             return Ok(QuotaPermit::default());
         }
@@ -255,29 +260,29 @@ impl Quotas {
         write: Write,
     ) -> Result<QuotaPermit, StoreError> {
         let (writes, parts) = (self.writes_to(bucket.id), &self.parts);
-        let shared = writes.admission_lock.clone().read_owned().await;
+        let shared_guard = writes.admission_lock.clone().read_owned().await;
         let effect = self.effect(quota, bucket, target, write).await?;
-        quota.admits(effect.used, effect.more)?;
-        let (reserved, all) = writes.clone().reserve(effect.more);
+        quota.admits(effect.current, effect.growth)?;
+        let (reservation, total_reserved) = writes.clone().reserve(effect.growth);
         let estimate = || parts.estimate(bucket.id, self.coordinator.env.clock.monotonic_with_suspend());
-        let fits = |part_bytes| quota.admits(effect.usage_with(part_bytes), all).is_ok();
+        let fits = |part_bytes| quota.admits(effect.usage_with(part_bytes), total_reserved).is_ok();
         if effect.uploads.map_or(Some(0), |_| estimate()).is_some_and(fits) {
-            return Ok(QuotaPermit(Some(QuotaGuard::Shared(reserved, shared))));
+            return Ok(QuotaPermit(Some(QuotaGuard::Shared(reservation, shared_guard))));
         }
         // The reservations of other writes may already be included in the usage, so check again without concurrent
         // writes.
-        drop((reserved, shared));
-        let exclusive = writes.admission_lock.clone().write_owned().await;
+        drop((reservation, shared_guard));
+        let exclusive_guard = writes.admission_lock.clone().write_owned().await;
         let effect = self.effect(quota, bucket, target, write).await?;
-        let fits = |part_bytes: &u64| quota.admits(effect.usage_with(*part_bytes), effect.more).is_ok();
+        let fits = |part_bytes: &u64| quota.admits(effect.usage_with(*part_bytes), effect.growth).is_ok();
         // A write is only rejected on a new count, because the estimate may include uploads that have since finished.
         let part_bytes = match (effect.uploads, estimate().filter(fits)) {
             (None, _) => 0,
             (Some(_), Some(estimate)) => estimate,
             (Some(uploads), None) => self.count_parts(parts, bucket, uploads).await,
         };
-        quota.admits(effect.usage_with(part_bytes), effect.more)?;
-        Ok(QuotaPermit(Some(QuotaGuard::Exclusive(exclusive, writes))))
+        quota.admits(effect.usage_with(part_bytes), effect.growth)?;
+        Ok(QuotaPermit(Some(QuotaGuard::Exclusive(exclusive_guard, writes))))
     }
 
     /// The bucket's usage, and what the write adds to it. If no replica can report the usage, it is taken to be zero.
@@ -299,26 +304,30 @@ impl Quotas {
         let is_replaced = |row: &&Row| found.gate != Gate::Enabled || row.annotation().is_some();
         let replaced = found.live().filter(is_replaced).map(usage_of).unwrap_or_default();
         let usage = usage.values().next().copied().unwrap_or_default();
-        let mut used = Usage {
+        let mut current = Usage {
             objects: usage.objects,
             bytes: usage.bytes,
         };
-        let growth = |new: Usage| Usage {
-            objects: new.objects.saturating_sub(replaced.objects),
-            bytes: new.bytes.saturating_sub(replaced.bytes),
+        let growth_for = |row_usage: Usage| Usage {
+            objects: row_usage.objects.saturating_sub(replaced.objects),
+            bytes: row_usage.bytes.saturating_sub(replaced.bytes),
         };
-        let (more, counts_parts) = match write {
-            Write::Row(new) => (growth(new), usage.uploads > 0),
-            Write::Completion(new) => (growth(new), false),
+        let (growth, counts_parts) = match write {
+            Write::Row(row_usage) => (growth_for(row_usage), usage.uploads > 0),
+            Write::Completion(row_usage) => (growth_for(row_usage), false),
             Write::Part(bytes) => {
                 // The upload may use the space of the object that it will replace.
-                used.bytes = used.bytes.saturating_sub(replaced.bytes);
+                current.bytes = current.bytes.saturating_sub(replaced.bytes);
                 let objects = 1_u64.saturating_sub(replaced.objects);
                 (Usage { objects, bytes }, true)
             }
         };
-        let uploads = (counts_parts && more.bytes > 0 && quota.bytes.is_some()).then_some(usage.uploads);
-        Ok(Effect { used, more, uploads })
+        let uploads = (counts_parts && growth.bytes > 0 && quota.bytes.is_some()).then_some(usage.uploads);
+        Ok(Effect {
+            current,
+            growth,
+            uploads,
+        })
     }
 }
 

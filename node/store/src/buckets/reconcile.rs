@@ -1,4 +1,9 @@
 //! Reconciles the row of one bucket with the data that has survived a forced layout ([`trellis_spec::recovery`]).
+//!
+//! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
+//! quorum; it can lose or roll back rows. The data shows what the row must contain: the [gates](trellis_spec::gate)
+//! record versioning, the [fences](trellis_spec::shard::Fence) record the shard map, and items and locked versions
+//! prove the features that they need. A *survey* is a quorum read of all gates and fences.
 
 use std::sync::Arc;
 
@@ -42,7 +47,7 @@ impl Buckets {
             return Ok(());
         }
         let (map, fences) = (map_of(&stored)?, survey.fences(id));
-        let newest = map.newest_fences(&fences);
+        let newest_fences = map.newest_fences(&fences);
         let mut survivors = Survivors {
             gates: survey.item_gates(id),
             ..Survivors::default()
@@ -52,18 +57,22 @@ impl Buckets {
             // If a client writes the first item meanwhile, it changes the row, and the swap fails.
             survivors.has_items = self.has_live_item(id).await?;
         }
-        let gates = newest.iter().flat_map(|fence| survey.shard_gates(fence.shard));
+        let gates = newest_fences.iter().flat_map(|fence| survey.shard_gates(fence.shard));
         survivors.gates.extend(gates);
         let record = record_of(&stored);
         let record = record.reconciled::<NodeRules>(&survivors).unwrap_or(record);
         let gate = record.inherited_gate(&stored.row.bucket.state);
-        let rebuilt = rebuild(&self.coordinator, &map, &fences, gate).await;
-        let rebuilt = rebuilt.map_err(read_failed)?;
+        let rebuilt_map = rebuild(&self.coordinator, &map, &fences, gate).await;
+        let rebuilt_map = rebuilt_map.map_err(read_failed)?;
         // Only the map of an active bucket can change, and writing the row makes it active.
         let must_activate = stored.row.bucket.state != BucketState::Active && self.must_join(&map);
-        self.repair_row(stored, &survivors, rebuilt.as_ref().or(must_activate.then_some(&map)))
-            .await?;
-        self.restore_fences(rebuilt.unwrap_or(map), &newest).await
+        self.repair_row(
+            stored,
+            &survivors,
+            rebuilt_map.as_ref().or(must_activate.then_some(&map)),
+        )
+        .await?;
+        self.restore_fences(rebuilt_map.unwrap_or(map), &newest_fences).await
     }
 
     /// Enables Object Lock in a bucket that has a locked version, unless its row shows that already.
@@ -98,8 +107,8 @@ impl Buckets {
             content: Content::Value(row.write()),
         };
         let (target, op) = (Target::of(Address::bucket(id)), self.coordinator.fresh_op());
-        let swapped = self.coordinator.swap_row(&target, op, swap, u64::MAX).await;
-        swapped.map_err(write_failed)?;
+        let swap_result = self.coordinator.swap_row(&target, op, swap, u64::MAX).await;
+        swap_result.map_err(write_failed)?;
         self.stored_bucket(id).await?.ok_or(StoreError::SlowDown)
     }
 
@@ -151,10 +160,10 @@ impl Buckets {
             row.set_shard_map(map);
         }
         let bucket = row.bucket.name.clone();
-        self.outbid(id, next.gate.ballot).await;
-        let swapped = self.swap_bucket(op, self.coordinator.fresh_op(), row).await;
+        self.raise_ballot_above(id, next.gate.ballot).await;
+        let swap_result = self.swap_bucket(op, self.coordinator.fresh_op(), row).await;
         self.evict_bucket(id);
-        let ballot = swapped?.ok_or(StoreError::SlowDown)?;
+        let ballot = swap_result?.ok_or(StoreError::SlowDown)?;
         tracing::warn!(
             bucket,
             shard_map = map.is_some(),
@@ -173,44 +182,48 @@ impl Buckets {
     }
 
     /// Makes the next change of the bucket's row exceed a ballot. The caller verifies the result.
-    async fn outbid(&self, id: BucketId, ballot: Stamp) {
+    async fn raise_ballot_above(&self, id: BucketId, ballot: Stamp) {
         let (coordinator, address) = (&self.coordinator, Address::bucket(id));
         if ballot.time < coordinator.latest_us() {
             coordinator.stamp(ballot);
         } else {
-            // Replicas accept a ballot from the future only in a settle.
+            // Replicas accept a ballot from the future only when a row is settled, which has its newest value accepted
+            // again.
             let place = coordinator.place_at(&address);
             (coordinator.settle(place, &address.key, ballot, Contention::Expected)).await;
         }
     }
 
-    /// A failure is tolerated, because the next request opens a closed gate, and carries a versioned one.
+    /// Opens the gates of the bucket's index and items. A failure is tolerated, because the next request opens a closed
+    /// gate, and carries a versioned one.
     async fn open_gates(&self, id: BucketId, gate: Gate, ballot: Stamp) {
-        let (index, items) = tokio::join!(self.set_gate(id, gate, ballot), self.set_item_gates(id, false, ballot));
-        if let Err(error) = index.and(items) {
+        let (index_result, items_result) =
+            tokio::join!(self.set_gate(id, gate, ballot), self.set_item_gates(id, false, ballot));
+        if let Err(error) = index_result.and(items_result) {
             tracing::debug!(%error, "failed to write the gates of a reconciled bucket");
         }
     }
 
-    async fn restore_fences(&self, mut map: ShardMap, newest: &[Fence]) -> Result<(), StoreError> {
+    /// Writes the fences of `map` where they may be missing, and advances a move to its joint stage if necessary.
+    async fn restore_fences(&self, mut map: ShardMap, newest_fences: &[Fence]) -> Result<(), StoreError> {
         loop {
-            let (client, mut floor) = (ShardClient::new(&self.coordinator, &map), Stamp::ZERO);
-            for shard in fences_to_restore::<NodeRules>(&map, newest) {
-                floor = floor.max(client.fence(shard).await.map_err(read_failed)?);
+            let (client, mut watermark) = (ShardClient::new(&self.coordinator, &map), Stamp::ZERO);
+            for shard in fences_to_restore::<NodeRules>(&map, newest_fences) {
+                watermark = watermark.max(client.fence(shard).await.map_err(read_failed)?);
             }
             if !self.must_join(&map) {
                 return Ok(());
             }
-            // The fences of the joint stage are stored too, so that another force cannot undo it unnoticed.
-            let joined = self.change_shard_map(&map, Change::Join(floor)).await?;
-            map = joined.map_err(|_| StoreError::SlowDown)?;
+            // The fences of the joint stage are stored too, so that another forced layout cannot undo it unnoticed.
+            let result = self.change_shard_map(&map, Change::Join(watermark)).await?;
+            map = result.map_err(|_| StoreError::SlowDown)?;
         }
     }
 
-    /// Whether the destination of a move may have the only copies of some rows, which requests see from the joint stage
-    /// on.
+    /// Whether the destination of a move may have the only replicas of some rows. Requests see them only from the
+    /// move's joint [stage](trellis_spec::shard::Stage) on, in which both shards serve the range.
     fn must_join(&self, map: &ShardMap) -> bool {
-        let moving = map.moving().filter(|moving| moving.stage == Stage::Copying);
+        let moving = map.current_move().filter(|moving| moving.stage == Stage::Copying);
         moving.is_some_and(|moving| self.is_damaged(moving.source))
     }
 

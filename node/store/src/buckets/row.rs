@@ -2,6 +2,9 @@
 //!
 //! A bucket without settings or fields uses the base format, so that older nodes can serve it. Any other bucket has an
 //! extended row, which they cannot read: a node that cannot enforce a bucket's policy must not serve the bucket.
+//!
+//! The fields hold the bucket's [shard](trellis_spec::shard) map, whether it has K2V items, and whether its lifecycle
+//! rules were confirmed after a [forced layout](trellis_spec::layout::Forced), which can roll the row back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -86,13 +89,15 @@ impl BucketRow {
         self.fields.insert(SHARDS_FIELD, Blob::from(&encode(map)[..]));
     }
 
-    /// A field that cannot be decoded confirms nothing.
+    /// The newest forced layout after which the lifecycle rules were confirmed. A field that cannot be decoded confirms
+    /// nothing.
     pub(super) fn lifecycle_confirmation(&self) -> LifecycleConfirmation {
         let version = self.fields.get(&LIFECYCLE_FIELD).and_then(|field| decode(field).ok());
         LifecycleConfirmation(version.unwrap_or_default())
     }
 
-    /// The field is omitted unless a forced layout has affected the rows of buckets.
+    /// Records a confirmation of the lifecycle rules. The field is omitted unless a forced layout has affected the rows
+    /// of buckets.
     pub(super) fn set_lifecycle_confirmation(&mut self, confirmation: LifecycleConfirmation) {
         if confirmation == LifecycleConfirmation::default() {
             self.fields.remove(&LIFECYCLE_FIELD);
@@ -102,11 +107,15 @@ impl BucketRow {
         }
     }
 
-    /// Claims the bucket for a deletion, which will also check its K2V items.
-    pub(super) fn claim(&mut self, by: OpId, since_ms: u64) {
-        self.bucket.state = BucketState::Deleting { by, since_ms };
+    /// Marks the bucket as being deleted by the operation `deletion_op`, and records that this deletion will also check
+    /// its K2V items.
+    pub(super) fn claim(&mut self, deletion_op: OpId, since_ms: u64) {
+        self.bucket.state = BucketState::Deleting {
+            by: deletion_op,
+            since_ms,
+        };
         if let Some(field) = self.fields.get_mut(&ITEMS_FIELD) {
-            *field = Blob::from(&by.0[..]);
+            *field = Blob::from(&deletion_op.0[..]);
         }
     }
 

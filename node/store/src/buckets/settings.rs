@@ -18,9 +18,9 @@ impl Buckets {
     /// The settings of a bucket, through the cache.
     #[boxed]
     pub(crate) async fn settings_of(&self, bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError> {
-        let known = self.find_cached(&bucket.name).await?;
-        if known.info.id == bucket.id {
-            Ok(known.settings)
+        let cached = self.find_cached(&bucket.name).await?;
+        if cached.info.id == bucket.id {
+            Ok(cached.settings)
         } else {
             Err(StoreError::NoSuchBucket)
         }
@@ -29,14 +29,14 @@ impl Buckets {
     /// The settings for a write in progress. Uses the cache entry regardless of its age, to avoid a second lookup.
     pub(crate) async fn last_known_settings(&self, bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError> {
         match self.cache.last(&bucket.name) {
-            Some(known) if known.info.id == bucket.id => Ok(known.settings),
+            Some(cached) if cached.info.id == bucket.id => Ok(cached.settings),
             Some(_) | None => self.settings_of(bucket).await,
         }
     }
 
     /// Whether the bucket allowed local reads when it was last looked up.
     pub fn allows_local_reads(&self, bucket: &BucketInfo) -> bool {
-        let allows = |known: &CachedBucket| known.settings.consistency().allows_local_reads();
+        let allows = |cached: &CachedBucket| cached.settings.consistency().allows_local_reads();
         self.cache.peek(&bucket.name, allows).is_some_and(|(allows, _)| allows)
     }
 
@@ -50,7 +50,8 @@ impl Buckets {
         self.set_if(bucket, change, &SettingsChange::new()).await
     }
 
-    /// Fails with [`StoreError::PreconditionFailed`] unless the bucket has the `expected` settings.
+    /// Like [`Self::set`], with a precondition. Fails with [`StoreError::PreconditionFailed`] unless the bucket has the
+    /// `expected` settings.
     #[boxed]
     pub(super) async fn set_if(
         &self,
@@ -66,31 +67,32 @@ impl Buckets {
             if (expected.iter()).any(|(setting, text)| row.settings.get(*setting) != text.as_deref()) {
                 return Err(StoreError::PreconditionFailed);
             }
-            let changed = row.settings.changed(change).ok_or(StoreError::EntityTooLarge)?;
-            let confirmation = self.confirmation_after(&row, change, &changed);
-            if changed == *row.settings && confirmation == row.lifecycle_confirmation() {
+            let new_settings = row.settings.changed(change).ok_or(StoreError::EntityTooLarge)?;
+            let confirmation = self.confirmation_after(&row, change, &new_settings);
+            if new_settings == *row.settings && confirmation == row.lifecycle_confirmation() {
                 // An earlier request with an unknown outcome may have made this change without publishing it.
                 let is_retry = change.contains_key(&Setting::Versioning) || change.contains_key(&Setting::ObjectLock);
-                if is_retry && open_gate(&changed).is_versioned() {
-                    self.publish_versioning(id, open_gate(&changed), stored.ballot).await;
+                if is_retry && open_gate(&new_settings).is_versioned() {
+                    self.publish_versioning(id, open_gate(&new_settings), stored.ballot)
+                        .await;
                     self.evict_bucket(id);
                 }
                 return Ok(());
             }
-            row.settings.check_transition(&changed)?;
+            row.settings.check_transition(&new_settings)?;
             let versioning = |settings: &Settings| (settings.versioning(), settings.object_lock());
-            let gate = (versioning(&changed) != versioning(&row.settings)).then(|| open_gate(&changed));
-            row.settings = Arc::new(changed);
+            let gate = (versioning(&new_settings) != versioning(&row.settings)).then(|| open_gate(&new_settings));
+            row.settings = Arc::new(new_settings);
             row.set_lifecycle_confirmation(confirmation);
             require_format(
                 &self.coordinator,
                 gate.map_or(SINCE_EXTENDED_ROWS, |_| SINCE_VERSIONING),
             )
             .await?;
-            let swapped = self.swap_bucket(stored.op, self.coordinator.fresh_op(), row).await;
+            let swap_result = self.swap_bucket(stored.op, self.coordinator.fresh_op(), row).await;
             // Evict the bucket even after a failure, because the swap may have taken effect.
             self.evict_bucket(id);
-            if let Some(ballot) = swapped? {
+            if let Some(ballot) = swap_result? {
                 if let Some(gate) = gate {
                     self.publish_versioning(id, gate, ballot).await;
                     // A lookup that ran concurrently may have cached the previous state.

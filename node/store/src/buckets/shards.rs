@@ -1,4 +1,6 @@
 //! Reads and changes the shard map in a bucket's row.
+//!
+//! The *shard map* assigns each range of the bucket's keys to a [shard](trellis_spec::shard).
 
 use trellis_cluster::SINCE_SHARDS;
 use trellis_env::boxed;
@@ -39,8 +41,8 @@ impl Buckets {
             let next = current.changed::<NodeRules>(change.clone(), &stored.row.bucket.state, gate.unwrap_or_default());
             let Ok(map) = &next else { return Ok(next) };
             stored.row.set_shard_map(map);
-            let swapped = self.swap_bucket(stored.op, self.coordinator.fresh_op(), stored.row);
-            if swapped.await?.is_some() {
+            let swap_result = self.swap_bucket(stored.op, self.coordinator.fresh_op(), stored.row);
+            if swap_result.await?.is_some() {
                 return Ok(next);
             }
         }

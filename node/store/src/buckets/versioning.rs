@@ -1,4 +1,7 @@
 //! The versioning state of a bucket, as requests need it, and its changes ([`trellis_spec::gate`]).
+//!
+//! A [gate](trellis_spec::gate) is a row in each shard of a bucket that rejects writes while the bucket is being
+//! deleted, and that records whether the bucket has versioning.
 
 use std::time::Duration;
 
@@ -73,20 +76,20 @@ pub(super) fn open_gate(settings: &Settings) -> Gate {
 impl Buckets {
     /// The bucket's versioning state according to the cache; `None` if it has never had versioning.
     pub async fn versioning(&self, bucket: &BucketInfo) -> Result<Option<VersionedBucket>, StoreError> {
-        let state_of = |known: &CachedBucket| (known.info.id == bucket.id).then_some(known.versioned);
+        let state_of = |cached: &CachedBucket| (cached.info.id == bucket.id).then_some(cached.versioned);
         let ttl = Duration::from_millis(self.coordinator.limits.control_cache_ms);
         match self.cache.peek(&bucket.name, state_of) {
             Some((Some(None), age)) if age < UNVERSIONED_MAX_AGE => Ok(None),
             Some((Some(versioned), age)) if age < ttl => Ok(versioned),
             Some(_) | None => {
-                let known = Box::pin(self.find_cached(&bucket.name)).await?;
-                state_of(&known).ok_or(StoreError::NoSuchBucket)
+                let cached = Box::pin(self.find_cached(&bucket.name)).await?;
+                state_of(&cached).ok_or(StoreError::NoSuchBucket)
             }
         }
     }
 
     /// The bucket's versioning state according to a quorum.
-    pub(crate) async fn versioning_now(&self, bucket: &BucketInfo) -> Result<Option<VersionedBucket>, StoreError> {
+    pub(crate) async fn versioning_uncached(&self, bucket: &BucketInfo) -> Result<Option<VersionedBucket>, StoreError> {
         self.cache.remove(&bucket.name);
         self.versioning(bucket).await
     }
@@ -95,7 +98,7 @@ impl Buckets {
     /// returns, no node starts a request with the previous state.
     pub(super) async fn publish_versioning(&self, id: BucketId, gate: Gate, ballot: Stamp) {
         let limits = &self.coordinator.limits;
-        let cached_for = self
+        let cache_expiry = self
             .coordinator
             .env
             .clock
@@ -105,16 +108,16 @@ impl Buckets {
             tracing::debug!(%error, "failed to write the gate of a versioned bucket");
         }
         if self.has_peers() {
-            cached_for.await;
+            cache_expiry.await;
         }
     }
 
     fn has_peers(&self) -> bool {
-        let known = self.coordinator.layouts().now();
-        let members = in_use(&known.peer.knowledge).flat_map(|layout| &layout.members);
+        let layouts = self.coordinator.layouts().now();
+        let members = in_use(&layouts.peer.knowledge).flat_map(|layout| &layout.members);
         let mut nodes = members
             .map(|member| member.id)
             .chain(self.coordinator.calls.known_nodes());
-        nodes.any(|node| node != known.peer.me)
+        nodes.any(|node| node != layouts.peer.me)
     }
 }

@@ -3,6 +3,10 @@
 //!
 //! A commit obtains a permit for its encryption key, records its event notification, proposes the row, and releases the
 //! event once the row is written. The write of the row is the moment at which the change takes effect.
+//!
+//! A [stamp](trellis_spec::stamp) is a unique timestamp that orders the writes to a row, and serves as its Paxos
+//! ballot. A [gate](trellis_spec::gate) is a row in each shard of a bucket that rejects writes while the bucket is
+//! being deleted, and that records whether the bucket has versioning.
 
 mod version;
 
@@ -67,9 +71,9 @@ pub(crate) enum CommitMode<'a> {
         condition: &'a WriteCondition,
         until_us: u64,
     },
-    /// Under the stamp of the claim that completes a multipart upload. `first` is the stamp of the request's first
-    /// claim.
-    Claimed { stamp: Stamp, first: Stamp },
+    /// Under the stamp that a request chose when it claimed a multipart upload in order to complete it. `first_stamp`
+    /// is the stamp of the request's first claim.
+    Claimed { stamp: Stamp, first_stamp: Stamp },
     /// Only if the row is still the one that the operation `current` wrote. The content must keep the version or delete
     /// it.
     Replace { current: OpId },
@@ -97,7 +101,7 @@ pub(crate) enum CommitResult {
 #[must_use]
 pub(crate) struct Outcome {
     pub result: Result<CommitResult, StoreError>,
-    /// If this is dropped unsettled, the row is read later to decide whether to deliver the event.
+    /// If this is dropped without an outcome, the row is read later to decide whether to deliver the event.
     pub event: ChangeGuard,
 }
 
@@ -105,7 +109,7 @@ impl Outcome {
     /// Returns the result, and discards the event of a rejected commit.
     pub(crate) fn finish(self) -> Result<CommitResult, StoreError> {
         if matches!(self.result, Ok(CommitResult::Rejected(_) | CommitResult::Versioned)) {
-            self.event.not_made();
+            self.event.report_aborted();
         }
         self.result
     }
@@ -141,51 +145,58 @@ impl Committer {
         };
         let permit = self.permit(bucket, key, &content, &mode).await?;
         let incarnation = self.coordinator.incarnation();
-        let first = match mode {
+        let first_stamp = match mode {
             CommitMode::Request { .. } => {
-                self.coordinator.note_operation();
+                self.coordinator.record_client_operation();
                 self.coordinator.stamp(Stamp::ZERO)
             }
-            // The stamp is far ahead of this node's clock, and the intent does not cover it.
+            // The stamp is far ahead of this node's clock, and later than the permit for the encryption key allows.
             CommitMode::Claimed { stamp, .. } if permit.until_us < stamp.time => return Err(StoreError::SlowDown),
-            CommitMode::Claimed { first, .. } => first,
+            CommitMode::Claimed { first_stamp, .. } => first_stamp,
             CommitMode::Version(_) if cause.is_from_client() => {
-                self.coordinator.note_operation();
+                self.coordinator.record_client_operation();
                 Stamp::ZERO
             }
             CommitMode::Replace { .. } | CommitMode::Version(_) => Stamp::ZERO,
         };
         let mut event = self.notifier.record(bucket, key, op, &content, cause).await?;
-        let row = |content| RowWrite {
+        let row_write = |content| RowWrite {
             bucket,
             target: BucketIndex::of(bucket).object(key),
             op,
             content,
         };
-        let decided = match mode {
+        let decision = match mode {
             CommitMode::Request { condition, .. } => {
-                self.write_request(&row(content), condition, permit.until_us, (incarnation, first))
-                    .await
+                self.write_request(
+                    &row_write(content),
+                    condition,
+                    permit.until_us,
+                    (incarnation, first_stamp),
+                )
+                .await
             }
-            CommitMode::Claimed { stamp, .. } => self.write_claimed(&row(content), stamp, first).await,
+            CommitMode::Claimed { stamp, .. } => self.write_claimed(&row_write(content), stamp, first_stamp).await,
             CommitMode::Replace { current } => {
-                let swapped = self.swap(&row(content), Guard::MadeBy(current), permit.until_us).await;
-                swapped.map_err(write_failed)
+                let swap_result = self
+                    .swap(&row_write(content), Guard::MadeBy(current), permit.until_us)
+                    .await;
+                swap_result.map_err(write_failed)
             }
             CommitMode::Version(mode) => {
                 self.write_version((bucket, key), op, (content, lock), mode, &permit)
                     .await
             }
         };
-        permit.finish(&decided);
-        if let Ok((CommitResult::Done { version, .. }, Some(stamp))) = decided {
-            let made = std::mem::replace(&mut event, ChangeGuard::none());
+        permit.finish(&decision);
+        if let Ok((CommitResult::Done { version, .. }, Some(stamp))) = decision {
+            let pending_event = std::mem::replace(&mut event, ChangeGuard::none());
             match version {
-                Some(id) => made.for_version(client_id(id)).made(stamp),
-                None => made.made(stamp),
+                Some(id) => pending_event.for_version(client_id(id)).report_committed(stamp),
+                None => pending_event.report_committed(stamp),
             }
         }
-        let result = decided.map(|(committed, _)| committed);
+        let result = decision.map(|(commit_result, _)| commit_result);
         Ok(Outcome { result, event })
     }
 
@@ -211,7 +222,7 @@ impl Committer {
     }
 
     /// Announces a row that a majority has accepted under `stamp`, and returns the decision.
-    fn written(&self, write: &RowWrite<'_>, stamp: Stamp, row: Option<Accepted<Row>>) -> Decision {
+    fn finish_write(&self, write: &RowWrite<'_>, stamp: Stamp, row: Option<Accepted<Row>>) -> Decision {
         self.announce(write.bucket, &write.target.address, stamp);
         (CommitResult::Done { version: None, row }, Some(stamp))
     }
@@ -225,52 +236,52 @@ impl Committer {
     }
 
     /// A client's condition as a condition on a version; `None` if there is none.
-    pub(crate) fn version_condition(&self, wanted: &WriteCondition) -> Option<ObjectChange> {
-        (!wanted.is_none()).then(|| ObjectChange {
-            condition: condition(&self.etags, wanted),
+    pub(crate) fn version_condition(&self, precondition: &WriteCondition) -> Option<ObjectChange> {
+        (!precondition.is_none()).then(|| ObjectChange {
+            condition: stored_condition(&self.etags, precondition),
             ..ObjectChange::default()
         })
     }
 
     /// Writes the row for a client's request. If a closed gate rejects the write and the bucket turns out to be active,
-    /// retries it. `incarnation` is the coordinator's at the start of the commit, and no attempt has a stamp below
-    /// `first`.
+    /// retries it. `incarnation` identifies the coordinator's source of stamps at the start of the commit, and no
+    /// attempt has a stamp below `first_stamp`.
     async fn write_request(
         &self,
         write: &RowWrite<'_>,
-        wanted: &WriteCondition,
+        precondition: &WriteCondition,
         until_us: u64,
-        (incarnation, first): (Incarnation, Stamp),
+        (incarnation, first_stamp): (Incarnation, Stamp),
     ) -> Result<Decision, StoreError> {
         const GATE_ATTEMPTS: usize = 3;
-        for number in 0..GATE_ATTEMPTS {
-            let tried = if wanted.is_none() {
-                let written = self
+        for attempt in 0..GATE_ATTEMPTS {
+            let result = if precondition.is_none() {
+                let proposal = self
                     .coordinator
                     .write_row(&write.target, write.op, write.content.clone(), until_us);
-                written.await.map(|stamp| self.written(write, stamp, None))
+                proposal.await.map(|stamp| self.finish_write(write, stamp, None))
             } else {
-                let guard = Guard::Object(condition(&self.etags, wanted));
+                let guard = Guard::Object(stored_condition(&self.etags, precondition));
                 self.swap(write, guard, until_us).await
             };
-            match tried {
-                Ok(decided) => return Ok(decided),
+            match result {
+                Ok(decision) => return Ok(decision),
                 Err(ClusterError::Gated) => match self.buckets.resolve_closed_gate(write.bucket).await? {
-                    // The stamps of the new incarnation may be lower than `first`.
+                    // The stamps of the new incarnation may be lower than `first_stamp`.
                     BucketStatus::Deleted if self.coordinator.incarnation() != incarnation => {
                         return Err(StoreError::OutcomeUnknown);
                     }
                     BucketStatus::Deleted => {
                         return Err(self
                             .buckets
-                            .deleted_write_error(write.bucket, &write.target, first)
+                            .deleted_write_error(write.bucket, &write.target, first_stamp)
                             .await);
                     }
                     BucketStatus::Active if self.buckets.versioning(write.bucket).await?.is_some() => {
                         return Ok((CommitResult::Versioned, None));
                     }
                     // A conditional write that may have proposed is not evaluated again.
-                    BucketStatus::Active if !wanted.is_none() => return Err(StoreError::ConditionalConflict),
+                    BucketStatus::Active if !precondition.is_none() => return Err(StoreError::ConditionalConflict),
                     BucketStatus::Active if self.coordinator.limits.unconditional_writes == WriteMode::Strict => {
                         return Err(StoreError::OutcomeUnknown);
                     }
@@ -279,25 +290,30 @@ impl Committer {
                     }
                     BucketStatus::Active => {}
                 },
-                Err(ClusterError::Unknown) if !wanted.is_none() => return Err(StoreError::ConditionalConflict),
+                Err(ClusterError::Unknown) if !precondition.is_none() => return Err(StoreError::ConditionalConflict),
                 // An earlier attempt may have left the value on a minority.
-                Err(_) if number > 0 => return Err(StoreError::OutcomeUnknown),
+                Err(_) if attempt > 0 => return Err(StoreError::OutcomeUnknown),
                 Err(error) => return Err(write_failed(error)),
             }
         }
         Err(StoreError::OutcomeUnknown)
     }
 
-    async fn write_claimed(&self, write: &RowWrite<'_>, stamp: Stamp, first: Stamp) -> Result<Decision, StoreError> {
-        let written = self
+    async fn write_claimed(
+        &self,
+        write: &RowWrite<'_>,
+        stamp: Stamp,
+        first_stamp: Stamp,
+    ) -> Result<Decision, StoreError> {
+        let proposal = self
             .coordinator
             .write_row_under(&write.target, write.op, write.content.clone(), stamp);
-        match written.await {
-            Ok(stamp) => Ok(self.written(write, stamp, None)),
+        match proposal.await {
+            Ok(stamp) => Ok(self.finish_write(write, stamp, None)),
             Err(ClusterError::Gated) => match self.buckets.resolve_closed_gate(write.bucket).await? {
                 BucketStatus::Deleted => Err(self
                     .buckets
-                    .deleted_write_error(write.bucket, &write.target, first)
+                    .deleted_write_error(write.bucket, &write.target, first_stamp)
                     .await),
                 BucketStatus::Active => Err(StoreError::OutcomeUnknown),
             },
@@ -307,32 +323,32 @@ impl Committer {
 
     async fn swap(&self, write: &RowWrite<'_>, guard: Guard, until_us: u64) -> Result<Decision, ClusterError> {
         let content = write.content.clone();
-        let swapped = self
+        let swap_result = self
             .coordinator
             .swap_row(&write.target, write.op, Swap { guard, content }, until_us);
-        Ok(match swapped.await? {
-            Swapped::Written(accepted) => self.written(write, accepted.ballot, Some(accepted)),
+        Ok(match swap_result.await? {
+            Swapped::Written(accepted) => self.finish_write(write, accepted.ballot, Some(accepted)),
             Swapped::Refused(current) => {
-                let etag = current.and_then(|current| etag(&self.etags, &current));
+                let etag = current.and_then(|current| etag_of(&self.etags, &current));
                 (CommitResult::Rejected(etag), None)
             }
         })
     }
 }
 
-fn etag(key: &EtagKey, accepted: &Accepted<Row>) -> Option<Etag> {
+fn etag_of(key: &EtagKey, accepted: &Accepted<Row>) -> Option<Etag> {
     Some(key.decrypt(&accepted.content.live()?.object()?.etag))
 }
 
-fn condition(key: &EtagKey, condition: &WriteCondition) -> Condition {
-    let wanted = |set: &Option<EtagSet>| {
+fn stored_condition(key: &EtagKey, condition: &WriteCondition) -> Condition {
+    let to_match = |set: &Option<EtagSet>| {
         set.as_ref().map(|set| match set {
             EtagSet::Any => Match::Any,
             EtagSet::Of(etags) => Match::Etags(etags.iter().flat_map(|etag| key.stored_forms(etag)).collect()),
         })
     };
     Condition {
-        if_match: wanted(&condition.if_match),
-        if_none_match: wanted(&condition.if_none_match),
+        if_match: to_match(&condition.if_match),
+        if_none_match: to_match(&condition.if_none_match),
     }
 }

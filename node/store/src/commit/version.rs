@@ -1,4 +1,8 @@
 //! The commit of a new version or delete marker in a versioned bucket.
+//!
+//! Each attempt to write the version has its own [stamp](trellis_spec::stamp), which becomes the version ID. The
+//! attempts are listed in an [attempt log](trellis_spec::version::attempts), a row that keeps the object's blocks from
+//! being collected. A bucket's [gate](trellis_spec::gate) rejects attempts while the bucket is being deleted.
 
 use futures_util::future::join_all;
 use trellis_cluster::{AttemptLogs, ClusterError, KeyCommand, KeyOptions, KeyOutcome, KeyTarget, LogUse};
@@ -88,26 +92,29 @@ impl Committer {
             Content::Value(Row::Object(object)) => Body::Object(object),
             Content::Value(_) | Content::Tombstone => Body::DeleteMarker,
         };
-        let mut new = NewVersion {
+        let mut version_to_add = NewVersion {
             lock,
             ..NewVersion::unlocked(body)
         };
-        for number in 0..GATE_ATTEMPTS {
+        for attempt in 0..GATE_ATTEMPTS {
             let mut state = self.versions.state(bucket).await?;
             let was_rolled_back = || self.coordinator.recovery.metadata_lost() > LayoutVersion::default();
             if state.is_suspended() && must_check_null_lock::<NodeRules>(was_rolled_back()) {
                 state = self.verify_suspension(bucket, key, state).await?;
             }
             let (target, is_null) = (target(bucket, key, state), state.is_suspended());
-            new.default_retention = state.default_retention;
-            if let Some(default) = new.default_retention.filter(|_| new.lock.retention.is_none()) {
-                new.lock.retention = self.retention_by_clock(&target, default).await;
+            version_to_add.default_retention = state.default_retention;
+            if let Some(default) = version_to_add
+                .default_retention
+                .filter(|_| version_to_add.lock.retention.is_none())
+            {
+                version_to_add.lock.retention = self.retention_by_clock(&target, default).await;
             }
             let command = match (mode.condition.clone(), is_null) {
-                (None, false) => KeyCommand::Put(new.clone()),
-                (None, true) => KeyCommand::PutNull(new.clone()),
-                (Some(condition), false) => KeyCommand::PutIf(new.clone(), condition),
-                (Some(condition), true) => KeyCommand::PutNullIf(new.clone(), condition),
+                (None, false) => KeyCommand::Put(version_to_add.clone()),
+                (None, true) => KeyCommand::PutNull(version_to_add.clone()),
+                (Some(condition), false) => KeyCommand::PutIf(version_to_add.clone(), condition),
+                (Some(condition), true) => KeyCommand::PutNullIf(version_to_add.clone(), condition),
             };
             logs.iter_mut().for_each(|logs| logs.start(is_null));
             let options = KeyOptions {
@@ -153,7 +160,7 @@ impl Committer {
                     return Err(StoreError::ConditionalConflict);
                 }
                 // An earlier attempt may have left a version on a minority.
-                Err(_) if number > 0 => return Err(StoreError::OutcomeUnknown),
+                Err(_) if attempt > 0 => return Err(StoreError::OutcomeUnknown),
                 Err(ClusterError::Unreached) if logs.as_ref().is_some_and(|logs| logs.has_lost_source) => {
                     return Err(StoreError::NoSuchVersion);
                 }
@@ -172,15 +179,15 @@ impl Committer {
         key: &ObjectKey,
         suspended: VersionedBucket,
     ) -> Result<VersionedBucket, StoreError> {
-        let null = self
+        let null_version = self
             .versions
             .find(bucket, key, Some(VersionId::Null), Fetch::Head)
             .await?;
-        if null.is_none_or(|version| version.lock == Lock::default()) {
+        if null_version.is_none_or(|version| version.lock == Lock::default()) {
             return Ok(suspended);
         }
         self.buckets.restore_object_lock(bucket_id(bucket)).await?;
-        let state = self.buckets.versioning_now(bucket).await?;
+        let state = self.buckets.versioning_uncached(bucket).await?;
         state.filter(|state| !state.is_suspended()).ok_or(StoreError::SlowDown)
     }
 

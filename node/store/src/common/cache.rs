@@ -1,7 +1,8 @@
-//! A small cache of system rows with bounded staleness.
+//! A small cache of buckets and keys, with bounded staleness.
 //!
 //! Every request looks up a bucket and an access key. A cached value may be stale by up to the TTL. It is used for
-//! lookups and authentication, but never decides whether a write takes effect: the gate on the replicas does that.
+//! lookups and authentication, but never decides whether a write takes effect: the bucket's [gate](trellis_spec::gate)
+//! on the replicas does that.
 //!
 //! An entry that is used in the second half of its TTL is refreshed in the background. Only the first request therefore
 //! waits for the lookup, which takes one or two possibly long round trips.
@@ -22,7 +23,7 @@ pub struct Cache<K, V> {
 }
 
 struct Entry<V> {
-    since: Duration,
+    read_at: Duration,
     refresh: Refresh,
     value: V,
 }
@@ -59,7 +60,7 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
         let Some(entry) = entries.get_mut(key) else {
             return Lookup::Miss;
         };
-        let age = self.now().saturating_sub(entry.since);
+        let age = self.now().saturating_sub(entry.read_at);
         if age >= self.ttl {
             Lookup::Miss
         } else if age >= self.ttl / 2 && entry.refresh == Refresh::NotStarted {
@@ -80,7 +81,7 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
     pub(crate) fn peek<T>(&self, key: &K, read: impl FnOnce(&V) -> T) -> Option<(T, Duration)> {
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = entries.get(key)?;
-        Some((read(&entry.value), self.now().saturating_sub(entry.since)))
+        Some((read(&entry.value), self.now().saturating_sub(entry.read_at)))
     }
 
     /// The current time, to be recorded before a lookup. It includes suspends, during which a key may be revoked.
@@ -88,21 +89,26 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
         self.clock.monotonic_with_suspend()
     }
 
-    /// Caches the result of a lookup that started at `since`.
-    pub fn insert(&self, key: K, value: V, since: Duration) {
+    /// Caches the result of a lookup that started at `read_at`.
+    pub fn insert(&self, key: K, value: V, read_at: Duration) {
         const ENTRIES_MAX: usize = 10_000;
-        // A local copy may be stale, and must not authorise other requests.
+        // // During an offline read, the value comes from a single replica. It may be stale, and must not authorise
+        // other requests.
         if offline::limit_ms().is_some() {
             return;
         }
         let now = self.now();
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         if entries.len() >= ENTRIES_MAX {
-            entries.retain(|_, entry| now.saturating_sub(entry.since) < self.ttl);
+            entries.retain(|_, entry| now.saturating_sub(entry.read_at) < self.ttl);
         }
         if entries.len() < ENTRIES_MAX {
             let refresh = Refresh::NotStarted;
-            let entry = Entry { since, refresh, value };
+            let entry = Entry {
+                read_at,
+                refresh,
+                value,
+            };
             entries.insert(key, entry);
         }
     }

@@ -1,6 +1,6 @@
-//! Why an object changes.
+//! The operations that change an object, and the event notification that each one causes.
 
-use trellis_s3api::object::BesideChange;
+use trellis_s3api::object::InternalMetadataChange;
 use trellis_s3api::object::lock::LockChange;
 use trellis_s3api::settings::events::EventType;
 use trellis_s3api::tags;
@@ -38,7 +38,7 @@ pub(crate) enum ChangeCause {
 
 impl ChangeCause {
     /// The cause of a change to the headers of an object. Tags take precedence over the ACL.
-    pub(crate) fn of_headers(change: &BesideChange) -> Self {
+    pub(crate) fn of_headers(change: &InternalMetadataChange) -> Self {
         match (change.get(tags::HEADER), change.contains_key(ACL)) {
             (Some(Some(_)), _) => ChangeCause::PutTags,
             (Some(None), _) => ChangeCause::DeleteTags,

@@ -1,5 +1,5 @@
-//! The cache of access keys. Changes to buckets invalidate it too, because child keys depend on the owner of their
-//! bucket.
+//! The cache of access keys. Changes to buckets invalidate it too, because a *child key*, which the owner of a bucket
+//! has created for that bucket, works only while its parent key owns the bucket.
 
 use std::sync::Arc;
 
@@ -14,6 +14,7 @@ pub(crate) type CredentialCache = Cache<AccessKey, CachedKey>;
 pub struct CachedKey {
     pub credential: Credential,
     pub expires_ms: Option<u64>,
+    /// The parent key and the bucket, if this is a child key.
     pub(crate) delegation: Option<Delegation>,
     pub name: Arc<str>,
     /// The bucket whose namespace the name is in, unless the name is global.
@@ -25,12 +26,12 @@ impl CredentialCache {
     pub(crate) fn evict_key(&self, id: &str) {
         self.remove(&AccessKey(id.to_owned()));
         let is_parent = |delegation: &Delegation| delegation.parent.as_str() == id;
-        self.remove_where(|known| known.delegation.as_ref().is_some_and(is_parent));
+        self.remove_where(|cached| cached.delegation.as_ref().is_some_and(is_parent));
     }
 
     /// Removes the child keys that were created for a bucket.
     pub(crate) fn evict_bucket(&self, bucket: BucketId) {
         let is_for_bucket = |delegation: &Delegation| delegation.bucket == bucket;
-        self.remove_where(|known| known.delegation.as_ref().is_some_and(is_for_bucket));
+        self.remove_where(|cached| cached.delegation.as_ref().is_some_and(is_for_bucket));
     }
 }

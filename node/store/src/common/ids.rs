@@ -48,12 +48,12 @@ pub(crate) fn digest(parts: &[&[u8]]) -> [u8; 16] {
 }
 
 /// Formats an upload ID for clients.
-pub fn upload_text(upload: RowUploadId) -> UploadId {
+pub fn format_upload_id(upload: RowUploadId) -> UploadId {
     UploadId(hex(&upload.0))
 }
 
 /// Parses a client's upload ID; `None` if it is malformed.
-pub fn upload_id(text: &UploadId) -> Option<RowUploadId> {
+pub fn parse_upload_id(text: &UploadId) -> Option<RowUploadId> {
     unhex(&text.0).map(RowUploadId)
 }
 

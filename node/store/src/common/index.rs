@@ -3,6 +3,10 @@
 //! No other part of the store knows how the keys of index rows are encoded. Addresses name the bucket, and the
 //! coordinator routes them to its range shards. For a scan of this node's own rows, the index is created from the ID of
 //! a shard instead.
+//!
+//! A [gate](trellis_spec::gate) is a row in each shard of a bucket that rejects writes while the bucket is being
+//! deleted, and that records whether the bucket has versioning. A [shard](trellis_spec::shard) is a range of a bucket's
+//! keys whose rows are stored in one partition.
 
 use trellis_cluster::{Span, Target};
 use trellis_s3api::bucket::BucketInfo;
@@ -13,7 +17,8 @@ use trellis_spec::row::{Address, BucketId, Placement, RowKey, UploadId, VersionI
 
 use super::ids::bucket_id;
 
-/// The hash shard in addresses. Stored addresses have this field, but only one value has ever been used.
+/// The hash shard in addresses, which is unrelated to range shards. Stored addresses have this field, but only one
+/// value has ever been used.
 const SHARD: u16 = 0;
 
 /// Maps object keys and key ranges of one bucket to row addresses.
@@ -34,7 +39,7 @@ impl BucketIndex {
         BucketIndex { bucket }
     }
 
-    /// Selects the partition that stores the index.
+    /// The placement, which selects the partition that stores the index.
     pub fn placement(self) -> Placement {
         Placement::Index(self.bucket, SHARD)
     }
@@ -65,7 +70,7 @@ impl BucketIndex {
         VersionedKey { bucket, shard, key }
     }
 
-    /// About `limit` of the keys of a versioned bucket that start with `prefix` and are not below `from`.
+    /// A range of about `limit` keys of a versioned bucket, which start with `prefix` and are not below `from`.
     pub fn keys(self, gate: GateState, prefix: &str, from: RowKey, limit: usize) -> KeyRange {
         let prefix = prefix.as_bytes().to_vec();
         KeyRange {
@@ -109,7 +114,7 @@ impl BucketIndex {
         }
     }
 
-    /// At most `limit` of the rows whose keys start with `prefix`.
+    /// A range of at most `limit` rows, whose keys start with `prefix`.
     pub fn span(self, prefix: RowKey, limit: usize) -> Span {
         Span {
             placement: self.placement(),

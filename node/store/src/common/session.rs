@@ -1,4 +1,5 @@
-//! Session tokens: a ballot of one row, in the form in which clients carry it.
+//! Session tokens, with which a client makes sure that a [local read](trellis_spec::local) is no older than its
+//! previous request. A token encodes the Paxos ballot of one row.
 
 use trellis_s3api::reads::SessionToken;
 use trellis_spec::local::Token;
@@ -18,8 +19,9 @@ pub(crate) fn client_token(row: &Address, token: Token) -> SessionToken {
     }
 }
 
-/// What a client's token requires of a row. Ballots of different rows cannot be compared, and a key changes its row
-/// when it is first written with versioning.
+/// Converts a client's token into the requirement for a read of `row`. A token of another row requires a quorum read,
+/// because ballots of different rows cannot be compared. A key changes its row when it is first written with
+/// versioning.
 pub(crate) fn row_token(row: &Address, token: Option<SessionToken>) -> Token {
     match token {
         None => Token::None,
@@ -30,7 +32,7 @@ pub(crate) fn row_token(row: &Address, token: Option<SessionToken>) -> Token {
     }
 }
 
-/// The key of the row includes the bucket's ID, and is the same in every shard.
+/// A hash that identifies a row in tokens. The key of the row includes the bucket's ID, and is the same in every shard.
 fn row_id(row: &Address) -> u64 {
     u128::from_be_bytes(digest(&[&row.key])) as u64
 }

@@ -1,4 +1,8 @@
 //! Helpers that all parts of the store share, and that need only the coordinator.
+//!
+//! The *system partition* holds the rows of all buckets, bucket names and keys. A
+//! [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its quorum;
+//! it can lose or roll back rows.
 
 use trellis_cluster::{Coordinator, Span, Workers, nodes_unready_for_format};
 use trellis_env::boxed;
@@ -34,8 +38,9 @@ pub trait CoordinatorExt {
     /// The `Last-Modified` time of new data, from which its age is counted.
     fn creation_ms(&self) -> u64;
 
-    /// The deadline for proposing a row whose blocks are referenced from now on. An earlier deadline lets the space be
-    /// reclaimed sooner after an overwrite, so a body that is known to be small gets a short one.
+    /// The deadline for proposing a row whose blocks are stored from now on. After it, the blocks may be collected
+    /// unless the row refers to them. An earlier deadline lets the space be reclaimed sooner after an overwrite, so a
+    /// body that is known to be small gets a short one.
     fn until_us(&self, size: Option<u64>) -> u64;
 
     /// Refreshes a cache entry in the background. Errors are ignored: a request repeats the lookup and reports them.
@@ -70,10 +75,10 @@ impl CoordinatorExt for Coordinator {
         let limits = &self.limits;
         let transfer_s = |bytes: u64| {
             let seconds = (bytes >> 10) / limits.upload_slowest_kib_s.max(1);
-            let link = (bytes > SMALL_UPLOAD_MAX_BYTES)
+            let link_rate = (bytes > SMALL_UPLOAD_MAX_BYTES)
                 .then(|| self.calls.slowest_rate())
                 .flatten();
-            let slowdown = link.map_or(1, |rate| (REFERENCE_LINK_BYTES_PER_S / rate.max(1)).max(1));
+            let slowdown = link_rate.map_or(1, |rate| (REFERENCE_LINK_BYTES_PER_S / rate.max(1)).max(1));
             seconds.saturating_mul(slowdown)
         };
         let needed_s = size.map(|bytes| limits.upload_least_s.saturating_add(transfer_s(bytes)));
@@ -121,12 +126,12 @@ pub(crate) async fn system_table(coordinator: &Coordinator, prefix: &[u8]) -> Re
             limit,
             gate: None,
         };
-        let listed = coordinator
+        let listing = coordinator
             .list_rows(&span, ReplyFilter::All)
             .await
             .map_err(read_failed)?;
-        rows.extend(listed.page.live().map(|(key, row)| (key.clone(), row.clone())));
-        match listed.page.bound {
+        rows.extend(listing.page.live().map(|(key, row)| (key.clone(), row.clone())));
+        match listing.page.bound {
             Some(bound) => from = bound,
             None => return Ok(rows),
         }
@@ -135,29 +140,32 @@ pub(crate) async fn system_table(coordinator: &Coordinator, prefix: &[u8]) -> Re
 
 /// Waits briefly for the reconciliation after a forced layout, before which nothing may be deleted.
 pub(crate) async fn require_reconciled(coordinator: &Coordinator) -> Result<(), StoreError> {
-    coordinator.await_reconciliation().await.map_err(|_| unreconciled())
+    coordinator
+        .await_reconciliation()
+        .await
+        .map_err(|_| unreconciled_error())
 }
 
 /// Like [`require_reconciled`] for a write to a bucket, but waits only if the write could reach the wrong shard.
 pub(crate) async fn require_writable(coordinator: &Coordinator, bucket: &BucketInfo) -> Result<(), StoreError> {
-    let writable = coordinator.await_writable(bucket_id(bucket)).await;
-    writable.map_err(|_| unreconciled())
+    let result = coordinator.await_writable(bucket_id(bucket)).await;
+    result.map_err(|_| unreconciled_error())
 }
 
-fn unreconciled() -> StoreError {
+fn unreconciled_error() -> StoreError {
     let message = "buckets are being reconciled after a forced layout; `trellis status` shows the progress";
     StoreError::Unavailable(message.to_owned())
 }
 
-/// Fails unless every node of the cluster can read `format`.
+/// Fails unless every node of the cluster can read the data format with the number `format`.
 pub(crate) async fn require_format(coordinator: &Coordinator, format: u32) -> Result<(), StoreError> {
-    let waits_for = nodes_unready_for_format(coordinator, format).await;
-    if waits_for.is_empty() {
+    let unready_nodes = nodes_unready_for_format(coordinator, format).await;
+    if unready_nodes.is_empty() {
         return Ok(());
     }
-    let waits_for: Vec<String> = waits_for.iter().map(ToString::to_string).collect();
+    let unready_nodes: Vec<String> = unready_nodes.iter().map(ToString::to_string).collect();
     Err(StoreError::Unavailable(format!(
         "this change requires every node to run this version or a later one: {}",
-        waits_for.join("; ")
+        unready_nodes.join("; ")
     )))
 }

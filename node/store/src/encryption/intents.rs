@@ -1,9 +1,12 @@
 //! Write intents, which keep a write from taking effect after its encryption key was deleted
 //! ([`trellis_spec::key_deletion`]).
 //!
-//! Only writes with a named key need one, because the default key cannot be deleted. An intent is an entry with a
-//! random name, a *slot*. A process overwrites a slot once the write in it is decided, so it has about as many slots as
-//! concurrent writes.
+//! An *intent* records that a write with an encryption key may be in progress. Before a deletion erases the key, it
+//! *fences* each such write: it ensures that the write has already taken effect or never will.
+//!
+//! Only writes with a named key need an intent, because the default key cannot be deleted. An intent is stored in an
+//! [entry](crate::entries) with a random name, a *slot*. A process overwrites a slot once the write in it is decided,
+//! so it has about as many slots as concurrent writes.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -28,7 +31,7 @@ use crate::{entries, read_failed};
 
 /// The kind of the entries.
 const KIND: &str = "encryption-write";
-/// Intents that a deletion fences concurrently.
+/// The number of intents that a deletion fences concurrently.
 const FENCE_CONCURRENCY: usize = 16;
 
 /// The slots that this process may overwrite.
@@ -40,13 +43,13 @@ pub struct Intent {
     /// The name of the encryption key.
     key: String,
     row: Address,
-    /// The row is proposed under no later stamp.
+    /// The deadline of the write: the row is never proposed under a [stamp](trellis_spec::stamp) with a later time.
     until_us: u64,
 }
 
 /// Permission to propose a row. If it is dropped, the intent stays until the key is deleted.
 pub struct Permit {
-    /// The row may be proposed under no later stamp.
+    /// The deadline of the write: the row must not be proposed under a stamp with a later time.
     pub(crate) until_us: u64,
     slot: Option<(String, FreeSlots)>,
 }
@@ -71,8 +74,8 @@ impl Permit {
     }
 
     fn end(self, end: WriteEnd) {
-        if let Some((slot, free)) = self.slot.filter(|_| may_reuse_intent::<NodeRules>(end)) {
-            free.lock().unwrap_or_else(PoisonError::into_inner).push(slot);
+        if let Some((slot, free_slots)) = self.slot.filter(|_| may_reuse_intent::<NodeRules>(end)) {
+            free_slots.lock().unwrap_or_else(PoisonError::into_inner).push(slot);
         }
     }
 }
@@ -106,8 +109,8 @@ impl EncryptionKeys {
     }
 
     async fn admit_intent(&self, intent: Intent, headers: &Headers) -> Result<Permit, StoreError> {
-        let free = self.free_slots.lock().unwrap_or_else(PoisonError::into_inner).pop();
-        let slot = free.unwrap_or_else(|| hex(&self.coordinator.env.random_id()));
+        let free_slot = self.free_slots.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let slot = free_slot.unwrap_or_else(|| hex(&self.coordinator.env.random_id()));
         let target = Target::of(Address::entry(KIND, &slot));
         let permit = Permit {
             until_us: intent.until_us,
@@ -121,10 +124,10 @@ impl EncryptionKeys {
                     let text = Blob::from(&json[..]);
                     let content = Content::Value(Row::Entry(Entry { text }));
                     // After a failure the slot is abandoned: this write could still replace a later intent in it.
-                    let written = self
+                    let write = self
                         .coordinator
                         .write_row(&target, self.coordinator.fresh_op(), content, u64::MAX);
-                    written.await.map_err(read_failed)?;
+                    write.await.map_err(read_failed)?;
                     admission.on_recorded();
                 }
                 AdmissionStep::ReadKey => admission.on_key(self.key_state(&intent.key, headers).await?),
@@ -167,19 +170,19 @@ impl EncryptionKeys {
     async fn fence(&self, intent: &Intent) -> Result<(), StoreError> {
         let (coordinator, limits) = (&self.coordinator, &self.coordinator.limits);
         // Replicas reject stamps that are far ahead of their clocks. The wait affects only whether the fence succeeds.
-        let mut ahead = Duration::from_micros(intent.until_us.saturating_sub(coordinator.env.clock.wall_us()));
-        let ahead_max = Duration::from_millis(2 * limits.clock_skew_max_ms + limits.request_deadline_ms);
+        let mut lead = Duration::from_micros(intent.until_us.saturating_sub(coordinator.env.clock.wall_us()));
+        let lead_max = Duration::from_millis(2 * limits.clock_skew_max_ms + limits.request_deadline_ms);
         // Waiting gains nothing if the ballot of the row is already in the future.
-        if ahead > ahead_max && coordinator.probe_extension_us(&intent.row).await > 0 {
-            ahead = Duration::ZERO;
+        if lead > lead_max && coordinator.probe_extension_us(&intent.row).await > 0 {
+            lead = Duration::ZERO;
         }
-        if ahead > ahead_max {
+        if lead > lead_max {
             return Err(StoreError::Unavailable(format!(
                 "a node whose clock was ahead started a write with this key; retry in {} s",
-                ahead.as_secs()
+                lead.as_secs()
             )));
         }
-        coordinator.env.clock.sleep(ahead).await;
+        coordinator.env.clock.sleep(lead).await;
         self.fence_row(&intent.row, intent.until_us).await?;
         // The intent of a versioned write names its attempt log, to which nothing can be added any more.
         if VersionedKey::of_attempt_log(&intent.row.key, 0).is_some() {
@@ -196,7 +199,8 @@ impl EncryptionKeys {
     }
 
     async fn fence_row(&self, row: &Address, until_us: u64) -> Result<(), StoreError> {
-        // No row has this version, so the inquiry always settles the row.
+        // The garbage collector's inquiry makes sure that no write up to the deadline can still take effect, unless it
+        // finds the version. No row has this random version, so it always does that.
         let (coordinator, version) = (&self.coordinator, self.coordinator.fresh_version());
         match coordinator.inquire(row, version, until_us).await {
             Finding::Dead(_) => Ok(()),
@@ -210,7 +214,7 @@ impl EncryptionKeys {
 
 /// The name of the key that these headers are encrypted with, if that key can be deleted.
 pub(crate) fn deletable_key(headers: &Headers) -> Option<String> {
-    let seal = Seal::read(headers).ok()??;
+    let seal = Seal::from_internal_metadata(headers).ok()??;
     let name = seal.method.key_name().filter(|name| *name != DEFAULT_KEY)?;
     Some(name.to_owned())
 }

@@ -1,5 +1,5 @@
-//! The cluster's object encryption keys. Each is an entry that holds all of its versions, wrapped under the cluster
-//! secret.
+//! The cluster's object encryption keys, which released type names call *secrets*. Each is an [entry](crate::entries)
+//! that holds all of its versions, wrapped under the cluster secret.
 //!
 //! A rotation adds a version for new objects; existing objects stay readable. The default key has no entry until it is
 //! rotated, because its first version is derived from the cluster secret.
@@ -146,21 +146,21 @@ impl KeyRing for EncryptionKeys {
                 .get(&FIRST_VERSION)
                 .map(|secret| to_cluster_key(FIRST_VERSION, secret)));
         }
-        let known = match self.cache.get(&name.to_owned()) {
-            Lookup::Fresh(known) => known.get(version),
-            Lookup::NeedsRefresh(known) => {
+        let cached = match self.cache.get(&name.to_owned()) {
+            Lookup::Fresh(cached) => cached.get(version),
+            Lookup::NeedsRefresh(cached) => {
                 let (this, name) = (self.clone(), name.to_owned());
                 self.coordinator.spawn_refresh("encryption-key-renewal", async move {
                     this.look_up_key(&name).await.map(drop)
                 });
-                known.get(version)
+                cached.get(version)
             }
             Lookup::Miss => None,
         };
-        match known {
-            Some(known) => Ok(Some(known)),
+        match cached {
+            Some(cached) => Ok(Some(cached)),
             // The version may be missing from the cache because another node has just rotated the key.
-            None => Ok(self.look_up_key(name).await?.and_then(|known| known.get(version))),
+            None => Ok(self.look_up_key(name).await?.and_then(|cached| cached.get(version))),
         }
     }
 
@@ -252,12 +252,12 @@ impl EncryptionKeys {
             self.cache.remove(&name.to_owned());
             return Ok(None);
         }
-        let known = Arc::new(UnwrappedKey {
+        let cached = Arc::new(UnwrappedKey {
             versions,
             is_being_deleted: document.is_being_deleted,
         });
-        self.cache.insert(name.to_owned(), Arc::clone(&known), since);
-        Ok(Some(known))
+        self.cache.insert(name.to_owned(), Arc::clone(&cached), since);
+        Ok(Some(cached))
     }
 
     async fn read_document(&self, name: &str) -> Result<Option<(Document, StoredEntry)>, StoreError> {
@@ -282,7 +282,7 @@ impl EncryptionKeys {
     }
 
     /// All encryption keys, ordered by name.
-    pub async fn list_secrets(&self) -> Result<Vec<SecretSummary>, SecretError> {
+    pub async fn list(&self) -> Result<Vec<SecretSummary>, SecretError> {
         let mut documents = BTreeMap::from([(DEFAULT_KEY.to_owned(), Document::default())]);
         for (name, text) in entries::list(&self.coordinator, KIND).await? {
             let document = decode_document(&name, &text)?;
@@ -295,7 +295,7 @@ impl EncryptionKeys {
     }
 
     /// Creates an encryption key.
-    pub async fn create_secret(&self, name: &str) -> Result<SecretSummary, SecretError> {
+    pub async fn create(&self, name: &str) -> Result<SecretSummary, SecretError> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         if !(1..=NAME_MAX_BYTES).contains(&name.len()) || !name.bytes().all(is_plain) {
             return Err(SecretError::BadName);
@@ -316,8 +316,8 @@ impl EncryptionKeys {
     }
 
     /// Adds a version to an encryption key. Objects written from now on use it.
-    pub async fn rotate_secret(&self, name: &str) -> Result<SecretSummary, SecretError> {
-        let (mut document, made_by) = match self.read_document(name).await? {
+    pub async fn rotate(&self, name: &str) -> Result<SecretSummary, SecretError> {
+        let (mut document, expected_op) = match self.read_document(name).await? {
             Some((document, _)) if document.is_being_deleted => return Err(SecretError::BeingDeleted(name.to_owned())),
             Some((document, stored)) => (document, Some(stored.made_by)),
             None if name == DEFAULT_KEY => (Document::default(), None),
@@ -329,13 +329,13 @@ impl EncryptionKeys {
             .map_or(FIRST_VERSION, |(number, _)| *number);
         let next = newest.saturating_add(1);
         document.versions.insert(next, self.generate_version(name, next));
-        self.replace_entry(name, made_by, Some(to_json(&document))).await?;
+        self.replace_entry(name, expected_op, Some(to_json(&document))).await?;
         Ok(summary(name, &document))
     }
 
     /// Deletes an encryption key, which makes its objects unreadable, unless one of them is locked. No write that uses
     /// the key takes effect afterwards ([`trellis_spec::key_deletion`]).
-    pub async fn delete_secret(&self, name: &str, versions: &Versions) -> Result<(), SecretError> {
+    pub async fn delete(&self, name: &str, versions: &Versions) -> Result<(), SecretError> {
         if name == DEFAULT_KEY {
             return Err(SecretError::IsDefault);
         }
@@ -344,12 +344,12 @@ impl EncryptionKeys {
         }
         // A rolled-back bucket can hide locked versions.
         crate::common::support::require_reconciled(&self.coordinator).await?;
-        let (mut deletion, mut mark, mut intents, mut locked) = (Deletion::default(), None, Vec::new(), None);
+        let (mut deletion, mut mark_op, mut intents, mut locked) = (Deletion::default(), None, Vec::new(), None);
         loop {
             let step = deletion.step::<NodeRules>();
             match step {
                 DeletionStep::Mark => {
-                    mark = Some(self.mark_deleting(name).await?);
+                    mark_op = Some(self.mark_deleting(name).await?);
                     // Nodes of earlier versions record no intents. This wait lets their cached key expire and their
                     // writes end.
                     let limits = &self.coordinator.limits;
@@ -358,7 +358,7 @@ impl EncryptionKeys {
                 }
                 DeletionStep::ListIntents => intents = self.list_intents(name).await?,
                 DeletionStep::Fence => self.fence_intents(std::mem::take(&mut intents)).await?,
-                DeletionStep::Erase => return self.replace_entry(name, mark, None).await,
+                DeletionStep::Erase => return self.replace_entry(name, mark_op, None).await,
                 DeletionStep::ScanLocks => locked = versions.find_locked(name).await?,
                 DeletionStep::Abandon => {
                     self.unmark_deleting(name).await?;
@@ -387,43 +387,48 @@ impl EncryptionKeys {
 
     /// Marks a key as being deleted, and returns the operation that wrote the mark.
     async fn mark_deleting(&self, name: &str) -> Result<OpId, SecretError> {
-        let missing = || SecretError::NoSuchKey(name.to_owned());
-        let (mut document, stored) = self.read_document(name).await?.ok_or_else(missing)?;
+        let no_such_key = || SecretError::NoSuchKey(name.to_owned());
+        let (mut document, stored) = self.read_document(name).await?.ok_or_else(no_such_key)?;
         if !document.is_being_deleted {
             document.is_being_deleted = true;
             let text = Some(to_json(&document));
             self.replace_entry(name, Some(stored.made_by), text).await?;
         }
-        match self.read_document(name).await?.ok_or_else(missing)? {
-            (marked, stored) if marked == document => Ok(stored.made_by),
+        match self.read_document(name).await?.ok_or_else(no_such_key)? {
+            (reread, stored) if reread == document => Ok(stored.made_by),
             _ => Err(SecretError::ChangedMeanwhile(name.to_owned())),
         }
     }
 
     /// Reads, without the cache, the state of the key that wraps the object key in `headers`.
     pub(crate) async fn key_state(&self, name: &str, headers: &Headers) -> Result<KeyState, StoreError> {
-        let known = self.look_up_key(name).await?;
-        let seal = Seal::read(headers).map_err(|error| StoreError::Internal(error.to_string()))?;
+        let cached = self.look_up_key(name).await?;
+        let seal = Seal::from_internal_metadata(headers).map_err(|error| StoreError::Internal(error.to_string()))?;
         // The name may belong to a newer key by now.
-        let wraps = |known: &CachedKey| {
+        let wraps = |cached: &CachedKey| {
             seal.is_some_and(|seal| {
-                known
+                cached
                     .get(Some(seal.version))
                     .is_some_and(|key| seal.is_wrapped_by(&key))
             })
         };
-        Ok(match known.filter(wraps) {
-            Some(known) if known.is_being_deleted => KeyState::Marked,
+        Ok(match cached.filter(wraps) {
+            Some(cached) if cached.is_being_deleted => KeyState::Marked,
             Some(_) => KeyState::Active,
             None => KeyState::Erased,
         })
     }
 
-    async fn replace_entry(&self, name: &str, before: Option<OpId>, text: Option<Blob>) -> Result<(), SecretError> {
-        let changed = entries::change(&self.coordinator, KIND, name, before, text).await;
+    async fn replace_entry(
+        &self,
+        name: &str,
+        expected_op: Option<OpId>,
+        text: Option<Blob>,
+    ) -> Result<(), SecretError> {
+        let result = entries::change(&self.coordinator, KIND, name, expected_op, text).await;
         // Evict the key even after a failure, because the change may have taken effect.
         self.cache.remove(&name.to_owned());
-        match changed? {
+        match result? {
             true => Ok(()),
             false => Err(SecretError::ChangedMeanwhile(name.to_owned())),
         }
@@ -474,12 +479,12 @@ fn to_json(document: &Document) -> Blob {
 
 fn summary(name: &str, document: &Document) -> SecretSummary {
     let newest = document.versions.last_key_value();
-    let rotated = newest.filter(|(number, _)| **number > FIRST_VERSION);
+    let rotation = newest.filter(|(number, _)| **number > FIRST_VERSION);
     SecretSummary {
         name: name.to_owned(),
         created_ms: document.created_ms,
         version: newest.map_or(FIRST_VERSION, |(number, _)| *number),
-        rotated_ms: rotated.map(|(_, version)| version.since_ms),
+        rotated_ms: rotation.map(|(_, version)| version.since_ms),
         is_being_deleted: document.is_being_deleted,
     }
 }

@@ -20,7 +20,7 @@ pub struct SecretEvidence {
 impl SecretEvidence {
     /// Examines this node's own replica, which needs no other node. A node without a replica of the keys finds none.
     pub fn local(replica: &Replica, wrapping: &SecretWrapping) -> Self {
-        let rows = tables()
+        let rows = key_tables()
             .into_iter()
             .flat_map(|table| stale_system_table(replica, &table));
         Self::of(wrapping, rows)
@@ -45,13 +45,13 @@ impl ClusterStore {
     /// Examines the keys on a quorum.
     pub async fn secret_evidence(&self) -> Result<SecretEvidence, StoreError> {
         let mut rows = Vec::new();
-        for table in tables() {
+        for table in key_tables() {
             rows.extend(system_table(&self.coordinator, &table).await?);
         }
         Ok(SecretEvidence::of(&self.access_keys.wrapping, rows))
     }
 }
 
-fn tables() -> [RowKey; 2] {
+fn key_tables() -> [RowKey; 2] {
     [Address::access_key("").key, Address::entries(keyring::KIND)]
 }

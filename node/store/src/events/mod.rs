@@ -8,7 +8,7 @@ pub(crate) mod webhooks;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trellis_cluster::events::{Change, ChangeGuard, Expected, Queue};
+use trellis_cluster::events::{Change, ChangeGuard, ChangeIntent, Queue};
 use trellis_cluster::{ClusterError, Coordinator, Found, Target};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
@@ -30,7 +30,7 @@ use crate::object::attributes;
 use crate::versions::convert::client_id;
 
 /// After this time, a change whose coordinator has stopped either has taken effect or never will.
-const SETTLED_AFTER: Duration = Duration::from_secs(10);
+const RESOLVE_AFTER: Duration = Duration::from_secs(10);
 
 /// Records event notifications for changes to objects.
 pub(crate) struct Notifier {
@@ -49,10 +49,10 @@ impl Notifier {
         key: &ObjectKey,
         op: OpId,
         content: &Content<Row>,
-        change: ChangeCause,
+        change_cause: ChangeCause,
     ) -> Result<ChangeGuard, StoreError> {
         let object = content.live().and_then(Row::object);
-        self.record_change(bucket, (key, None), op, object, change).await
+        self.record_change(bucket, (key, None), op, object, change_cause).await
     }
 
     /// Like [`Self::record`], for a change to an existing version. `object` is the content of the version afterwards.
@@ -63,9 +63,9 @@ impl Notifier {
         version: VersionId,
         op: OpId,
         object: Option<Object>,
-        change: ChangeCause,
+        change_cause: ChangeCause,
     ) -> Result<ChangeGuard, StoreError> {
-        self.record_change(bucket, (key, Some(version)), op, object.as_ref(), change)
+        self.record_change(bucket, (key, Some(version)), op, object.as_ref(), change_cause)
             .await
     }
 
@@ -75,22 +75,22 @@ impl Notifier {
         (key, version): (&ObjectKey, Option<VersionId>),
         op: OpId,
         object: Option<&Object>,
-        change: ChangeCause,
+        change_cause: ChangeCause,
     ) -> Result<ChangeGuard, StoreError> {
-        let events = self.queue.as_ref().filter(|events| !events.is_idle());
-        let (Some(events), Some(happened)) = (events, change.event_type()) else {
+        let queue = self.queue.as_ref().filter(|queue| !queue.is_idle());
+        let (Some(queue), Some(event_type)) = (queue, change_cause.event_type()) else {
             return Ok(ChangeGuard::none());
         };
         let settings = self.buckets.last_known_settings(bucket).await?;
         let Some(document) = settings.get(Setting::Notification) else {
             return Ok(ChangeGuard::none());
         };
-        let recipients = Notifications::parse(document).targets(happened, key.as_str());
+        let recipients = Notifications::parse(document).targets(event_type, key.as_str());
         if recipients.is_empty() {
             return Ok(ChangeGuard::none());
         }
         let event = Event {
-            happened,
+            happened: event_type,
             time_ms: self.coordinator.now_ms(),
             bucket: bucket.name.to_string(),
             owner: bucket.owner.0.clone(),
@@ -100,15 +100,15 @@ impl Notifier {
             sequencer: String::new(),
             cause: cause().unwrap_or_default(),
         };
-        let change = Change {
+        let change_cause = Change {
             bucket: bucket.id.0,
             op: op.0,
             event,
             metadata: object.map(|object| ObjectMetadata::from(attributes::to_metadata(&object.headers))),
             version: version.map(client_id),
         };
-        let recorded = events.expect(change, recipients).await;
-        recorded.map_err(|error| {
+        let result = queue.record_intent(change_cause, recipients).await;
+        result.map_err(|error| {
             // The row store reports its faults as lack of space.
             let fault = self.coordinator.replica.cells().rows.fault();
             let cause = fault.map_or_else(|| error.to_string(), |fault| fault.to_string());
@@ -119,49 +119,50 @@ impl Notifier {
     /// Resolves changes with an unknown outcome until the node stops: those that were in flight at the last shutdown,
     /// and those for which too few replicas replied.
     #[boxed]
-    pub(crate) async fn settle_events(self: Arc<Self>) {
-        let Some(events) = self.queue.clone().filter(|events| !events.is_idle()) else {
+    pub(crate) async fn resolve_events(self: Arc<Self>) {
+        let Some(queue) = self.queue.clone().filter(|queue| !queue.is_idle()) else {
             return;
         };
         loop {
-            self.coordinator.env.clock.sleep(SETTLED_AFTER).await;
-            for (number, expected) in events.take_unsettled() {
-                let started_ms = expected.change.event.time_ms;
-                let is_due = self.coordinator.now_ms().saturating_sub(started_ms) >= SETTLED_AFTER.as_millis() as u64;
+            self.coordinator.env.clock.sleep(RESOLVE_AFTER).await;
+            for (event_number, pending_change) in queue.take_unresolved() {
+                let started_ms = pending_change.change.event.time_ms;
+                let is_due = self.coordinator.now_ms().saturating_sub(started_ms) >= RESOLVE_AFTER.as_millis() as u64;
                 match is_due {
-                    true => self.settle_event(&events, number, expected).await,
-                    false => events.leave_unsettled(number, expected),
+                    true => self.resolve_event(&queue, event_number, pending_change).await,
+                    false => queue.leave_unresolved(event_number, pending_change),
                 }
             }
         }
     }
 
-    async fn settle_event(&self, events: &Queue, number: u64, mut expected: Expected) {
-        let Change { bucket, op, event, .. } = &expected.change;
-        if expected.change.version.is_some() || matches!(event.happened, EventType::Annotated | EventType::Unannotated)
+    async fn resolve_event(&self, queue: &Queue, event_number: u64, mut pending_change: ChangeIntent) {
+        let Change { bucket, op, event, .. } = &pending_change.change;
+        if pending_change.change.version.is_some()
+            || matches!(event.happened, EventType::Annotated | EventType::Unannotated)
         {
             // The object's row does not show whether this change took effect, so deliver the event.
-            let started = Stamp::new(event.time_ms.saturating_mul(1000), 0);
-            return events.settle(number, expected, Some(started));
+            let start_stamp = Stamp::new(event.time_ms.saturating_mul(1000), 0);
+            return queue.resolve(event_number, pending_change, Some(start_stamp));
         }
-        let Ok(found) = self
+        let Ok(current_row) = self
             .read_current(BucketIndex::from_id(BucketId(*bucket)), &event.key)
             .await
         else {
-            return events.leave_unsettled(number, expected);
+            return queue.leave_unresolved(event_number, pending_change);
         };
-        let started = Stamp::new(event.time_ms.saturating_mul(1000), 0);
-        let made = match found.accepted {
+        let start_stamp = Stamp::new(event.time_ms.saturating_mul(1000), 0);
+        let commit_stamp = match current_row.accepted {
             Some(row) if row.op.0 == *op => {
                 let version = row.content.live().and_then(Row::version);
-                expected.change.version = version.map(|version| client_id(version.id));
+                pending_change.change.version = version.map(|version| client_id(version.id));
                 Some(row.ballot)
             }
             // The change may have taken effect before this later write, so deliver the event.
-            Some(row) if row.ballot > started => Some(started),
+            Some(row) if row.ballot > start_stamp => Some(start_stamp),
             Some(_) | None => None,
         };
-        events.settle(number, expected, made);
+        queue.resolve(event_number, pending_change, commit_stamp);
     }
 
     /// Reads the row that records the last write to a key.

@@ -49,13 +49,13 @@ impl Provenance {
 
     /// An independent key with a name in the global namespace.
     pub fn global(created_by: Option<String>, bucket: Option<&BucketInfo>) -> Self {
-        let home = |bucket: &BucketInfo| HomeBucket {
+        let to_home_bucket = |bucket: &BucketInfo| HomeBucket {
             id: bucket.id.0,
             name: bucket.name.to_string(),
         };
         Provenance {
             created_by,
-            bucket: bucket.map(home),
+            bucket: bucket.map(to_home_bucket),
             ..Provenance::default()
         }
     }
@@ -114,7 +114,7 @@ impl KeyRow {
 
     /// This child key with the limits of its parent, or `None` if it is suspended. `owner` is the current owner of its
     /// bucket.
-    fn inheriting(mut self, parent: Option<&KeyRow>, owner: Option<&str>) -> Option<KeyRow> {
+    fn with_parent_limits(mut self, parent: Option<&KeyRow>, owner: Option<&str>) -> Option<KeyRow> {
         let parent = parent.filter(|parent| owner == Some(&parent.key.id) && parent.delegation().is_none())?;
         self.expires_ms = self.expires_ms.into_iter().chain(parent.expires_ms).min();
         self.rate = parent.rate;
@@ -137,7 +137,7 @@ impl AccessKeys {
             self.buckets.bucket_by_id(rows::BucketId(delegation.bucket.0))
         )?;
         let owner = bucket.as_ref().map(|bucket| bucket.owner.as_str());
-        Ok(row.inheriting(parent.as_ref(), owner))
+        Ok(row.with_parent_limits(parent.as_ref(), owner))
     }
 
     async fn key_row(&self, id: &str) -> Result<Option<KeyRow>, StoreError> {
@@ -150,8 +150,8 @@ impl AccessKeys {
     pub(crate) async fn find_delegation(&self, key: &AccessKey) -> Result<Option<Delegation>, StoreError> {
         // The key was revoked after the request was authenticated. `None` would lift its restrictions; a retry is
         // rejected.
-        let known = self.cached_key(key).await?.ok_or(StoreError::SlowDown)?;
-        Ok(known.delegation)
+        let cached = self.cached_key(key).await?.ok_or(StoreError::SlowDown)?;
+        Ok(cached.delegation)
     }
 
     /// The name of a key in the policy of `bucket`, from the cache. A name in the namespace of another bucket is
@@ -159,9 +159,9 @@ impl AccessKeys {
     #[boxed]
     pub(crate) async fn find_name(&self, key: &AccessKey, bucket: &BucketInfo) -> Result<Option<String>, StoreError> {
         // As above, `None` could lift a restriction: a Deny that matches the name.
-        let known = self.cached_key(key).await?.ok_or(StoreError::SlowDown)?;
-        let is_visible = !known.name.is_empty() && known.namespace.is_none_or(|namespace| namespace == bucket.id);
-        Ok(is_visible.then(|| known.name.to_string()))
+        let cached = self.cached_key(key).await?.ok_or(StoreError::SlowDown)?;
+        let is_visible = !cached.name.is_empty() && cached.namespace.is_none_or(|namespace| namespace == bucket.id);
+        Ok(is_visible.then(|| cached.name.to_string()))
     }
 
     /// All access keys with the limits that apply to them, including those that children inherit.
@@ -180,7 +180,7 @@ impl AccessKeys {
             None => (!row.has_unreadable_provenance()).then(|| row.clone()),
             Some(Delegation { parent, bucket }) => {
                 let (parent, owner) = (by_id.get(parent.as_str()), owners.get(&bucket));
-                row.clone().inheriting(parent.copied(), owner.copied())
+                row.clone().with_parent_limits(parent.copied(), owner.copied())
             }
         };
         let describe = |row: &KeyRow| match effective(row) {

@@ -12,20 +12,20 @@ use crate::{read_failed, write_failed};
 
 impl AccessKeys {
     /// Creates an access key unless its ID was ever used, so that a configuration cannot recreate a deleted key.
-    pub(crate) async fn import_key(&self, name: &str, new: &NewKey) -> Result<ImportOutcome, KeyError> {
-        if self.is_key_id_used(&new.id).await? {
+    pub(crate) async fn import_key(&self, name: &str, new_key: &NewKey) -> Result<ImportOutcome, KeyError> {
+        if self.is_key_id_used(&new_key.id).await? {
             return Ok(ImportOutcome::Known);
         }
-        let target = Target::of(Address::access_key(new.id.as_str()));
+        let target = Target::of(Address::access_key(new_key.id.as_str()));
         let swap = Swap {
             guard: Guard::Absent,
-            content: self.key_content(name, new, KeyRights::default(), Provenance::default()),
+            content: self.key_content(name, new_key, KeyRights::default(), Provenance::default()),
         };
-        let swapped = self
+        let swap_result = self
             .coordinator
             .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)
             .await;
-        match swapped.map_err(write_failed)? {
+        match swap_result.map_err(write_failed)? {
             Swapped::Written(_) => Ok(ImportOutcome::Created),
             Swapped::Refused(_) => Ok(ImportOutcome::Known),
         }

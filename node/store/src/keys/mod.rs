@@ -169,23 +169,23 @@ impl AccessKeys {
     /// expired.
     #[boxed]
     pub(crate) async fn find_credential(&self, key: &AccessKey) -> Result<Option<Credential>, StoreError> {
-        let known = self.cached_key(key).await?;
-        let in_use = known.filter(|known| {
-            known
+        let cached = self.cached_key(key).await?;
+        let valid_key = cached.filter(|cached| {
+            cached
                 .expires_ms
                 .is_none_or(|expires_ms| self.coordinator.now_ms() < expires_ms)
         });
-        Ok(in_use.map(|known| known.credential))
+        Ok(valid_key.map(|cached| cached.credential))
     }
 
     async fn cached_key(&self, key: &AccessKey) -> Result<Option<CachedKey>, StoreError> {
         match self.credentials.get(key) {
-            Lookup::Fresh(known) => Ok(Some(known)),
-            Lookup::NeedsRefresh(known) => {
+            Lookup::Fresh(cached) => Ok(Some(cached)),
+            Lookup::NeedsRefresh(cached) => {
                 let (this, key) = (self.clone(), key.clone());
                 self.coordinator
                     .spawn_refresh("key-renewal", async move { this.look_up_key(&key).await.map(drop) });
-                Ok(Some(known))
+                Ok(Some(cached))
             }
             Lookup::Miss => Box::pin(self.look_up_key(key)).await,
         }
@@ -215,15 +215,15 @@ impl AccessKeys {
             bucket_creation,
             rate,
         };
-        let known = CachedKey {
+        let cached = CachedKey {
             credential,
             expires_ms,
             delegation,
             name: row.name.into(),
             namespace,
         };
-        self.credentials.insert(key.clone(), known.clone(), since);
-        Ok(Some(known))
+        self.credentials.insert(key.clone(), cached.clone(), since);
+        Ok(Some(cached))
     }
 
     /// Creates an access key without operator access.
@@ -256,20 +256,20 @@ impl AccessKeys {
         }
         let mut random = [0; 9];
         self.coordinator.env.random.fill(&mut random);
-        let new = NewKey {
+        let new_key = NewKey {
             id: AccessKey(format!("TK{}", hex(&random).to_uppercase())),
             secret: self.fresh_secret(),
         };
-        let target = Target::of(Address::access_key(new.id.as_str()));
-        let content = self.key_content(name, &new, rights, provenance);
-        let written = self
+        let target = Target::of(Address::access_key(new_key.id.as_str()));
+        let content = self.key_content(name, &new_key, rights, provenance);
+        let result = self
             .coordinator
             .write_row(&target, self.coordinator.fresh_op(), content, u64::MAX)
             .await;
-        let id = new.id.0.clone();
-        written
-            .map(|_| new)
-            .map_err(|error| change_failed(error, |why| KeyError::CreationUnknown { id, why }))
+        let id = new_key.id.0.clone();
+        result
+            .map(|_| new_key)
+            .map_err(|error| change_failed(error, |cause| KeyError::CreationUnknown { id, why: cause }))
     }
 
     fn fresh_secret(&self) -> Secret {
@@ -278,13 +278,13 @@ impl AccessKeys {
         Secret(hex(&random))
     }
 
-    fn key_content(&self, name: &str, new: &NewKey, rights: KeyRights, provenance: Provenance) -> Content<Row> {
+    fn key_content(&self, name: &str, new_key: &NewKey, rights: KeyRights, provenance: Provenance) -> Content<Row> {
         let random = &*self.coordinator.env.random;
         let key = rows::AccessKey {
-            id: new.id.as_str().to_owned(),
+            id: new_key.id.as_str().to_owned(),
             name: name.to_owned(),
             created_ms: self.coordinator.now_ms(),
-            wrapped_secret: self.wrapping.wrap(random, new.id.as_str(), &new.secret.0),
+            wrapped_secret: self.wrapping.wrap(random, new_key.id.as_str(), &new_key.secret.0),
             rights: stored_rights(rights.creates_buckets),
         };
         Content::Value(KeyRow::new(key, rights.operator, provenance).write())
@@ -304,10 +304,14 @@ impl AccessKeys {
     pub(crate) async fn rotate_key(&self, id: &str) -> Result<(KeySummary, Secret), KeyError> {
         let secret = self.fresh_secret();
         let random = &*self.coordinator.env.random;
-        let renew = |row: &mut KeyRow| row.key.wrapped_secret = self.wrapping.wrap(random, &row.key.id, &secret.0);
-        let unknown = |why| KeyError::RenewalUnknown { id: id.to_owned(), why };
-        let renewed = self.change_key(id, renew, unknown).await?;
-        Ok((renewed, secret))
+        let replace_secret =
+            |row: &mut KeyRow| row.key.wrapped_secret = self.wrapping.wrap(random, &row.key.id, &secret.0);
+        let unknown_outcome = |cause| KeyError::RenewalUnknown {
+            id: id.to_owned(),
+            why: cause,
+        };
+        let summary = self.change_key(id, replace_secret, unknown_outcome).await?;
+        Ok((summary, secret))
     }
 
     /// Sets whether an access key may create buckets.
@@ -326,13 +330,13 @@ impl AccessKeys {
     }
 
     /// Reads an access key, bypassing the cache; `None` if it does not exist, is suspended or has expired.
-    pub(crate) async fn key_now(&self, key: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
+    pub(crate) async fn key_uncached(&self, key: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
         let row = self.effective_key(key.as_str()).await?;
-        let in_use = row.filter(|row| {
+        let valid_key = row.filter(|row| {
             row.expires_ms
                 .is_none_or(|expires_ms| self.coordinator.now_ms() < expires_ms)
         });
-        Ok(in_use.map(summary))
+        Ok(valid_key.map(summary))
     }
 
     /// Makes an access key expire in `after_s` seconds, or never if that is `None`. An expired key is rejected as if it
@@ -359,7 +363,7 @@ impl AccessKeys {
         &self,
         id: &str,
         change: impl FnOnce(&mut KeyRow),
-        unknown: impl FnOnce(StoreError) -> KeyError,
+        unknown_outcome: impl FnOnce(StoreError) -> KeyError,
     ) -> Result<KeySummary, KeyError> {
         let target = Target::of(Address::access_key(id));
         let found = self
@@ -380,15 +384,15 @@ impl AccessKeys {
             guard: Guard::MadeBy(op),
             content: Content::Value(row.clone().write()),
         };
-        let swapped = self
+        let swap_result = self
             .coordinator
             .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)
             .await;
         // Evict the key even after a failure, because the swap may have taken effect.
         self.credentials.evict_key(id);
-        match swapped.map_err(|error| change_failed(error, unknown))? {
+        match swap_result.map_err(|error| change_failed(error, unknown_outcome))? {
             Swapped::Written(_) => Ok(summary(row)),
-            Swapped::Refused(now) => Err(conflict_error(id, now.as_ref())),
+            Swapped::Refused(current) => Err(conflict_error(id, current.as_ref())),
         }
     }
 
@@ -418,32 +422,34 @@ impl AccessKeys {
             guard: Guard::MadeBy(op),
             content: Content::Tombstone,
         };
-        let swapped = self
+        let swap_result = self
             .coordinator
             .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)
             .await
             .map_err(write_failed)?;
         self.credentials.evict_key(id);
-        match swapped {
+        match swap_result {
             Swapped::Written(_) => Ok(()),
-            Swapped::Refused(now) => Err(conflict_error(id, now.as_ref())),
+            Swapped::Refused(current) => Err(conflict_error(id, current.as_ref())),
         }
     }
 }
 
 /// The error for a swap that failed because the key was changed or deleted after it was read.
-fn conflict_error(id: &str, now: Option<&Accepted<Row>>) -> KeyError {
-    match now.and_then(|now| now.content.live()) {
+fn conflict_error(id: &str, current: Option<&Accepted<Row>>) -> KeyError {
+    match current.and_then(|current| current.content.live()) {
         Some(_) => KeyError::RenewedMeanwhile(id.to_owned()),
         None => KeyError::NoSuchKey(id.to_owned()),
     }
 }
 
-/// Converts a failed write of a key. `unknown` builds the error for a write that may have taken effect.
-fn change_failed(error: ClusterError, unknown: impl FnOnce(StoreError) -> KeyError) -> KeyError {
+/// Converts a failed write of a key. `unknown_outcome` builds the error for a write that may have taken effect.
+fn change_failed(error: ClusterError, unknown_outcome: impl FnOnce(StoreError) -> KeyError) -> KeyError {
     match error {
         // Even if too many disks are full, the other replicas may have accepted the write.
-        ClusterError::Unknown | ClusterError::Full | ClusterError::Unwritable(_) => unknown(write_failed(error)),
+        ClusterError::Unknown | ClusterError::Full | ClusterError::Unwritable(_) => {
+            unknown_outcome(write_failed(error))
+        }
         ClusterError::Unreached | ClusterError::Gated | ClusterError::Clock => write_failed(error).into(),
     }
 }

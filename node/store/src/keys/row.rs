@@ -11,14 +11,14 @@ use trellis_spec::row::{AccessKey, Base, Blob, Extended, KeyRights, Row};
 
 use super::Provenance;
 
-/// The expiry time in milliseconds since the Unix epoch, as a little-endian `u64`
+/// The field for the expiry time in milliseconds since the Unix epoch, as a little-endian `u64`
 /// (`docs/development/format-changes.md`).
 pub const EXPIRY: u16 = 1;
 /// An empty field that is present if the key has operator access.
 pub const OPERATOR: u16 = 2;
-/// A [`Rate`] as JSON.
+/// The field for the rate limits: a [`Rate`] as JSON.
 pub const RATE: u16 = 3;
-/// A [`Provenance`] as JSON.
+/// The field for the key's creator and bucket: a [`Provenance`] as JSON.
 pub const PROVENANCE: u16 = 4;
 
 /// The decoded row of an access key.
@@ -50,6 +50,7 @@ impl KeyRow {
         }
     }
 
+    /// Decodes a row; `None` if it is not an access key's row.
     pub fn read(row: &Row) -> Option<Self> {
         let key = row.access_key()?.clone();
         let mut fields = row
@@ -84,7 +85,8 @@ impl KeyRow {
         Some(row)
     }
 
-    /// Whether the row has a permission or a rate limit that a child key must not have.
+    /// Whether the row has a permission or a rate limit that a child key must not have. A child key is one that the
+    /// owner of a bucket has created for that bucket.
     pub fn exceeds_child(&self) -> bool {
         self.is_operator || self.key.rights != KeyRights::None || !self.rate.is_unset()
     }
@@ -94,6 +96,7 @@ impl KeyRow {
         self.fields.contains_key(&PROVENANCE)
     }
 
+    /// Encodes the row.
     pub fn write(self) -> Row {
         let mut fields = self.fields;
         if let Some(expires_ms) = self.expires_ms {

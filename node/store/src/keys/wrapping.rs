@@ -20,9 +20,9 @@ impl SecretWrapping {
     pub fn new(cluster_secret: &[u8; 32]) -> Self {
         let derive = |purpose: &[u8]| -> [u8; 32] {
             let key = <Blake2bMac<U32> as KeyInit>::new_from_slice(cluster_secret);
-            let mut derive = key.expect("32 bytes are a valid key");
-            derive.update(purpose);
-            derive.finalize().into_bytes().into()
+            let mut mac = key.expect("32 bytes are a valid key");
+            mac.update(purpose);
+            mac.finalize().into_bytes().into()
         };
         let secrets = derive(b"trellis access key secrets 1");
         let secrets = UnboundKey::new(&CHACHA20_POLY1305, &secrets).expect("32 bytes are a valid key");
@@ -37,19 +37,21 @@ impl SecretWrapping {
         &self.objects
     }
 
+    /// Encrypts a secret, bound to `id`. The result is the nonce followed by the ciphertext.
     pub fn wrap(&self, random: &dyn Random, id: &str, secret: &str) -> Blob {
         let mut nonce = [0; NONCE_LEN];
         random.fill(&mut nonce);
         let mut sealed = secret.as_bytes().to_vec();
-        let sealing = self.secrets.seal_in_place_append_tag(
+        let result = self.secrets.seal_in_place_append_tag(
             Nonce::assume_unique_for_key(nonce),
             Aad::from(id.as_bytes()),
             &mut sealed,
         );
-        sealing.expect("a secret is far below the limit of the cipher");
+        result.expect("a secret is far below the limit of the cipher");
         Blob::from(&[&nonce[..], &sealed].concat()[..])
     }
 
+    /// Decrypts the result of [`Self::wrap`]; `None` if it was wrapped with another key or `id`.
     pub fn unwrap(&self, id: &str, wrapped: &[u8]) -> Option<String> {
         let (nonce, sealed) = wrapped.split_at_checked(NONCE_LEN)?;
         let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;

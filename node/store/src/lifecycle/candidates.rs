@@ -1,4 +1,7 @@
 //! Scans this node's rows of a bucket for keys and uploads on which a rule may be due.
+//!
+//! The rows of one replica may be stale, so the results are only *candidates*. The versions of a key are ordered by
+//! their [stamps](trellis_spec::stamp).
 
 use trellis_cluster::Coordinator;
 use trellis_s3api::error::StoreError;
@@ -45,22 +48,22 @@ pub(super) fn scan(
     rules: &Rules,
     cursor: Cursor,
 ) -> Result<Step, StoreError> {
-    let (replica, known) = (&coordinator.replica, coordinator.layouts().now());
-    let newest = known.peer.knowledge.newest();
+    let (replica, layouts) = (&coordinator.replica, coordinator.layouts().now());
+    let newest = layouts.peer.knowledge.newest();
     let Some(epoch) = newest.and_then(|layout| replica.epoch(index.placement().partition(layout))) else {
         return Ok((Vec::new(), None));
     };
-    let rows = |table: RowKey, from: &RowKey, next: fn(RowKey) -> Cursor| {
+    let scan_rows = |table: RowKey, from: &RowKey, next: fn(RowKey) -> Cursor| {
         let (end, max_bytes) = (successor(&table), coordinator.limits.scan_max_bytes);
         let range = replica.cells().scan(epoch, from, end.as_deref(), STEP_ROWS, max_bytes);
-        let range = range.map_err(internal)?.value;
-        let due = range.cells.iter();
-        let due = due.filter_map(|(row, cell)| due_row(index, rules, row, cell));
-        Ok((due.collect(), range.bound.map(next)))
+        let range = range.map_err(internal_error)?.value;
+        let due_rows = range.cells.iter();
+        let due_rows = due_rows.filter_map(|(row, cell)| due_row(index, rules, row, cell));
+        Ok((due_rows.collect(), range.bound.map(next)))
     };
     let (from, mut below, mut history) = match cursor {
-        Cursor::Objects(from) => return rows(index.objects_from(b""), &from, Cursor::Objects),
-        Cursor::Uploads(from) => return rows(index.uploads_from(b"", None), &from, Cursor::Uploads),
+        Cursor::Objects(from) => return scan_rows(index.objects_from(b""), &from, Cursor::Objects),
+        Cursor::Uploads(from) => return scan_rows(index.uploads_from(b"", None), &from, Cursor::Uploads),
         Cursor::Key(from) => (from, None, History::default()),
         Cursor::Below(from, below, history) => (from, below, *history),
     };
@@ -70,14 +73,14 @@ pub(super) fn scan(
     let page = replica
         .versions()
         .scan_versions(epoch, &range, below)
-        .map_err(internal)?
+        .map_err(internal_error)?
         .value;
     let mut candidates = Vec::new();
     for (name, snapshot) in page.keys {
         if name != range.from {
             (below, history) = (None, History::default());
         }
-        let Some(key) = parse(&name) else { continue };
+        let Some(key) = parse_key(&name) else { continue };
         let mut versions = live_versions(&snapshot, below).into_iter();
         let is_due = versions.any(|version| history.visit(rules, &key, version).is_some());
         match snapshot.bound {
@@ -101,11 +104,11 @@ pub(super) fn scan(
 fn due_row(index: BucketIndex, rules: &Rules, row: &RowKey, cell: &Cell<Row>) -> Option<Candidate> {
     let content = cell.accepted.as_ref()?.content.live()?;
     if let Some(object) = content.object() {
-        let key = parse(index.object_key(row)?)?;
+        let key = parse_key(index.object_key(row)?)?;
         return rules.object_action(&key, object).map(|_| Candidate::Object(key));
     }
     let (key, upload) = index.upload_key(row)?;
-    let key = parse(&key)?;
+    let key = parse_key(&key)?;
     let is_due = rules.is_upload_due(&key, content.upload()?);
     is_due.then_some(Candidate::Upload(key, upload))
 }
@@ -114,18 +117,18 @@ fn due_row(index: BucketIndex, rules: &Rules, row: &RowKey, cell: &Cell<Row>) ->
 /// them.
 fn live_versions(snapshot: &Snapshot<Object>, below: Option<Stamp>) -> Vec<&Version<Object>> {
     let window = Window { below, limit: u32::MAX };
-    let held = snapshot.versions.values().filter_map(|held| held.content.live());
-    let mut versions: Vec<_> = held
+    let stored_versions = snapshot.versions.values().filter_map(|row| row.content.live());
+    let mut versions: Vec<_> = stored_versions
         .filter(|version| version.is_live() && window.covers(snapshot.bound, version.stamp))
         .collect();
     versions.sort_by_key(|version| std::cmp::Reverse(version.stamp));
     versions
 }
 
-fn parse(key: &[u8]) -> Option<ObjectKey> {
+fn parse_key(key: &[u8]) -> Option<ObjectKey> {
     ObjectKey::parse(std::str::from_utf8(key).ok()?).ok()
 }
 
-fn internal(error: impl ToString) -> StoreError {
+fn internal_error(error: impl ToString) -> StoreError {
     StoreError::Internal(error.to_string())
 }

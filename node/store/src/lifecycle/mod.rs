@@ -47,7 +47,7 @@ const STEP_ROWS: usize = 256;
 #[derive(Debug, Default)]
 pub struct LifecycleCounters {
     /// Expired objects and versions, and aborted uploads.
-    pub ended: AtomicU64,
+    pub expirations: AtomicU64,
     /// Completed rounds.
     pub rounds: AtomicU64,
 }
@@ -62,7 +62,7 @@ pub(crate) struct LifecycleWorker {
     pub(crate) committer: Arc<Committer>,
     /// The length of a day in lifecycle rules, in milliseconds.
     pub(crate) day_ms: u64,
-    pub work: Arc<LifecycleCounters>,
+    pub counters: Arc<LifecycleCounters>,
 }
 
 impl LifecycleWorker {
@@ -72,16 +72,16 @@ impl LifecycleWorker {
         let (env, progress) = (&self.coordinator.env, self.coordinator.worker_progress());
         let clock = &env.clock;
         progress.register(Worker::Lifecycle);
-        let pause = Duration::from_millis((self.day_ms / ROUNDS_PER_DAY).max(1));
+        let interval = Duration::from_millis((self.day_ms / ROUNDS_PER_DAY).max(1));
         loop {
-            clock.sleep(pause).await;
+            clock.sleep(interval).await;
             self.coordinator.pause_until_date_known(Worker::Lifecycle).await;
             self.coordinator.pause_until_reconciled(Worker::Lifecycle).await;
             progress.begin(env, Worker::Lifecycle, 0);
             match self.buckets.all_buckets().await {
                 Ok(buckets) => {
                     self.apply_to_buckets(&buckets).await;
-                    self.work.rounds.fetch_add(1, Ordering::Relaxed);
+                    self.counters.rounds.fetch_add(1, Ordering::Relaxed);
                 }
                 Err(error) => {
                     tracing::warn!(%error, "failed to list buckets for lifecycle rules; retrying in the next run");
@@ -136,12 +136,12 @@ impl LifecycleWorker {
             while let Some(cursor) = next
                 && let Some(rules) = self.rules_of(bucket).await?
             {
-                let mut due;
-                (due, next) = candidates::scan(&self.coordinator, index, &rules, cursor)?;
+                let mut due_candidates;
+                (due_candidates, next) = candidates::scan(&self.coordinator, index, &rules, cursor)?;
                 // All replicas find the same candidates. In random order, they share the work instead of competing for
                 // it.
-                due.sort_by_cached_key(|_| self.coordinator.env.random_u64());
-                for candidate in due {
+                due_candidates.sort_by_cached_key(|_| self.coordinator.env.random_u64());
+                for candidate in due_candidates {
                     self.coordinator.throttle_steps(2).await;
                     if !self.coordinator.allows_deletion() {
                         return Ok(changes);
@@ -173,13 +173,13 @@ impl LifecycleWorker {
 
     /// The shards of a bucket that this node stores.
     fn local_shards(&self, bucket: &BucketInfo) -> Vec<BucketIndex> {
-        let (known, map) = (
+        let (layouts, map) = (
             self.coordinator.layouts().now(),
             self.coordinator.shard_maps.of(bucket_id(bucket)),
         );
         let is_local = |index: &BucketIndex| {
-            let newest = known.peer.knowledge.newest();
-            newest.is_some_and(|layout| layout.holds(known.peer.me, index.placement().partition(layout)))
+            let newest = layouts.peer.knowledge.newest();
+            newest.is_some_and(|layout| layout.holds(layouts.peer.me, index.placement().partition(layout)))
         };
         let shards = map.shards().iter().map(|shard| BucketIndex::from_id(shard.id));
         shards.filter(is_local).collect()
@@ -192,13 +192,13 @@ impl LifecycleWorker {
         key: &ObjectKey,
         upload: UploadId,
     ) -> Result<u64, StoreError> {
-        let aborted = match self.uploads.stored_upload(bucket, key, upload).await {
+        let result = match self.uploads.stored_upload(bucket, key, upload).await {
             Ok(stored) if rules.is_upload_due(key, &stored.row) => {
                 self.uploads.abort_stored(bucket, key, &stored).await.map(|()| true)
             }
             stored => stored.map(|_| false),
         };
-        self.record(aborted, false)
+        self.record(result, false)
     }
 
     /// Applies the rules to an object in a bucket that had no versioning when the scan started.
@@ -239,15 +239,15 @@ impl LifecycleWorker {
             cause,
             mode: CommitMode::Replace { current },
         };
-        let committed = self.committer.commit(commit).await.and_then(Outcome::finish);
-        let applied = committed.map(|committed| matches!(committed, CommitResult::Done { .. }));
-        self.record(applied, cause == ChangeCause::Transition)
+        let commit_result = self.committer.commit(commit).await.and_then(Outcome::finish);
+        let result = commit_result.map(|commit_result| matches!(commit_result, CommitResult::Done { .. }));
+        self.record(result, cause == ChangeCause::Transition)
     }
 
     /// Counts an action if it was applied, and returns the number of changes. Losing a race against a client or another
     /// node's worker is not an error: if the action is still due, the next round applies it.
-    fn record(&self, applied: Result<bool, StoreError>, is_transition: bool) -> Result<u64, StoreError> {
-        let rows = match applied {
+    fn record(&self, result: Result<bool, StoreError>, is_transition: bool) -> Result<u64, StoreError> {
+        let rows = match result {
             Ok(is_applied) => u64::from(is_applied),
             Err(
                 StoreError::ConditionalConflict
@@ -261,13 +261,15 @@ impl LifecycleWorker {
             Err(error) => return Err(error),
         };
         if !is_transition {
-            self.work.ended.fetch_add(rows, Ordering::Relaxed);
+            self.counters.expirations.fetch_add(rows, Ordering::Relaxed);
         }
-        let done = Amount {
+        let amount = Amount {
             rows,
             ..Amount::default()
         };
-        self.coordinator.worker_progress().did(Worker::Lifecycle, done);
+        self.coordinator
+            .worker_progress()
+            .record_processed(Worker::Lifecycle, amount);
         Ok(rows)
     }
 }

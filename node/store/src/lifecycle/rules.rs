@@ -73,7 +73,7 @@ pub(super) struct History {
     /// The first version that was visited.
     pub(super) current: Option<Version<Object>>,
     /// When the last visited version was written.
-    since: Option<Timestamp>,
+    last_written: Option<Timestamp>,
     /// The number of noncurrent versions that were visited, without delete markers.
     objects: usize,
     /// The number of noncurrent delete markers that were visited.
@@ -83,7 +83,7 @@ pub(super) struct History {
 impl History {
     /// Returns the action that is due for the next version, except for that of [`History::expired_marker`].
     pub(super) fn visit(&mut self, rules: &Rules, key: &ObjectKey, version: &Version<Object>) -> Option<Action> {
-        let Some(since) = self.since.replace(created(version)) else {
+        let Some(since) = self.last_written.replace(created(version)) else {
             self.current = Some(version.clone());
             return rules.version_action(key, version, Position::Current { is_only_version: false });
         };

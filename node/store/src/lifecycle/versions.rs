@@ -38,22 +38,22 @@ impl LifecycleWorker {
         let (mut window, mut history, mut changes) = (Window::newest(limit), History::default(), 0);
         while let Some(rules) = self.rules_of(bucket).await? {
             let list = self.objects.versions.run(bucket, key, KeyCommand::List(window));
-            let KeyOutcome::Listed(listed) = list.await? else {
+            let KeyOutcome::Listed(listing) = list.await? else {
                 return Err(unexpected());
             };
             if history.current.is_none()
-                && listed
+                && listing
                     .versions
                     .first()
-                    .is_some_and(|first| listed.current != Some(first.stamp))
+                    .is_some_and(|first| listing.current != Some(first.stamp))
             {
                 // A version was added after the first window was listed.
                 break;
             }
             let visit = |version| Some((version, history.visit(&rules, key, version)?));
-            let due: Vec<_> = listed.versions.iter().filter_map(visit).collect();
+            let due_actions: Vec<_> = listing.versions.iter().filter_map(visit).collect();
             // Oldest first, because the age of a noncurrent version depends on its successor.
-            for (version, action) in due.into_iter().rev() {
+            for (version, action) in due_actions.into_iter().rev() {
                 self.coordinator.throttle_steps(1).await;
                 let newer = history.current.as_ref().filter(|current| current.id != version.id);
                 if let Some(newer) = newer
@@ -63,7 +63,7 @@ impl LifecycleWorker {
                 }
                 changes += self.apply_to_version(bucket, key, version, action).await?;
             }
-            let Some(bound) = listed.bound else {
+            let Some(bound) = listing.bound else {
                 if let Some(marker) = history.expired_marker(&rules, key) {
                     changes += self
                         .apply_to_version(bucket, key, marker, Action::DeleteVersion)
@@ -96,11 +96,11 @@ impl LifecycleWorker {
         action: Action,
     ) -> Result<u64, StoreError> {
         let (id, object) = (version.id, version.body.object());
-        let mut unchanged = ObjectChange {
+        let mut if_unchanged = ObjectChange {
             expected: Some(object.cloned()),
             ..ObjectChange::default()
         };
-        let applied = match action {
+        let result = match action {
             Action::Expire => {
                 let commit = Commit {
                     bucket,
@@ -108,25 +108,25 @@ impl LifecycleWorker {
                     op: self.coordinator.fresh_op(),
                     content: Content::Tombstone,
                     cause: ChangeCause::ExpireWithMarker,
-                    mode: CommitMode::Version(VersionMode::marker(Some(unchanged))),
+                    mode: CommitMode::Version(VersionMode::marker(Some(if_unchanged))),
                 };
-                let added = self.committer.commit(commit).await.and_then(Outcome::finish);
-                added.map(|added| matches!(added, CommitResult::Done { .. }))
+                let commit_result = self.committer.commit(commit).await.and_then(Outcome::finish);
+                commit_result.map(|commit_result| matches!(commit_result, CommitResult::Done { .. }))
             }
             Action::DeleteVersion => {
                 let deletion = VersionDeletion {
                     id,
                     bypass: Bypass::None,
-                    condition: Some(unchanged),
+                    condition: Some(if_unchanged),
                     cause: ChangeCause::Expire,
                 };
-                let removed = self.objects.delete_version(bucket, key, deletion).await;
-                removed.map(|removed| matches!(removed, DeleteResult::Version(Some(_))))
+                let delete_result = self.objects.delete_version(bucket, key, deletion).await;
+                delete_result.map(|delete_result| matches!(delete_result, DeleteResult::Version(Some(_))))
             }
             Action::Transition(class) => {
                 let header = (STORAGE_CLASS.to_owned(), Some(class.to_owned()));
-                unchanged.headers.extend([header]);
-                let (at, object) = (
+                if_unchanged.headers.extend([header]);
+                let (object_ref, object) = (
                     ObjectRef {
                         bucket,
                         key,
@@ -134,10 +134,12 @@ impl LifecycleWorker {
                     },
                     object.ok_or_else(unexpected)?,
                 );
-                let amended = self.objects.amend(at, (id, object), unchanged, ChangeCause::Transition);
-                amended.await.map(|amended| amended.is_some())
+                let amendment = self
+                    .objects
+                    .amend(object_ref, (id, object), if_unchanged, ChangeCause::Transition);
+                amendment.await.map(|amendment| amendment.is_some())
             }
         };
-        self.record(applied, matches!(action, Action::Transition(_)))
+        self.record(result, matches!(action, Action::Transition(_)))
     }
 }

@@ -1,4 +1,7 @@
 //! Lists objects and uploads by reading ranges of rows from a quorum.
+//!
+//! The rows include tombstones, which record deletions and are skipped. Replicas report the bucket's
+//! [gate](trellis_spec::gate) with each page; it shows whether the bucket has been deleted or has versioning.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -19,7 +22,7 @@ use trellis_spec::register::{Content, Value};
 use trellis_spec::row::{Gate, Row, RowKey, Summary, Upload};
 
 use crate::buckets::Buckets;
-use crate::common::ids::{upload_id, upload_text};
+use crate::common::ids::{format_upload_id, parse_upload_id};
 use crate::common::index::BucketIndex;
 use crate::object::{Objects, attributes};
 use crate::read_failed;
@@ -66,22 +69,22 @@ impl Objects {
             Bound::Included(from) => index.objects_from(from.as_bytes()).max(prefix.clone()),
             Bound::Excluded(from) => just_after(index.objects_from(from.as_bytes())).max(prefix.clone()),
         };
-        let found =
+        let live_page =
             first_live_rows::<Summary>(&self.coordinator, &self.buckets, bucket, from, &prefix, scan.limit).await?;
-        if found.gate.invalidates_unversioned_read::<NodeRules>() {
+        if live_page.gate.invalidates_unversioned_read::<NodeRules>() {
             return Ok(None);
         }
-        let key = |mut row: RowKey| {
-            let key = row.len() - index.object_key(&row)?.len();
-            row.drain(..key);
-            String::from_utf8(row).ok()
+        let key = |mut row_key: RowKey| {
+            let prefix_bytes = row_key.len() - index.object_key(&row_key)?.len();
+            row_key.drain(..prefix_bytes);
+            String::from_utf8(row_key).ok()
         };
-        let entries = found.rows.into_iter();
+        let entries = live_page.rows.into_iter();
         Ok(Some(ObjectPage {
             entries: entries
-                .filter_map(|(row, summary)| listed_object(key(row)?, summary, &self.envelopes.etags))
+                .filter_map(|(row_key, summary)| listed_object(key(row_key)?, summary, &self.envelopes.etags))
                 .collect(),
-            resume: found.resume.and_then(key),
+            resume: live_page.resume.and_then(key),
         }))
     }
 }
@@ -97,14 +100,14 @@ impl Uploads {
         let index = BucketIndex::of(bucket);
         let prefix = index.uploads_from(scan.prefix.as_bytes(), None);
         let start = uploads_start(index, &scan.from).max(prefix.clone());
-        let found =
+        let live_page =
             first_live_rows::<Row>(&self.coordinator, &self.buckets, bucket, start, &prefix, scan.limit).await?;
-        let key = |row: &[u8]| {
-            let (key, upload) = index.upload_key(row)?;
-            Some((String::from_utf8(key).ok()?, upload_text(upload)))
+        let key = |row_key: &[u8]| {
+            let (key, upload) = index.upload_key(row_key)?;
+            Some((String::from_utf8(key).ok()?, format_upload_id(upload)))
         };
-        let entry = |(row, value): &(RowKey, Row)| {
-            let (key, id) = key(row)?;
+        let entry = |(row_key, value): &(RowKey, Row)| {
+            let (key, id) = key(row_key)?;
             let upload = open_upload(value)?;
             let initiated = Timestamp::from_ms(upload.initiated_ms);
             let checksum = attributes::upload_checksum(&upload.headers);
@@ -118,10 +121,10 @@ impl Uploads {
                 owner: owner_of(&attributes::to_metadata(&upload.headers)),
             })
         };
-        let entries = found.rows.iter().filter_map(entry).collect();
+        let entries = live_page.rows.iter().filter_map(entry).collect();
         Ok(UploadPage {
             entries,
-            resume: found.resume.and_then(|row| key(&row)),
+            resume: live_page.resume.and_then(|row_key| key(&row_key)),
         })
     }
 }
@@ -136,7 +139,7 @@ async fn first_live_rows<V: Listable>(
     limit: usize,
 ) -> Result<LivePage<V>, StoreError> {
     let limits = &coordinator.limits;
-    let scanning = scan_until_live(
+    let scan = scan_until_live(
         coordinator,
         buckets,
         bucket,
@@ -145,8 +148,8 @@ async fn first_live_rows<V: Listable>(
         limit.clamp(1, limits.scan_max_rows),
     );
     let deadline = Duration::from_millis(limits.scan_deadline_ms);
-    let scanned = coordinator.env.timeout(deadline, scanning).await;
-    scanned.map_err(|_| StoreError::Unavailable("the listing timed out".to_owned()))?
+    let result = coordinator.env.timeout(deadline, scan).await;
+    result.map_err(|_| StoreError::Unavailable("the listing timed out".to_owned()))?
 }
 
 async fn scan_until_live<V: Listable>(
@@ -158,22 +161,22 @@ async fn scan_until_live<V: Listable>(
     limit: usize,
 ) -> Result<LivePage<V>, StoreError> {
     let max_rows = coordinator.limits.scan_max_rows;
-    let mut rows = limit.max(SCAN_MIN_ROWS).min(max_rows);
-    let (mut skips, mut gate) = (true, Gate::Open);
+    let mut row_limit = limit.max(SCAN_MIN_ROWS).min(max_rows);
+    let (mut can_skip, mut gate) = (true, Gate::Open);
     loop {
         let span = Span {
             from,
-            ..BucketIndex::of(bucket).span(prefix.clone(), rows)
+            ..BucketIndex::of(bucket).span(prefix.clone(), row_limit)
         };
-        let listed = coordinator.list_as::<V>(&span, ReplyFilter::All).await;
-        let listed = listed.map_err(read_failed)?;
-        buckets.check_gate(bucket, listed.gate).await?;
-        gate = gate.combined(listed.gate);
-        match listed.page.bound.clone() {
-            Some(bound) if listed.page.live().next().is_none() => from = bound,
-            Some(_) | None => return Ok(LivePage::first(listed.page, limit, gate)),
+        let listing = coordinator.list_as::<V>(&span, ReplyFilter::All).await;
+        let listing = listing.map_err(read_failed)?;
+        buckets.check_gate(bucket, listing.gate).await?;
+        gate = gate.combined(listing.gate);
+        match listing.page.bound.clone() {
+            Some(bound) if listing.page.live().next().is_none() => from = bound,
+            Some(_) | None => return Ok(LivePage::first(listing.page, limit, gate)),
         }
-        if skips && listed.page.rows.len() >= SCAN_MIN_ROWS {
+        if can_skip && listing.page.rows.len() >= SCAN_MIN_ROWS {
             let rest = Span {
                 from: from.clone(),
                 ..span
@@ -187,10 +190,10 @@ async fn scan_until_live<V: Listable>(
                     });
                 }
                 Some(skipped_to) => from = skipped_to,
-                None => skips = false,
+                None => can_skip = false,
             }
         }
-        rows = (rows * 2).min(max_rows);
+        row_limit = (row_limit * 2).min(max_rows);
     }
 }
 
@@ -204,15 +207,18 @@ struct LivePage<V> {
 
 impl<V: Value> LivePage<V> {
     fn first(page: Page<RowKey, V>, limit: usize, gate: Gate) -> Self {
-        let last_seen = page.bound.and_then(|_| page.rows.keys().next_back().cloned());
-        let live = page.rows.into_iter().filter_map(|(key, held)| match held.content {
-            Content::Value(value) => Some((key, value)),
-            Content::Tombstone => None,
-        });
+        let last_scanned = page.bound.and_then(|_| page.rows.keys().next_back().cloned());
+        let live = page
+            .rows
+            .into_iter()
+            .filter_map(|(key, accepted)| match accepted.content {
+                Content::Value(value) => Some((key, value)),
+                Content::Tombstone => None,
+            });
         let mut live = live.fuse();
         let rows: Vec<(RowKey, V)> = live.by_ref().take(limit).collect();
-        let last_taken = rows.last().map(|(key, _)| key.clone());
-        let resume = live.next().map_or(last_seen, |_| last_taken);
+        let last_returned = rows.last().map(|(key, _)| key.clone());
+        let resume = live.next().map_or(last_scanned, |_| last_returned);
         LivePage { rows, resume, gate }
     }
 }
@@ -222,7 +228,7 @@ fn uploads_start(index: BucketIndex, from: &UploadBound) -> RowKey {
         UploadBound::Key(Bound::Unbounded) => index.uploads_from(b"", None),
         UploadBound::Key(Bound::Included(key)) => index.uploads_from(key.as_bytes(), None),
         UploadBound::Key(Bound::Excluded(key)) => index.uploads_after(key.as_bytes()),
-        UploadBound::After(key, upload) => match upload_id(upload) {
+        UploadBound::After(key, upload) => match parse_upload_id(upload) {
             Some(upload) => just_after(index.uploads_from(key.as_bytes(), Some(upload))),
             // Clients can send any marker. An invalid upload ID sorts before all uploads of the key.
             None => index.uploads_from(key.as_bytes(), None),
@@ -245,6 +251,7 @@ fn null_versions(page: ObjectPage) -> VersionPage {
     }
 }
 
+/// The lowest key that is greater than `key`.
 pub(crate) fn just_after(mut key: RowKey) -> RowKey {
     key.push(0);
     key

@@ -1,4 +1,8 @@
-//! Searches: rounds in which the replicas filter, and ordinary pages where they disagree ([`trellis_spec::search`]).
+//! Searches a bucket for the objects that match a filter ([`trellis_spec::search`]).
+//!
+//! In each *round*, the replicas evaluate the filter on the next range of keys. The range is divided into *sections*. A
+//! section on whose rows no majority agrees is *disputed*, and is read as ordinary listing pages instead. Replicas also
+//! report the bucket's [gate](trellis_spec::gate), which shows whether the bucket has been deleted or has versioning.
 
 use std::time::Duration;
 
@@ -65,8 +69,8 @@ impl Searcher<'_> {
         let mut versioning = buckets.versioning(self.bucket).await?.map(|state| state.gate);
         let mut page = SearchPage::default();
         while from.starts_with(prefix.as_bytes()) {
-            let wanted = limit.saturating_sub(page.objects.len());
-            let round = self.round(versioning, &from, wanted).await.map_err(read_failed)?;
+            let max_matches = limit.saturating_sub(page.objects.len());
+            let round = self.round(versioning, &from, max_matches).await.map_err(read_failed)?;
             buckets.check_gate(self.bucket, round.gate).await?;
             if versioning.is_none() && round.gate.invalidates_unversioned_read::<NodeRules>() {
                 versioning = Some(self.objects.versions.state(self.bucket).await?.gate);
@@ -76,7 +80,7 @@ impl Searcher<'_> {
             let Some(next) = round.next else { break };
             // A shard can end within a character, and a page cannot.
             if let Ok(next) = std::str::from_utf8(&next)
-                && (page.objects.len() >= *limit || self.is_late())
+                && (page.objects.len() >= *limit || self.is_past_deadline())
             {
                 page.next = Some(next.to_owned());
                 break;
@@ -89,76 +93,84 @@ impl Searcher<'_> {
 
     /// The matches of one round, as far as its sections could be read in time. `versioning` is the gate of a versioned
     /// bucket.
-    async fn round(&self, versioning: Option<GateState>, from: &[u8], wanted: usize) -> Result<Matches, ClusterError> {
+    async fn round(
+        &self,
+        versioning: Option<GateState>,
+        from: &[u8],
+        max_matches: usize,
+    ) -> Result<Matches, ClusterError> {
         let index = BucketIndex::of(self.bucket);
         let range = index.keys(
             versioning.unwrap_or_default(),
             &self.search.prefix,
             from.to_vec(),
-            wanted,
+            max_matches,
         );
         let round = match &self.search.filter {
             Some(filter) => self.objects.coordinator.search(&range, filter.as_str()).await?,
             None => None,
         };
         let Some(round) = round else {
-            return self.read_section(versioning, range.from, None, wanted).await;
+            return self.read_section(versioning, range.from, None, max_matches).await;
         };
         let sections = stream::iter(round.sections).map(|Section { from, end, matches }| async move {
             let is_disputed = matches.is_none();
             let matches = match matches {
                 Some(hits) => Matches {
-                    objects: hits.into_iter().filter_map(|(key, hit)| self.found(key, hit)).collect(),
+                    objects: hits
+                        .into_iter()
+                        .filter_map(|(key, hit)| self.found_object(key, hit))
+                        .collect(),
                     next: end.clone(),
                     gate: Gate::Open,
                 },
-                None => Box::pin(self.read_section(versioning, from, end.clone(), wanted)).await?,
+                None => Box::pin(self.read_section(versioning, from, end.clone(), max_matches)).await?,
             };
-            let ends_round = is_disputed && (matches.next != end || self.is_late());
+            let ends_round = is_disputed && (matches.next != end || self.is_past_deadline());
             Ok::<_, ClusterError>((ends_round, matches))
         });
         let mut sections = sections.buffered(SECTION_CONCURRENCY);
-        let mut all = Matches::starting_at(range.from, round.gate);
+        let mut total = Matches::starting_at(range.from, round.gate);
         while let Some(section) = sections.next().await {
             let (ends_round, matches) = section?;
-            all.append(matches);
-            if ends_round || all.objects.len() >= wanted {
+            total.append(matches);
+            if ends_round || total.objects.len() >= max_matches {
                 break;
             }
         }
-        Ok(all)
+        Ok(total)
     }
 
-    /// Reads pages until `end`, the deadline or `wanted` matches. It reads at least one, so that a search always
+    /// Reads pages until `end`, the deadline or `max_matches` matches. It reads at least one, so that a search always
     /// advances.
     async fn read_section(
         &self,
         versioning: Option<GateState>,
         from: RowKey,
         end: Option<RowKey>,
-        wanted: usize,
+        max_matches: usize,
     ) -> Result<Matches, ClusterError> {
         let is_in_section = |key: &RowKey| end.as_ref().is_none_or(|end| key < end);
         let is_match = |object: &FoundObject| self.search.filter.as_ref().is_none_or(|filter| filter.matches(object));
-        let mut all = Matches::starting_at(from, Gate::Open);
-        while let Some(from) = all.next.clone().filter(is_in_section) {
+        let mut total = Matches::starting_at(from, Gate::Open);
+        while let Some(from) = total.next.clone().filter(is_in_section) {
             let page = self.read_page(versioning, from, end.as_ref()).await?;
             let hits = page.keys.into_iter().filter(|(key, _)| is_in_section(key));
-            let objects = hits.filter_map(|(key, hit)| self.found(key, hit?));
-            all.append(Matches {
+            let objects = hits.filter_map(|(key, hit)| self.found_object(key, hit?));
+            total.append(Matches {
                 objects: objects.filter(is_match).collect(),
                 next: page.bound.filter(is_in_section).or_else(|| end.clone()),
                 gate: page.gate,
             });
-            if all.objects.len() >= wanted || self.is_late() {
+            if total.objects.len() >= max_matches || self.is_past_deadline() {
                 break;
             }
         }
-        Ok(all)
+        Ok(total)
     }
 
-    /// An ordinary listing page of rows without their bodies, in which suspect rows have been repaired. In a versioned
-    /// bucket, it can extend beyond `end`.
+    /// An ordinary listing page of rows without their bodies, in which rows that differ between replicas have been
+    /// repaired. In a versioned bucket, it can extend beyond `end`.
     async fn read_page(
         &self,
         versioning: Option<GateState>,
@@ -175,26 +187,26 @@ impl Searcher<'_> {
         let mut span = index.span(index.objects_from(prefix.as_bytes()), limit);
         span.from = index.objects_from(&from);
         span.to = end.map_or(span.to, |end| index.objects_from(end));
-        let listed = coordinator.list_rows(&span, ReplyFilter::All).await?;
+        let listing = coordinator.list_rows(&span, ReplyFilter::All).await?;
         let object_key = |row: &RowKey| index.object_key(row).map(<[u8]>::to_vec);
-        let live = listed.page.live();
+        let live = listing.page.live();
         Ok(KeyPage {
             keys: live
                 .filter_map(|(row, value)| Some((object_key(row)?, value.object().map(hit))))
                 .collect(),
-            bound: listed.page.bound.as_ref().and_then(object_key),
-            gate: listed.gate,
+            bound: listing.page.bound.as_ref().and_then(object_key),
+            gate: listing.gate,
         })
     }
 
-    fn found(&self, key: RowKey, hit: Hit) -> Option<FoundObject> {
+    fn found_object(&self, key: RowKey, hit: Hit) -> Option<FoundObject> {
         Some(FoundObject {
             listed: listed_object(String::from_utf8(key).ok()?, hit.summary, &self.objects.envelopes.etags)?,
             metadata: attributes::to_metadata(&hit.headers),
         })
     }
 
-    fn is_late(&self) -> bool {
+    fn is_past_deadline(&self) -> bool {
         self.objects.coordinator.env.clock.monotonic() >= self.deadline
     }
 }

@@ -10,8 +10,8 @@ use trellis_spec::version::Version;
 use crate::common::index::BucketIndex;
 use crate::read_failed;
 
-/// A scan of a bucket on a quorum. It includes every version that was acknowledged before it started, and pending
-/// versions. An object in a bucket without versioning appears as a null version.
+/// A scan of a bucket on a quorum. It includes every version that was acknowledged before it started, and versions
+/// whose write is not yet decided. An object in a bucket without versioning appears as a null version.
 pub(crate) struct VersionRows<'a> {
     coordinator: &'a Coordinator,
     index: BucketIndex,
@@ -39,8 +39,8 @@ impl<'a> VersionRows<'a> {
         let Some(span) = self.remaining.pop() else {
             return Ok(None);
         };
-        let listed = self.coordinator.list_rows(&span, ReplyFilter::All).await;
-        let page = listed.map_err(read_failed)?.page;
+        let listing = self.coordinator.list_rows(&span, ReplyFilter::All).await;
+        let page = listing.map_err(read_failed)?.page;
         let versions = page.live().filter_map(|(row, value)| {
             let key = String::from_utf8_lossy(&self.index.version_key(row)?).into_owned();
             Some((key, version_of(value.clone())?))

@@ -1,4 +1,6 @@
 //! Changes the headers or the lock of an existing version.
+//!
+//! The *null version* of a key is the one without a version ID, as in S3.
 
 use trellis_cluster::{KeyCommand, KeyOptions, KeyOutcome};
 use trellis_env::boxed;
@@ -25,12 +27,12 @@ impl Objects {
     #[boxed]
     pub(crate) async fn amend<'a>(
         &'a self,
-        at: ObjectRef<'a>,
+        object_ref: ObjectRef<'a>,
         (id, object): (VersionId, &Object),
         change: ObjectChange,
         cause: ChangeCause,
     ) -> Result<Option<FoundVersion>, StoreError> {
-        let (ObjectRef { bucket, key, .. }, op) = (at, self.coordinator.fresh_op());
+        let (ObjectRef { bucket, key, .. }, op) = (object_ref, self.coordinator.fresh_op());
         let event = self
             .notifier
             .record_version(bucket, key, id, op, change.amend(object), cause)
@@ -40,14 +42,14 @@ impl Objects {
             .versions
             .run_with(bucket, key, command, KeyOptions::default)
             .await?;
-        let KeyOutcome::Amended(amended) = outcome else {
-            event.not_made();
+        let KeyOutcome::Amended(version) = outcome else {
+            event.report_aborted();
             return match outcome {
                 KeyOutcome::PreconditionFailed(Some(marker)) if is_delete_marker(&marker) => {
                     Err(delete_marker(&marker))
                 }
                 KeyOutcome::PreconditionFailed(_) => Ok(None),
-                KeyOutcome::NoSuchVersion => Err(at.missing()),
+                KeyOutcome::NoSuchVersion => Err(object_ref.missing()),
                 KeyOutcome::Written(_)
                 | KeyOutcome::Found(_)
                 | KeyOutcome::Listed(_)
@@ -60,16 +62,20 @@ impl Objects {
                 | KeyOutcome::Unavailable => Err(unexpected()),
             };
         };
-        event.made(stamp);
+        event.report_committed(stamp);
         self.versions.reconcile_later(bucket, key).await;
-        FoundVersion::of_version(at, Some(amended)).map(Some)
+        FoundVersion::of_version(object_ref, Some(version)).map(Some)
     }
 
     /// Changes the retention or the legal hold of a version.
     #[boxed]
-    pub async fn change_lock<'a>(&'a self, at: ObjectRef<'a>, change: LockChange) -> Result<ObjectInfo, StoreError> {
-        let ObjectRef { bucket, key, .. } = at;
-        self.coordinator.note_operation();
+    pub async fn change_lock<'a>(
+        &'a self,
+        object_ref: ObjectRef<'a>,
+        change: LockChange,
+    ) -> Result<ObjectInfo, StoreError> {
+        let ObjectRef { bucket, key, .. } = object_ref;
+        self.coordinator.record_client_operation();
         let has_object_lock = self
             .buckets
             .versioning(bucket)
@@ -80,17 +86,17 @@ impl Objects {
                 "Bucket is missing Object Lock Configuration".to_owned(),
             ));
         }
-        let located = self.locate(at, Fetch::Head).await?;
+        let located = self.locate(object_ref, Fetch::Head).await?;
         let (id, lock) = located.version.ok_or_else(unexpected)?;
         if id == VersionId::Null && lock == Lock::default() {
-            self.prepare_null_lock(at).await?;
+            self.prepare_null_lock(object_ref).await?;
         }
 
-        // The intent keeps a lock from being placed while the version's encryption key is being deleted.
+        // The permit keeps a lock from being placed while the version's encryption key is being deleted.
         let content = Content::Value(Row::Object(located.object.clone()));
         let permit = self
             .encryption_keys
-            .permit(|| located.row(at), &content, u64::MAX)
+            .permit(|| located.row(object_ref), &content, u64::MAX)
             .await?;
         let (op, cause) = (self.coordinator.fresh_op(), ChangeCause::of_lock(change));
         let event = self
@@ -103,37 +109,41 @@ impl Objects {
             ..KeyOptions::default()
         };
         let command = KeyCommand::ChangeLock(id, stored_change(change));
-        let changed = self.versions.run_with(bucket, key, command, options).await;
-        permit.finish(&changed);
-        let (outcome, stamp) = changed?;
+        let result = self.versions.run_with(bucket, key, command, options).await;
+        permit.finish(&result);
+        let (outcome, stamp) = result?;
         if outcome != KeyOutcome::Completed {
-            event.not_made();
+            event.report_aborted();
             return Err(if outcome == KeyOutcome::NoSuchVersion {
-                at.missing()
+                object_ref.missing()
             } else {
                 rejection(&outcome)
             });
         }
-        event.made(stamp);
+        event.report_committed(stamp);
         self.versions.reconcile_later(bucket, key).await;
-        self.head(ObjectRef { id: Some(id), ..at }).await
+        self.head(ObjectRef {
+            id: Some(id),
+            ..object_ref
+        })
+        .await
     }
 
     /// Ensures that no write from before versioning was enabled can still replace the null version.
-    async fn prepare_null_lock(&self, at: ObjectRef<'_>) -> Result<(), StoreError> {
+    async fn prepare_null_lock(&self, object_ref: ObjectRef<'_>) -> Result<(), StoreError> {
         let options = || KeyOptions {
             needs_all_replicas: null_lock_needs_all_replicas::<NodeRules>(),
             ..KeyOptions::default()
         };
         match self
             .versions
-            .run_with(at.bucket, at.key, KeyCommand::Reconcile, options)
+            .run_with(object_ref.bucket, object_ref.key, KeyCommand::Reconcile, options)
             .await
         {
             Err(StoreError::Unavailable(_)) => Err(StoreError::Unavailable(
                 "the first lock on a null version requires all its replicas, and one did not respond".to_owned(),
             )),
-            reconciled => reconciled.map(drop),
+            result => result.map(drop),
         }
     }
 }

@@ -1,5 +1,9 @@
 //! Reads and changes the row of an annotation, in order with the lock of its version
 //! ([`trellis_spec::version::annotation`]).
+//!
+//! A change that has checked the lock can still be in flight when a lock is placed. A request that observes an
+//! annotation under a newer lock therefore *seals* it: it stores the same value under a new operation ID, which makes
+//! the compare-and-swap of such a change fail.
 
 use std::time::Duration;
 
@@ -44,23 +48,23 @@ pub(super) struct AnnotationChange<'a> {
 }
 
 /// Why an attempt to change an annotation did not finish.
-enum Stop {
+enum ChangeError {
     Cluster(ClusterError),
     Store(StoreError),
     /// The annotation must be sealed for this state of the version.
     Seal(Protection),
 }
 
-impl From<ClusterError> for Stop {
+impl From<ClusterError> for ChangeError {
     fn from(error: ClusterError) -> Self {
-        Stop::Cluster(error)
+        ChangeError::Cluster(error)
     }
 }
 
 impl AnnotationRows {
-    pub(super) fn of(at: ObjectRef<'_>, located: &FoundVersion) -> Self {
+    pub(super) fn of(object_ref: ObjectRef<'_>, located: &FoundVersion) -> Self {
         AnnotationRows {
-            prefix: BucketIndex::of(at.bucket).annotations(at.key, located.object.version),
+            prefix: BucketIndex::of(object_ref.bucket).annotations(object_ref.key, located.object.version),
             protection: located.protection(),
         }
     }
@@ -71,17 +75,22 @@ impl AnnotationRows {
 }
 
 impl<'a> AnnotationChange<'a> {
-    pub(super) fn new(at: ObjectRef<'a>, located: &FoundVersion, name: &'a AnnotationName, bypass: Bypass) -> Self {
+    pub(super) fn new(
+        object_ref: ObjectRef<'a>,
+        located: &FoundVersion,
+        name: &'a AnnotationName,
+        bypass: Bypass,
+    ) -> Self {
         let id = Some(
             located
                 .version
                 .map_or(trellis_spec::version::VersionId::Null, |(id, _)| id),
         );
         AnnotationChange {
-            version: ObjectRef { id, ..at },
+            version: ObjectRef { id, ..object_ref },
             object: located.object.version,
             modified_ms: located.object.modified_ms,
-            rows: AnnotationRows::of(at, located),
+            rows: AnnotationRows::of(object_ref, located),
             name,
             bypass,
         }
@@ -114,14 +123,14 @@ impl Objects {
     ) -> Result<Option<Object>, StoreError> {
         let (target, deadline) = (rows.target(name), self.retry_deadline());
         loop {
-            let found = self.annotation_row(&target, fetch).await?;
-            let Some(found) = found.filter(|found| text_in(found).is_some()) else {
+            let row = self.annotation_row(&target, fetch).await?;
+            let Some(row) = row.filter(|row| text_in(row).is_some()) else {
                 return Ok(None);
             };
-            if !rows.protection.needs_seal::<NodeRules>(found.op) {
-                return Ok(text_in(&found).cloned());
+            if !rows.protection.needs_seal::<NodeRules>(row.op) {
+                return Ok(text_in(&row).cloned());
             }
-            self.seal_annotation(&target, found.op, rows.protection).await?;
+            self.seal_annotation(&target, row.op, rows.protection).await?;
             self.check_deadline(deadline)?;
         }
     }
@@ -139,15 +148,15 @@ impl Objects {
             true => Fetch::Head,
             false => Fetch::Full,
         };
-        let Some(found) = self.annotation_row(target, fetch).await?.filter(|found| found.op == op) else {
+        let Some(row) = self.annotation_row(target, fetch).await?.filter(|row| row.op == op) else {
             return Ok(());
         };
-        let (guard, content) = (guard::<NodeRules>(Some(op)), found.content);
-        let sealing = protection.label(self.coordinator.fresh_op());
+        let (guard, content) = (guard::<NodeRules>(Some(op)), row.content);
+        let seal_op = protection.label(self.coordinator.fresh_op());
         // The value refers to the same blocks as the one that it replaces, so their references need no deadline.
         match self
             .coordinator
-            .swap_row(target, sealing, Swap { guard, content }, u64::MAX)
+            .swap_row(target, seal_op, Swap { guard, content }, u64::MAX)
             .await
         {
             Ok(_) | Err(ClusterError::Unknown) => Ok(()),
@@ -155,115 +164,127 @@ impl Objects {
         }
     }
 
-    /// Replaces the row `found` with `content`, and retries lost races until the request deadline. Returns the stamp of
+    /// Replaces `current_row` with `content`, and retries lost races until the request deadline. Returns the stamp of
     /// the change, or `None` if a concurrent request has deleted the annotation that was to be deleted.
     #[boxed]
     pub(super) async fn change_annotation<'a>(
         &'a self,
         change: &'a AnnotationChange<'a>,
-        found: Option<Accepted<Row>>,
+        current_row: Option<Accepted<Row>>,
         content: &'a Content<Row>,
         until_us: u64,
     ) -> Result<Option<Stamp>, StoreError> {
         let mut is_uncertain = false;
         match self
-            .retry_change(change, found, content, until_us, &mut is_uncertain)
+            .retry_change(change, current_row, content, until_us, &mut is_uncertain)
             .await
         {
             // Once an attempt may have taken effect, no error may suggest that nothing was written.
             Err(_) if is_uncertain => Err(StoreError::OutcomeUnknown),
-            changed => changed,
+            result => result,
         }
     }
 
     async fn retry_change(
         &self,
         change: &AnnotationChange<'_>,
-        mut found: Option<Accepted<Row>>,
+        mut current_row: Option<Accepted<Row>>,
         content: &Content<Row>,
         until_us: u64,
         is_uncertain: &mut bool,
     ) -> Result<Option<Stamp>, StoreError> {
         let (target, deadline) = (change.rows.target(change.name), self.retry_deadline());
         let limit = Duration::from_millis(self.coordinator.limits.request_deadline_ms);
-        let row_lock = self.annotation_locks.take(&target.address.key);
+        let row_lock = self.annotation_locks.lock(&target.address.key);
         let _row_lock = (self.coordinator.env.timeout(limit, row_lock).await).map_err(|_| StoreError::SlowDown)?;
-        let new = content.live().and_then(Row::annotation).map(|new| new.text.version);
-        let repeats_writes = self.coordinator.limits.unconditional_writes == WriteMode::Available;
+        let new_version = content.live().and_then(Row::annotation).map(|row| row.text.version);
+        let may_repeat_write = self.coordinator.limits.unconditional_writes == WriteMode::Available;
         loop {
-            let held = found.as_ref().and_then(text_in).map(|text| text.version);
-            if held == new {
-                return Ok(found.filter(|_| *is_uncertain).map(|row| row.ballot));
+            let stored_version = current_row.as_ref().and_then(text_in).map(|text| text.version);
+            if stored_version == new_version {
+                return Ok(current_row.filter(|_| *is_uncertain).map(|row| row.ballot));
             }
-            if *is_uncertain && !repeats_writes {
+            if *is_uncertain && !may_repeat_write {
                 return Err(StoreError::OutcomeUnknown);
             }
             self.check_deadline(deadline)?;
-            let replaced = found.filter(|_| held.is_some()).map(|row| row.op);
+            let replaced_op = current_row.filter(|_| stored_version.is_some()).map(|row| row.op);
             let op = change.rows.protection.label(self.coordinator.fresh_op());
-            let checked = async {
-                Box::pin(self.check_change(change, replaced)).await?;
-                let (guard, content) = (guard::<NodeRules>(replaced), content.clone());
-                Ok::<_, Stop>(Swap { guard, content })
+            let checked_swap = async {
+                Box::pin(self.check_change(change, replaced_op)).await?;
+                let (guard, content) = (guard::<NodeRules>(replaced_op), content.clone());
+                Ok::<_, ChangeError>(Swap { guard, content })
             };
-            match self.coordinator.swap_row_when(&target, op, until_us, checked).await {
+            match self
+                .coordinator
+                .swap_row_when(&target, op, until_us, checked_swap)
+                .await
+            {
                 Ok(Swapped::Written(row)) => return Ok(Some(row.ballot)),
                 Ok(Swapped::Refused(_)) => {}
-                Err(Stop::Seal(protection)) => {
-                    if let Some(op) = replaced {
+                Err(ChangeError::Seal(protection)) => {
+                    if let Some(op) = replaced_op {
                         self.seal_annotation(&target, op, protection).await?;
                     }
                 }
-                Err(Stop::Cluster(ClusterError::Unknown)) => *is_uncertain = true,
-                Err(Stop::Cluster(error)) => return Err(write_failed(error)),
-                Err(Stop::Store(error)) => return Err(error),
+                Err(ChangeError::Cluster(ClusterError::Unknown)) => *is_uncertain = true,
+                Err(ChangeError::Cluster(error)) => return Err(write_failed(error)),
+                Err(ChangeError::Store(error)) => return Err(error),
             }
-            found = self.annotation_row(&target, Fetch::Head).await?;
+            current_row = self.annotation_row(&target, Fetch::Head).await?;
         }
     }
 
     /// Checks the lock if the change replaces the value of an operation, and otherwise the number of annotations.
     /// Concurrent requests can exceed that limit.
-    async fn check_change(&self, change: &AnnotationChange<'_>, replaced: Option<OpId>) -> Result<(), Stop> {
-        let Some(replaced) = replaced else {
-            let all = AnnotationScan::first(ANNOTATIONS_MAX);
-            let (rows, _) = (self.annotation_rows(&change.rows.prefix, &all).await).map_err(Stop::Store)?;
+    async fn check_change(&self, change: &AnnotationChange<'_>, replaced_op: Option<OpId>) -> Result<(), ChangeError> {
+        let Some(replaced_op) = replaced_op else {
+            let scan = AnnotationScan::first(ANNOTATIONS_MAX);
+            let (rows, _) = (self.annotation_rows(&change.rows.prefix, &scan).await).map_err(ChangeError::Store)?;
             return match rows.len() < ANNOTATIONS_MAX {
                 true => Ok(()),
-                false => Err(Stop::Store(StoreError::TooManyAnnotations)),
+                false => Err(ChangeError::Store(StoreError::TooManyAnnotations)),
             };
         };
         let protections = match rereads_lock::<NodeRules>() {
-            true => self.protections_now(change).await.map_err(Stop::Store)?,
+            true => self.reread_protections(change).await.map_err(ChangeError::Store)?,
             false => vec![change.rows.protection],
         };
         let (now_ms, skew_ms) = (self.coordinator.due_ms(), self.coordinator.limits.clock_skew_max_ms);
         for protection in protections {
-            match protection.check_loss::<NodeRules>(replaced, now_ms, skew_ms, change.bypass) {
+            match protection.check_replacement::<NodeRules>(replaced_op, now_ms, skew_ms, change.bypass) {
                 Verdict::Allow => {}
-                Verdict::Seal => return Err(Stop::Seal(protection)),
-                Verdict::Deny => return Err(Stop::Store(StoreError::ObjectLocked)),
+                Verdict::Seal => return Err(ChangeError::Seal(protection)),
+                Verdict::Deny => return Err(ChangeError::Store(StoreError::ObjectLocked)),
             }
         }
         Ok(())
     }
 
     /// Reads the versions that hold the object again. A PUT can leave an extra version, which shares the annotations.
-    async fn protections_now(&self, change: &AnnotationChange<'_>) -> Result<Vec<Protection>, StoreError> {
+    async fn reread_protections(&self, change: &AnnotationChange<'_>) -> Result<Vec<Protection>, StoreError> {
         let ObjectRef { bucket, key, .. } = change.version;
-        let others = async {
+        let other_versions = async {
             match self.buckets.settings_of(bucket).await?.object_lock() {
-                Some(_) => (self.versions.holding(bucket, key, change.object, change.modified_ms)).await,
+                Some(_) => {
+                    (self
+                        .versions
+                        .versions_of_object(bucket, key, change.object, change.modified_ms))
+                    .await
+                }
                 None => Ok(Vec::new()),
             }
         };
-        let (own, others) = try_join(self.protection_now(change), others).await?;
+        let (own_protection, other_versions) = try_join(self.reread_protection(change), other_versions).await?;
         let protection = |Version { lock, revision, .. }: Version<Object>| Protection { lock, revision };
-        Ok([own].into_iter().chain(others.into_iter().map(protection)).collect())
+        Ok([own_protection]
+            .into_iter()
+            .chain(other_versions.into_iter().map(protection))
+            .collect())
     }
 
     /// Reads the version again. If it has been deleted or replaced, nothing protects its annotations.
-    async fn protection_now(&self, change: &AnnotationChange<'_>) -> Result<Protection, StoreError> {
+    async fn reread_protection(&self, change: &AnnotationChange<'_>) -> Result<Protection, StoreError> {
         match self.locate(change.version, Fetch::Head).await {
             Ok(located) if located.object.version == change.object => Ok(located.protection()),
             Ok(_) | Err(StoreError::NoSuchVersion | StoreError::DeleteMarker { .. }) => Ok(Protection::default()),

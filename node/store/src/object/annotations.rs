@@ -1,7 +1,10 @@
 //! Annotations: separate rows, keyed by the version of their object.
 //!
-//! A request that replaces or deletes an object does not touch them, and the collector removes them once their version
-//! is dead. A copy gets its annotations before its own row, so that it is never seen without them.
+//! A request that replaces or deletes an object does not touch them, and the garbage collector removes them once their
+//! version no longer exists. A copy gets its annotations before its own row, so that it is never seen without them.
+//!
+//! The *text* of an annotation is its content, which is stored like an object. Before an annotation of a locked version
+//! is returned, its row is [sealed](super::annotation_rows) against changes in flight.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use trellis_cluster::{SINCE_ANNOTATIONS, Span};
@@ -16,7 +19,7 @@ use trellis_s3api::object::lock::Bypass;
 use trellis_s3api::object::{Metadata, ObjectInfo, ObjectKey};
 use trellis_s3api::settings::quota::Usage;
 use trellis_s3api::store::annotations::{
-    Annotation, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation, copied, seal,
+    Annotation, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation, prepare_copy, seal,
 };
 use trellis_s3api::store::scan::Page;
 use trellis_spec::listing::ReplyFilter;
@@ -26,10 +29,10 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::version::annotation::Protection;
 
 use super::annotation_rows::{AnnotationChange, AnnotationRows, text_in};
-use super::envelope::Sealing;
+use super::envelope::EnvelopeParams;
 use super::locate::{ObjectRef, with_version};
 use super::{Objects, OpenObject, attributes};
-use crate::body::ingest::{Owner, StoredBody, ingest};
+use crate::body::ingest::{BlockOwner, StoredBody, ingest};
 use crate::common::cause::ChangeCause;
 use crate::common::index::BucketIndex;
 use crate::common::support::{CoordinatorExt, deadline_for, require_format};
@@ -40,13 +43,14 @@ use crate::{read_failed, write_failed};
 const CONCURRENT_ROWS: usize = 8;
 
 /// The version whose annotation is written.
-struct Annotated<'a> {
+struct AnnotatedVersion<'a> {
     bucket: &'a BucketInfo,
     /// The row of the object.
     object: Address,
     version: VersionId,
     rows: &'a AnnotationRows,
-    /// The version is not proposed under a later stamp than this.
+    /// The deadline for writing the version: it is never proposed under a [stamp](trellis_spec::stamp) with a later
+    /// time.
     until_us: u64,
     /// The client's request. A copy has none, because its version is not visible yet.
     change: Option<&'a AnnotationChange<'a>>,
@@ -71,20 +75,20 @@ impl Objects {
     #[boxed]
     pub async fn annotate<'a>(
         &'a self,
-        at: ObjectRef<'a>,
+        object_ref: ObjectRef<'a>,
         put: PutAnnotation,
         text: Incoming,
         bypass: Bypass,
     ) -> Result<ObjectInfo, StoreError> {
         require_format(&self.coordinator, SINCE_ANNOTATIONS).await?;
-        self.coordinator.note_operation();
-        let (ObjectRef { bucket, key, .. }, located) = (at, self.locate(at, Fetch::Head).await?);
+        self.coordinator.record_client_operation();
+        let (ObjectRef { bucket, key, .. }, located) = (object_ref, self.locate(object_ref, Fetch::Head).await?);
         let (object, version) = (&located.object, located.version);
         put.object.holds(Some(&self.envelopes.etags.decrypt(&object.etag)))?;
-        let change = AnnotationChange::new(at, &located, &put.name, stored_bypass(bypass));
-        let annotated = Annotated {
+        let change = AnnotationChange::new(object_ref, &located, &put.name, stored_bypass(bypass));
+        let parent = AnnotatedVersion {
             bucket,
-            object: located.row(at),
+            object: located.row(object_ref),
             version: object.version,
             rows: &change.rows,
             until_us: self.coordinator.until_us(Some(0)),
@@ -96,13 +100,13 @@ impl Objects {
             .notifier
             .record_change(bucket, (key, id), op, Some(object), ChangeCause::PutAnnotation)
             .await?;
-        match self.write_text(&annotated, &put.name, metadata, text).await {
+        match self.write_text(&parent, &put.name, metadata, text).await {
             Ok((info, stamp)) => {
-                event.made(stamp);
+                event.report_committed(stamp);
                 Ok(with_version(info, version))
             }
             Err(error @ (StoreError::ObjectLocked | StoreError::TooManyAnnotations)) => {
-                event.not_made();
+                event.report_aborted();
                 Err(error)
             }
             Err(error) => Err(error),
@@ -113,35 +117,43 @@ impl Objects {
     #[boxed]
     async fn write_text(
         &self,
-        of: &Annotated<'_>,
+        parent: &AnnotatedVersion<'_>,
         name: &AnnotationName,
         metadata: Metadata,
         mut text: Incoming,
     ) -> Result<(ObjectInfo, Stamp), StoreError> {
-        let target = of.rows.target(name);
-        let bytes = text.announced_size().unwrap_or_default();
-        let more = Usage { objects: 0, bytes };
-        let _admitted = self.quotas.admit_row(of.bucket, &target, more).await?;
-        let owner = Owner {
+        let target = parent.rows.target(name);
+        let bytes = text.declared_size().unwrap_or_default();
+        let growth = Usage { objects: 0, bytes };
+        let _quota_permit = self.quotas.admit_row(parent.bucket, &target, growth).await?;
+        let owner = BlockOwner {
             row: target.address.clone(),
             version: self.coordinator.fresh_version(),
             until_us: deadline_for(&self.coordinator, &target.address, Some(bytes)).await?,
         };
         let stream = owner.version.0;
-        let sealing = text.set_stream(&stream).and_then(|key| Sealing::new(key, stream));
+        let envelope_params = text
+            .set_stream(&stream)
+            .and_then(|key| EnvelopeParams::new(key, stream));
         let StoredBody { body, digests } = ingest(&self.coordinator, &owner, text).await?;
-        let text = self.new_object(&owner.row.key, owner.version, &metadata, (body, &digests), sealing);
+        let text = self.new_object(
+            &owner.row.key,
+            owner.version,
+            &metadata,
+            (body, &digests),
+            envelope_params,
+        );
         let info = ObjectInfo {
             checksum: digests.object_checksum(),
             ..self.envelopes.describe(&text, &[])
         };
         let needed_by = NeededBy::Version {
-            row: of.object.clone(),
-            version: of.version,
-            until: of.until_us,
+            row: parent.object.clone(),
+            version: parent.version,
+            until: parent.until_us,
         };
         let content = Content::Value(Row::Annotation(AnnotationRow { needed_by, text }));
-        let found = match of.change {
+        let current_row = match parent.change {
             Some(_) => self.annotation_row(&target, Fetch::Head).await?,
             None => None,
         };
@@ -149,40 +161,42 @@ impl Objects {
             .encryption_keys
             .permit(|| owner.row, &content, owner.until_us)
             .await?;
-        let written = match of.change {
+        let write_result = match parent.change {
             Some(change) => {
-                let changed = self.change_annotation(change, found, &content, permit.until_us).await;
-                changed.map(Option::unwrap_or_default)
+                let result = self
+                    .change_annotation(change, current_row, &content, permit.until_us)
+                    .await;
+                result.map(Option::unwrap_or_default)
             }
             None => {
                 let op = self.coordinator.fresh_op();
-                let written = self.coordinator.write_row(&target, op, content, permit.until_us).await;
-                written.map_err(write_failed)
+                let write_result = self.coordinator.write_row(&target, op, content, permit.until_us).await;
+                write_result.map_err(write_failed)
             }
         };
         // A rejection also decides the write.
         let is_decided = matches!(
-            written,
+            write_result,
             Ok(_) | Err(StoreError::ObjectLocked | StoreError::TooManyAnnotations)
         );
         permit.finish(&is_decided.then_some(()).ok_or(()));
-        Ok((info, written?))
+        Ok((info, write_result?))
     }
 
     /// Opens an annotation for reading.
     #[boxed]
     pub(crate) async fn open_annotation<'a>(
         &'a self,
-        at: ObjectRef<'a>,
+        object_ref: ObjectRef<'a>,
         name: &AnnotationName,
     ) -> Result<OpenObject, StoreError> {
-        self.coordinator.note_operation();
-        let located = self.locate(at, Fetch::Head).await?;
-        let rows = AnnotationRows::of(at, &located);
+        self.coordinator.record_client_operation();
+        let located = self.locate(object_ref, Fetch::Head).await?;
+        let rows = AnnotationRows::of(object_ref, &located);
         let text = self.sealed_text(&rows, name, Fetch::Full).await?;
-        let open = self.open_text(rows, name, text.ok_or(StoreError::NoSuchAnnotation)?);
-        let info = with_version(open.info, located.version);
-        Ok(OpenObject { info, ..open })
+        let reader = self.open_text(rows, name, text.ok_or(StoreError::NoSuchAnnotation)?);
+        let info = with_version(reader.info, located.version);
+        Ok(OpenObject { info, ..reader })
     }
 
     fn open_text(&self, rows: AnnotationRows, name: &AnnotationName, text: Object) -> OpenObject {
@@ -194,15 +208,20 @@ impl Objects {
     #[boxed]
     pub(crate) async fn annotations_page<'a>(
         &'a self,
-        at: ObjectRef<'a>,
+        object_ref: ObjectRef<'a>,
         scan: &AnnotationScan,
     ) -> Result<AnnotationPage, StoreError> {
-        let rows = &AnnotationRows::of(at, &self.locate(at, Fetch::Head).await?);
-        let (found, has_more) = self.annotation_rows(&rows.prefix, scan).await?;
-        let resume = found.last().filter(|_| has_more).map(|(name, _)| name.to_string());
-        let described = found.into_iter().map(|(name, row)| self.list_entry(rows, name, row));
-        let described: Vec<_> = described.collect();
-        let entries: Vec<_> = stream::iter(described).buffered(CONCURRENT_ROWS).try_collect().await?;
+        let rows = &AnnotationRows::of(object_ref, &self.locate(object_ref, Fetch::Head).await?);
+        let (page_rows, has_more) = self.annotation_rows(&rows.prefix, scan).await?;
+        let resume = page_rows.last().filter(|_| has_more).map(|(name, _)| name.to_string());
+        let descriptions = page_rows
+            .into_iter()
+            .map(|(name, row)| self.list_entry(rows, name, row));
+        let descriptions: Vec<_> = descriptions.collect();
+        let entries: Vec<_> = stream::iter(descriptions)
+            .buffered(CONCURRENT_ROWS)
+            .try_collect()
+            .await?;
         let entries = entries.into_iter().flatten().collect();
         Ok(Page { entries, resume })
     }
@@ -248,8 +267,8 @@ impl Objects {
                 limit: (scan.limit + 1).min(self.coordinator.limits.scan_max_rows),
                 gate: None,
             };
-            let listed = self.coordinator.list_rows(&span, ReplyFilter::All).await;
-            let page = listed.map_err(read_failed)?.page;
+            let listing = self.coordinator.list_rows(&span, ReplyFilter::All).await;
+            let page = listing.map_err(read_failed)?.page;
             for (key, row) in page.rows {
                 let name = key.strip_prefix(&annotations.key[..]);
                 let name = name.and_then(|name| AnnotationName::parse(std::str::from_utf8(name).ok()?).ok());
@@ -272,18 +291,18 @@ impl Objects {
     #[boxed]
     pub(crate) async fn remove_annotation<'a>(
         &'a self,
-        at: ObjectRef<'a>,
+        object_ref: ObjectRef<'a>,
         name: &AnnotationName,
         condition: &WriteCondition,
         bypass: Bypass,
     ) -> Result<(), StoreError> {
-        self.coordinator.note_operation();
-        let (ObjectRef { bucket, key, .. }, located) = (at, self.locate(at, Fetch::Head).await?);
+        self.coordinator.record_client_operation();
+        let (ObjectRef { bucket, key, .. }, located) = (object_ref, self.locate(object_ref, Fetch::Head).await?);
         let object = &located.object;
         condition.holds(Some(&self.envelopes.etags.decrypt(&object.etag)))?;
-        let change = AnnotationChange::new(at, &located, name, stored_bypass(bypass));
-        let found = self.annotation_row(&change.rows.target(name), Fetch::Head).await?;
-        if found.as_ref().and_then(text_in).is_none() {
+        let change = AnnotationChange::new(object_ref, &located, name, stored_bypass(bypass));
+        let current_row = self.annotation_row(&change.rows.target(name), Fetch::Head).await?;
+        if current_row.as_ref().and_then(text_in).is_none() {
             return Ok(());
         }
         let (op, id) = (self.coordinator.fresh_op(), located.version.map(|(id, _)| id));
@@ -292,38 +311,38 @@ impl Objects {
             .record_change(bucket, (key, id), op, Some(object), ChangeCause::DeleteAnnotation)
             .await?;
         let tombstone = Content::Tombstone;
-        let removed = self.change_annotation(&change, found, &tombstone, u64::MAX).await;
-        match &removed {
-            Ok(Some(stamp)) => event.made(*stamp),
-            Ok(None) | Err(StoreError::ObjectLocked) => event.not_made(),
+        let result = self.change_annotation(&change, current_row, &tombstone, u64::MAX).await;
+        match &result {
+            Ok(Some(stamp)) => event.report_committed(*stamp),
+            Ok(None) | Err(StoreError::ObjectLocked) => event.report_aborted(),
             Err(_) => {}
         }
-        removed.map(drop)
+        result.map(drop)
     }
 
-    /// Gives a new object the annotations of its source, and extends the deadline of its `owner` for them. Returns
-    /// whether there were any.
+    /// Gives a new object the annotations of its source, and extends the deadline for writing the object
+    /// (`owner.until_us`) by the time that they need. Returns whether there were any.
     #[boxed]
     pub(super) async fn copy_annotations<'a>(
         &'a self,
         copy: &'a CopiedAnnotations<'a>,
         bucket: &BucketInfo,
         key: &ObjectKey,
-        owner: &mut Owner,
+        owner: &mut BlockOwner,
     ) -> Result<bool, StoreError> {
-        let all = AnnotationScan::first(usize::MAX - 1);
-        let (found, _) = self.annotation_rows(&copy.source.prefix, &all).await?;
-        if found.is_empty() {
+        let scan = AnnotationScan::first(usize::MAX - 1);
+        let (source_rows, _) = self.annotation_rows(&copy.source.prefix, &scan).await?;
+        if source_rows.is_empty() {
             return Ok(false);
         }
-        let bytes: u64 = found.iter().filter_map(|(_, row)| Some(text_in(row)?.size)).sum();
+        let bytes: u64 = source_rows.iter().filter_map(|(_, row)| Some(text_in(row)?.size)).sum();
         let size = Some(copy.other_bytes.saturating_add(bytes));
         owner.until_us = deadline_for(&self.coordinator, &owner.row, size).await?;
         let rows = AnnotationRows {
             prefix: BucketIndex::of(bucket).annotations(key, owner.version),
             protection: Protection::default(),
         };
-        let annotated = Annotated {
+        let parent = AnnotatedVersion {
             bucket,
             object: owner.row.clone(),
             version: owner.version,
@@ -331,16 +350,16 @@ impl Objects {
             until_us: owner.until_us,
             change: None,
         };
-        let copies = found.into_iter().map(|(name, _)| {
-            let annotated = &annotated;
+        let copies = source_rows.into_iter().map(|(name, _)| {
+            let parent = &parent;
             async move {
                 let Some(text) = self.sealed_text(&copy.source, &name, Fetch::Full).await? else {
                     // The annotation has been deleted since it was listed.
                     return Ok(());
                 };
                 let text = self.open_text(copy.source.clone(), &name, text);
-                let (metadata, text) = copied(&*self.encryption_keys, text, copy.metadata, copy.checksum).await?;
-                self.write_text(annotated, &name, metadata, text).await.map(drop)
+                let (metadata, text) = prepare_copy(&*self.encryption_keys, text, copy.metadata, copy.checksum).await?;
+                self.write_text(parent, &name, metadata, text).await.map(drop)
             }
         });
         let copies = stream::iter(copies).buffer_unordered(CONCURRENT_ROWS);

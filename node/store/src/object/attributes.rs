@@ -14,20 +14,20 @@ const CHECKSUM_TYPE: &str = "x-amz-checksum-type";
 const CHECKSUM_ALGORITHM: &str = "x-amz-checksum-algorithm";
 pub(crate) const STORAGE_CLASS: &str = "x-amz-storage-class";
 /// Internal headers of a row, which must not be returned to clients or inherited by copies.
-const INTERNAL: [&str; 2] = [Object::BODY_OWNER, Upload::VERSIONED];
+const INTERNAL_HEADERS: [&str; 2] = [Object::BODY_OWNER, Upload::VERSIONED];
 
 /// Converts metadata to stored headers.
 pub fn to_headers(metadata: &Metadata) -> Headers {
-    let named = NAMED
+    let standard = STANDARD_HEADERS
         .iter()
         .filter_map(|(name, get, _)| Some(((*name).to_owned(), get(metadata).clone()?)));
     let user = metadata
         .user
         .iter()
         .map(|(name, value)| (format!("{USER_PREFIX}{name}"), value.clone()));
-    let beside = metadata.beside.iter();
-    let beside = beside.map(|(name, value)| (name.clone(), value.clone()));
-    named.chain(user).chain(beside).collect()
+    let other = metadata.beside.iter();
+    let other = other.map(|(name, value)| (name.clone(), value.clone()));
+    standard.chain(user).chain(other).collect()
 }
 
 /// Converts stored headers to metadata, without checksums and internal headers.
@@ -36,9 +36,12 @@ pub fn to_metadata(headers: &Headers) -> Metadata {
     for (name, value) in headers {
         if let Some(user) = name.strip_prefix(USER_PREFIX) {
             metadata.user.insert(user.to_owned(), value.clone());
-        } else if let Some((_, _, get_mut)) = NAMED.iter().find(|(named, _, _)| named == name) {
+        } else if let Some((_, _, get_mut)) = STANDARD_HEADERS
+            .iter()
+            .find(|(standard_name, _, _)| standard_name == name)
+        {
             *get_mut(&mut metadata) = Some(value.clone());
-        } else if !name.starts_with(CHECKSUM_PREFIX) && !INTERNAL.contains(&name.as_str()) {
+        } else if !name.starts_with(CHECKSUM_PREFIX) && !INTERNAL_HEADERS.contains(&name.as_str()) {
             metadata.beside.insert(name.clone(), value.clone());
         }
     }
@@ -48,7 +51,8 @@ pub fn to_metadata(headers: &Headers) -> Metadata {
 type Get = fn(&Metadata) -> &Option<String>;
 type GetMut = fn(&mut Metadata) -> &mut Option<String>;
 
-const NAMED: [(&str, Get, GetMut); 8] = [
+/// The headers that have their own field in [`Metadata`], with accessors for that field.
+const STANDARD_HEADERS: [(&str, Get, GetMut); 8] = [
     ("content-type", |m| &m.content_type, |m| &mut m.content_type),
     ("cache-control", |m| &m.cache_control, |m| &mut m.cache_control),
     (
@@ -106,13 +110,13 @@ pub fn checksums(headers: &Headers) -> Vec<Checksum> {
 pub fn from_checksums(checksums: &[Checksum]) -> Headers {
     checksums
         .iter()
-        .map(|sum| (sum.algorithm().header().to_owned(), sum.to_base64()))
+        .map(|checksum| (checksum.algorithm().header().to_owned(), checksum.to_base64()))
         .collect()
 }
 
 /// Records the checksum algorithm and type that were chosen when a multipart upload was created.
-pub fn put_upload_checksum(headers: &mut Headers, chosen: Option<(Algorithm, ChecksumKind)>) {
-    if let Some((algorithm, kind)) = chosen {
+pub fn put_upload_checksum(headers: &mut Headers, choice: Option<(Algorithm, ChecksumKind)>) {
+    if let Some((algorithm, kind)) = choice {
         headers.insert(CHECKSUM_ALGORITHM.to_owned(), algorithm.name().to_owned());
         headers.insert(CHECKSUM_TYPE.to_owned(), kind.name().to_owned());
     }

@@ -18,11 +18,12 @@ use trellis_spec::row::Body;
 use super::envelope::Envelope;
 use crate::body::download::{PageReads, read_body, read_parts, verify_inline};
 
-/// An object whose envelope has been verified.
+/// An object whose [envelope](super::envelope), the header that authenticates its metadata, has been verified.
 pub(super) struct AuthenticatedBody {
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) key: BodyKey,
     pub(super) envelope: Box<Envelope>,
+    /// Identifies this write of the object in the encryption of its chunks.
     pub(super) stream: StreamId,
     pub(super) body: Body,
     /// The size of the plaintext.
@@ -53,16 +54,16 @@ impl AuthenticatedBody {
 
     fn decrypt(&self, range: Range<u64>) -> ByteStream {
         let (coordinator, id, size) = (self.coordinator.clone(), self.stream, self.size);
-        let (stored, ranges) = if self.envelope.has_parts() {
+        let (ciphertext, ranges) = if self.envelope.has_parts() {
             let (parts, ranges): (Vec<_>, Vec<_>) = self.envelope.parts_in(range).into_iter().unzip();
-            let stored = parts.into_iter().zip(ranges.iter().map(StreamRange::stored));
-            (read_parts(coordinator, self.reads, stored.collect()), ranges)
+            let ciphertext = parts.into_iter().zip(ranges.iter().map(StreamRange::stored));
+            (read_parts(coordinator, self.reads, ciphertext.collect()), ranges)
         } else {
             let range = StreamRange { id, size, range };
-            let stored = read_body(coordinator, self.reads, self.body.clone(), range.stored(), None);
-            (stored, vec![range])
+            let ciphertext = read_body(coordinator, self.reads, self.body.clone(), range.stored(), None);
+            (ciphertext, vec![range])
         };
-        Box::pin(self.key.decrypt_ranges(ranges, stored))
+        Box::pin(self.key.decrypt_ranges(ranges, ciphertext))
     }
 }
 

@@ -1,4 +1,7 @@
 //! Copies an object. The copy shares the blocks of its source, unless it has to be encrypted differently.
+//!
+//! An object that is encrypted with AES-GCM has an [envelope](super::envelope), which binds it to its key in the
+//! bucket, so the copy gets a new one.
 
 use std::ops::Range;
 
@@ -8,11 +11,11 @@ use trellis_s3api::encryption::is_encrypted;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{ObjectInfo, ObjectKey};
 use trellis_s3api::store::annotations::AnnotationDirective;
-use trellis_s3api::store::{CopyObject, Origin, PutObject, read_whole};
+use trellis_s3api::store::{CopyObject, Origin, PutObject, read_as_body};
 use trellis_spec::row::{Body, Object};
 
 use super::annotations::CopiedAnnotations;
-use super::envelope::Sealing;
+use super::envelope::EnvelopeParams;
 use super::locate::ObjectRef;
 use super::{Destination, Objects, OpenObject, Writer, attributes};
 use crate::body::share::{StoredRange, share};
@@ -44,7 +47,7 @@ impl Objects {
         let writer = Writer { origin, cause };
         let source_checksum = source.info.checksum;
         let keeps_checksum =
-            copy.checksum.is_none() || copy.checksum == source_checksum.map(|sum| sum.value.algorithm());
+            copy.checksum.is_none() || copy.checksum == source_checksum.map(|checksum| checksum.value.algorithm());
         let mut owner = self.owner_of_new(bucket, key, Some(0)).await?;
         owner.until_us = deadline_for(&self.coordinator, &owner.row, Some(source.row.size)).await?;
         let annotations = CopiedAnnotations {
@@ -58,7 +61,7 @@ impl Objects {
         let is_verified = source.envelope.is_none() || source.stream.is_some();
         // The copy of a multipart object has no parts, and therefore another ETag.
         let is_identical = keeps_checksum && is_verified && source.key == copy.key && source.info.parts.is_empty();
-        let reused = match source.row.body.clone() {
+        let reused_body = match source.row.body.clone() {
             _ if !is_identical => None,
             body @ Body::Inline(_) => Some(body),
             body @ (Body::Blocks(_) | Body::Paged(_)) => {
@@ -66,7 +69,7 @@ impl Objects {
                 Some(share(&self.coordinator, &owner, StoredRange { body, range }).await?)
             }
         };
-        match reused {
+        match reused_body {
             Some(body) => {
                 self.encryption_keys.admit_encrypted(&copy.metadata).await?;
                 let mut object = Object {
@@ -77,11 +80,11 @@ impl Objects {
                     headers: attributes::to_headers(&copy.metadata),
                     body,
                 };
-                let sealing = source.key.as_ref().zip(source.stream);
-                let sealing = sealing.and_then(|(key, stream)| Sealing::new(key, stream));
+                let envelope_params = source.key.as_ref().zip(source.stream);
+                let envelope_params = envelope_params.and_then(|(key, stream)| EnvelopeParams::new(key, stream));
                 let row = ObjectRef::current(bucket, key).envelope_row();
                 self.envelopes
-                    .finish_object(&row, &mut object, source_checksum, &[], sealing);
+                    .finish_object(&row, &mut object, source_checksum, &[], envelope_params);
                 let destination = Destination::new(owner, has_annotations);
                 let mut info = self
                     .write_object(writer, bucket, key, object, &copy.condition, &destination)
@@ -95,12 +98,13 @@ impl Objects {
                     metadata: copy.metadata,
                     condition: copy.condition,
                 };
-                let shared = source
+                let shared_range = source
                     .plaintext_range(0..source.row.size)
                     .filter(|_| copy.key.is_none());
-                let body = read_whole(source, copy.checksum).encrypted(copy.key.as_ref());
+                let body = read_as_body(source, copy.checksum).encrypted(copy.key.as_ref());
                 let destination = Destination::new(owner, has_annotations);
-                self.put(writer, bucket, key, put, (body, shared), destination).await
+                self.put(writer, bucket, key, put, (body, shared_range), destination)
+                    .await
             }
         }
     }

@@ -57,7 +57,7 @@ impl Objects {
         if !is_versioned {
             is_versioned = match id {
                 None | Some(VersionId::Null) => self.delete_unversioned(bucket, key, op, condition).await?,
-                Some(VersionId::Stamped(_)) => Box::pin(self.buckets.versioning_now(bucket)).await?.is_some(),
+                Some(VersionId::Stamped(_)) => Box::pin(self.buckets.versioning_uncached(bucket)).await?.is_some(),
             };
         }
         let (version, is_delete_marker) = match id {
@@ -74,7 +74,9 @@ impl Objects {
                     cause: ChangeCause::Delete,
                 };
                 match self.delete_version(bucket, key, deletion).await? {
-                    DeleteResult::Version(removed) => (request.version, removed.as_ref().is_some_and(is_delete_marker)),
+                    DeleteResult::Version(removed_version) => {
+                        (request.version, removed_version.as_ref().is_some_and(is_delete_marker))
+                    }
                     DeleteResult::Rejected(version) => {
                         let object = version.as_ref().and_then(|version| version.body.object());
                         condition.holds(object.map(|object| self.envelopes.etags.decrypt(&object.etag)).as_ref())?;
@@ -89,8 +91,8 @@ impl Objects {
         })
     }
 
-    /// Writes a tombstone, even if there is no object. Returns true, without deleting, if the bucket turns out to have
-    /// versioning.
+    /// Writes a tombstone (a row that records the deletion), even if there is no object. Returns true, without
+    /// deleting, if the bucket turns out to have versioning.
     async fn delete_unversioned(
         &self,
         bucket: &BucketInfo,
@@ -166,7 +168,7 @@ impl Objects {
         deletion: VersionDeletion,
     ) -> Result<DeleteResult, StoreError> {
         if deletion.cause.is_from_client() {
-            self.coordinator.note_operation();
+            self.coordinator.record_client_operation();
         }
         let (id, op) = (deletion.id, self.coordinator.fresh_op());
         let is_plain_request = deletion.cause.is_from_client() && deletion.condition.is_none();
@@ -197,14 +199,14 @@ impl Objects {
                 result => break result?,
             }
         };
-        if matches!(&outcome, KeyOutcome::Deleted(removed) if removed.is_some() || attempts > 1) {
-            event.made(stamp);
+        if matches!(&outcome, KeyOutcome::Deleted(removed_version) if removed_version.is_some() || attempts > 1) {
+            event.report_committed(stamp);
         } else {
-            event.not_made();
+            event.report_aborted();
         }
-        if let KeyOutcome::Deleted(removed) = outcome {
+        if let KeyOutcome::Deleted(removed_version) = outcome {
             self.versions.reconcile_later(bucket, key).await;
-            Ok(DeleteResult::Version(removed))
+            Ok(DeleteResult::Version(removed_version))
         } else if let KeyOutcome::PreconditionFailed(version) = outcome {
             Ok(DeleteResult::Rejected(version))
         } else {

@@ -1,8 +1,10 @@
 //! Authenticates the row of an object that is encrypted with AES-GCM, and encrypts its checksums and ETag.
 //!
-//! The *envelope* is a header that holds the ID of the object's stream, sealed with the object's key. It is bound to
-//! the row's key, the size, the ETag and the list of parts. Without the object's key, it is impossible to truncate the
-//! object, to reorder or replace its parts, or to move it to another name.
+//! Each write of an object or a part is encrypted as a separate *stream*, whose unique ID keeps the nonces of different
+//! writes apart. The *envelope* is a header that holds the ID of the object's stream, *sealed* (encrypted and
+//! authenticated) with the object's key. It is bound to the row's key, the size, the ETag and the list of parts.
+//! Without the object's key, it is impossible to truncate the object, to reorder or replace its parts, or to move it to
+//! another name. The object's key itself is stored, wrapped, in its [`Seal`].
 //!
 //! A client may complete an SSE-C upload without sending its key. The envelope of such an object, and that of every
 //! part, is sealed with a key that is derived from the cluster secret instead.
@@ -25,17 +27,17 @@ use crate::encryption::keyring::EncryptionKeys;
 
 const ENVELOPE: &str = "x-trellis-envelope";
 
-/// The key and the stream with which a body was encrypted.
-pub(crate) struct Sealing {
+/// The inputs for the envelope of a new body: the key and the stream with which the body was encrypted.
+pub(crate) struct EnvelopeParams {
     pub key: AttributeKey,
     pub stream: StreamId,
 }
 
-impl Sealing {
+impl EnvelopeParams {
     /// Returns `None` for a scheme without envelopes.
-    pub(crate) fn new(key: &BodyKey, stream: StreamId) -> Option<Sealing> {
+    pub(crate) fn new(key: &BodyKey, stream: StreamId) -> Option<EnvelopeParams> {
         let key = key.attribute_key()?;
-        Some(Sealing { key, stream })
+        Some(EnvelopeParams { key, stream })
     }
 }
 
@@ -43,7 +45,8 @@ impl Sealing {
 pub(super) struct Envelope {
     /// The data that the envelope must be bound to.
     context: Vec<u8>,
-    /// Reads use this list and do not load the manifest again, so that they follow the list that was verified.
+    /// The parts of a multipart object. Reads use this list and do not load the manifest again, so that they follow the
+    /// list that was verified.
     parts: Vec<PartRef>,
     /// The key for a multipart object that was completed without its customer key.
     upload_key: Option<AttributeKey>,
@@ -55,17 +58,18 @@ impl Envelope {
     /// Verifies the envelope, decrypts the checksums into `info`, and returns the ID of the object's stream.
     pub(super) fn open(&self, key: &BodyKey, object: &Object, info: &mut ObjectInfo) -> Result<StreamId, StoreError> {
         let key = key.attribute_key().ok_or_else(altered)?;
-        let sealed = object.headers.get(ENVELOPE).ok_or_else(altered)?;
-        let has_customer_key = || Seal::read(&object.headers).is_ok_and(|seal| seal.is_some_and(is_customer));
+        let sealed_envelope = object.headers.get(ENVELOPE).ok_or_else(altered)?;
+        let has_customer_key =
+            || Seal::from_internal_metadata(&object.headers).is_ok_and(|seal| seal.is_some_and(uses_customer_key));
         let upload_key = self.upload_key.as_ref().filter(|_| has_customer_key());
         let stream = key
-            .open(&self.context, sealed)
-            .or_else(|| upload_key?.open(&self.context, sealed));
+            .open(&self.context, sealed_envelope)
+            .or_else(|| upload_key?.open(&self.context, sealed_envelope));
         let stream: StreamId = stream.and_then(|id| id.try_into().ok()).ok_or_else(altered)?;
         info.checksum = attributes::checksum(&open_checksums(&key, &stream, &object.headers)?);
-        for (part, described) in self.parts.iter().zip(&mut info.parts) {
+        for (part, part_info) in self.parts.iter().zip(&mut info.parts) {
             let checksums = open_checksums(&key, &part_stream(part.op, part.number), &part.checksums)?;
-            described.checksum = attributes::checksums(&checksums).into_iter().next();
+            part_info.checksum = attributes::checksums(&checksums).into_iter().next();
         }
         Ok(stream)
     }
@@ -77,12 +81,12 @@ impl Envelope {
 
     /// The parts that overlap `range`, each with its share of the range. Empty if the object has no parts.
     pub(super) fn parts_in(&self, range: Range<u64>) -> Vec<(PartRef, StreamRange)> {
-        let share = |(part, range): (&PartRef, Range<u64>)| {
+        let part_range = |(part, range): (&PartRef, Range<u64>)| {
             let (id, size) = (part_stream(part.op, part.number), part.size);
             (part.clone(), StreamRange { id, size, range })
         };
-        let sized = self.parts.iter().map(|part| (part.size, part));
-        overlapping(sized, range).map(share).collect()
+        let sized_parts = self.parts.iter().map(|part| (part.size, part));
+        overlapping(sized_parts, range).map(part_range).collect()
     }
 }
 
@@ -101,17 +105,20 @@ pub(crate) struct Envelopes {
 }
 
 impl Envelopes {
-    /// Adds the checksum to a new row. With `sealing`, also encrypts the checksum and the ETag, and adds the envelope.
+    /// Adds the checksum to a new row. With `envelope_params`, also encrypts the checksum and the ETag, and adds the
+    /// envelope.
     pub(crate) fn finish_object(
         &self,
         row: &RowKey,
         object: &mut Object,
         checksum: Option<ObjectChecksum>,
         parts: &[PartRef],
-        sealing: Option<Sealing>,
+        envelope_params: Option<EnvelopeParams>,
     ) {
         attributes::put_checksum(&mut object.headers, checksum);
-        let Some(Sealing { key, stream }) = sealing else { return };
+        let Some(EnvelopeParams { key, stream }) = envelope_params else {
+            return;
+        };
         self.seal_checksums(&key, &stream, &mut object.headers);
         self.encrypt_etag(&mut object.etag);
         let envelope = key.seal(&*self.encryption_keys, &object_context(row, object, parts), &stream);
@@ -119,10 +126,10 @@ impl Envelopes {
     }
 
     /// Encrypts the checksums and the ETag of a new part, and adds its envelope.
-    pub(crate) fn seal_part(&self, upload: UploadId, part: &mut Part, sealing: &Sealing) {
-        self.seal_checksums(&sealing.key, &sealing.stream, &mut part.checksums);
+    pub(crate) fn seal_part(&self, upload: UploadId, part: &mut Part, envelope_params: &EnvelopeParams) {
+        self.seal_checksums(&envelope_params.key, &envelope_params.stream, &mut part.checksums);
         self.encrypt_etag(&mut part.etag);
-        let context = part_context(&sealing.stream, part.size, &part.etag);
+        let context = part_context(&envelope_params.stream, part.size, &part.etag);
         let envelope = self.upload_key(upload.0).seal(&*self.encryption_keys, &context, &[]);
         part.checksums.insert(ENVELOPE.to_owned(), envelope);
     }
@@ -135,11 +142,11 @@ impl Envelopes {
         (size, etag): (u64, &str),
         checksums: &Headers,
     ) -> Result<(), StoreError> {
-        let sealed = checksums.get(ENVELOPE).ok_or_else(altered)?;
-        let opened = self
+        let sealed_envelope = checksums.get(ENVELOPE).ok_or_else(altered)?;
+        let plaintext = self
             .upload_key(upload.0)
-            .open(&part_context(stream, size, etag), sealed);
-        opened.map(drop).ok_or_else(altered)
+            .open(&part_context(stream, size, etag), sealed_envelope);
+        plaintext.map(drop).ok_or_else(altered)
     }
 
     /// The key that seals envelopes of an upload without the upload's own key.
@@ -147,7 +154,7 @@ impl Envelopes {
         AttributeKey::derive(self.encryption_keys.default_key(), &upload)
     }
 
-    /// Returns `None` if the object's scheme has no envelope.
+    /// Prepares the verification of an object's envelope. Returns `None` if the object's scheme has no envelope.
     pub(super) fn envelope(&self, row: &RowKey, object: &Object, parts: Vec<PartRef>) -> Option<Box<Envelope>> {
         is_authenticated(&object.headers).then(|| {
             Box::new(Envelope {
@@ -199,7 +206,7 @@ impl Envelopes {
         headers: &Headers,
         customer: Option<&CustomerKey>,
     ) -> Result<Option<BodyKey>, StoreError> {
-        let Some(seal) = Seal::read(headers).map_err(|_| altered())? else {
+        let Some(seal) = Seal::from_internal_metadata(headers).map_err(|_| altered())? else {
             return Ok(None);
         };
         match seal.open(&*self.encryption_keys, customer).await {
@@ -239,19 +246,19 @@ impl Envelopes {
 
 /// A copy of the headers with their checksums decrypted.
 pub(crate) fn open_checksums(key: &AttributeKey, stream: &StreamId, headers: &Headers) -> Result<Headers, StoreError> {
-    let mut opened = headers.clone();
+    let mut decrypted_headers = headers.clone();
     for name in Algorithm::ALL.map(Algorithm::header) {
-        if let Some(value) = opened.get_mut(name) {
-            let plain = key.open(&checksum_context(stream, name), value);
-            *value = plain
-                .and_then(|plain| String::from_utf8(plain).ok())
+        if let Some(value) = decrypted_headers.get_mut(name) {
+            let plaintext = key.open(&checksum_context(stream, name), value);
+            *value = plaintext
+                .and_then(|plaintext| String::from_utf8(plaintext).ok())
                 .ok_or_else(altered)?;
         }
     }
-    Ok(opened)
+    Ok(decrypted_headers)
 }
 
-fn is_customer(seal: Seal) -> bool {
+fn uses_customer_key(seal: Seal) -> bool {
     seal.method.key_name().is_none()
 }
 

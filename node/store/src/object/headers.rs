@@ -10,7 +10,7 @@ use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::{BesideChange, ObjectInfo, ObjectKey};
+use trellis_s3api::object::{InternalMetadataChange, ObjectInfo, ObjectKey};
 use trellis_spec::register::{Content, Fetch, OpId};
 use trellis_spec::row::{Object, ObjectChange, Row};
 use trellis_spec::version::VersionId;
@@ -32,9 +32,9 @@ const LOST_RACES_MAX: u32 = 3;
 struct Attempt {
     op: OpId,
     /// The object that the attempt read.
-    before: Object,
+    original: Object,
     /// The object that it proposed.
-    changed: Object,
+    updated: Object,
     event: ChangeGuard,
     /// Whether the proposal may have taken effect.
     is_uncertain: bool,
@@ -45,27 +45,27 @@ impl Objects {
     #[boxed]
     pub(crate) async fn change_headers<'a>(
         &'a self,
-        at: ObjectRef<'a>,
-        change: &BesideChange,
+        object_ref: ObjectRef<'a>,
+        change: &InternalMetadataChange,
     ) -> Result<ObjectInfo, StoreError> {
-        self.coordinator.note_operation();
-        let is_null = at.id.is_none_or(|id| id == VersionId::Null);
-        if is_null && self.buckets.versioning(at.bucket).await?.is_none() {
-            match self.swap_headers(at.bucket, at.key, change).await {
+        self.coordinator.record_client_operation();
+        let is_null = object_ref.id.is_none_or(|id| id == VersionId::Null);
+        if is_null && self.buckets.versioning(object_ref.bucket).await?.is_none() {
+            match self.swap_headers(object_ref.bucket, object_ref.key, change).await {
                 Ok(Some(object)) => return self.describe(FoundVersion::unversioned(object)).await,
                 Ok(None) => {}
-                Err(StoreError::NoSuchKey) => return Err(at.missing()),
+                Err(StoreError::NoSuchKey) => return Err(object_ref.missing()),
                 Err(error) => return Err(error),
             }
         }
-        let FoundVersion { object, version, .. } = self.locate(at, Fetch::Head).await?;
+        let FoundVersion { object, version, .. } = self.locate(object_ref, Fetch::Head).await?;
         let (id, _) = version.ok_or_else(unexpected)?;
         let amendment = ObjectChange {
             headers: change.clone(),
             ..ObjectChange::default()
         };
-        let amended = self.amend(at, (id, &object), amendment, ChangeCause::of_headers(change));
-        self.describe(amended.await?.ok_or_else(unexpected)?).await
+        let result = self.amend(object_ref, (id, &object), amendment, ChangeCause::of_headers(change));
+        self.describe(result.await?.ok_or_else(unexpected)?).await
     }
 
     /// Changes an object in a bucket without versioning. A race that is lost to another write is retried until the
@@ -74,14 +74,14 @@ impl Objects {
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
-        change: &BesideChange,
+        change: &InternalMetadataChange,
     ) -> Result<Option<Object>, StoreError> {
         let (clock, target) = (&self.coordinator.env.clock, BucketIndex::of(bucket).object(key));
         let deadline = clock.monotonic() + Duration::from_millis(self.coordinator.limits.request_deadline_ms);
-        let (mut lost, mut lost_races, mut was_uncertain) = (None::<Attempt>, 0, false);
+        let (mut lost_attempt, mut lost_races, mut was_uncertain) = (None::<Attempt>, 0, false);
         loop {
             // Once an attempt may have taken effect, no error may suggest that nothing was written.
-            let failed = move |error| {
+            let mask_error = move |error| {
                 if was_uncertain {
                     StoreError::OutcomeUnknown
                 } else {
@@ -89,8 +89,8 @@ impl Objects {
                 }
             };
             let found = self.coordinator.read_row(&target, Fetch::Full).await;
-            let found = found.map_err(|error| failed(read_failed(error)))?;
-            self.buckets.check_gate(bucket, found.gate).await.map_err(failed)?;
+            let found = found.map_err(|error| mask_error(read_failed(error)))?;
+            self.buckets.check_gate(bucket, found.gate).await.map_err(mask_error)?;
             if found.gate.invalidates_unversioned_read::<NodeRules>() {
                 return if was_uncertain {
                     Err(StoreError::OutcomeUnknown)
@@ -101,20 +101,20 @@ impl Objects {
             let accepted = found.accepted.ok_or(StoreError::NoSuchKey)?;
             let current = accepted.content.live().and_then(Row::object);
             let current = current.ok_or(StoreError::NoSuchKey)?;
-            if let Some(attempt) = lost.take() {
+            if let Some(attempt) = lost_attempt.take() {
                 if accepted.op == attempt.op {
-                    attempt.event.made(accepted.ballot);
-                    return Ok(Some(attempt.changed));
+                    attempt.event.report_committed(accepted.ballot);
+                    return Ok(Some(attempt.updated));
                 }
-                // Its event stays unsettled, and is delivered like that of any write with an unknown outcome.
-                if is_superseded(&attempt.before, current, change) {
-                    return Ok(Some(attempt.changed));
+                // Its event stays unresolved, and is delivered like that of any write with an unknown outcome.
+                if is_superseded(&attempt.original, current, change) {
+                    return Ok(Some(attempt.updated));
                 }
                 if !attempt.is_uncertain {
-                    attempt.event.not_made();
+                    attempt.event.report_aborted();
                 }
             }
-            let (before, mut row) = (
+            let (original, mut row) = (
                 current.clone(),
                 accepted.content.live().ok_or(StoreError::NoSuchKey)?.clone(),
             );
@@ -125,7 +125,7 @@ impl Objects {
                     None => object.headers.remove(name),
                 };
             }
-            let changed = object.clone();
+            let updated = object.clone();
             let op = self.coordinator.fresh_op();
             let commit = Commit {
                 bucket,
@@ -135,28 +135,28 @@ impl Objects {
                 cause: ChangeCause::of_headers(change),
                 mode: CommitMode::Replace { current: accepted.op },
             };
-            let Outcome { result, event } = self.committer.commit(commit).await.map_err(failed)?;
+            let Outcome { result, event } = self.committer.commit(commit).await.map_err(mask_error)?;
             let is_uncertain = match result {
-                Ok(CommitResult::Done { .. }) => return Ok(Some(changed)),
+                Ok(CommitResult::Done { .. }) => return Ok(Some(updated)),
                 Ok(CommitResult::Rejected(_) | CommitResult::Versioned) => false,
                 Err(StoreError::OutcomeUnknown) => true,
-                Err(error) => return Err(failed(error)),
+                Err(error) => return Err(mask_error(error)),
             };
             was_uncertain |= is_uncertain;
             lost_races += 1;
-            let is_late = clock.monotonic() >= deadline;
-            if is_uncertain || (lost_races >= LOST_RACES_MAX && !is_late) {
-                lost = Some(Attempt {
+            let is_past_deadline = clock.monotonic() >= deadline;
+            if is_uncertain || (lost_races >= LOST_RACES_MAX && !is_past_deadline) {
+                lost_attempt = Some(Attempt {
                     op,
-                    before,
-                    changed,
+                    original,
+                    updated,
                     event,
                     is_uncertain,
                 });
             } else {
-                event.not_made();
+                event.report_aborted();
             }
-            if is_late {
+            if is_past_deadline {
                 return Err(if was_uncertain {
                     StoreError::OutcomeUnknown
                 } else {
@@ -167,12 +167,12 @@ impl Objects {
     }
 }
 
-/// Whether other writes have replaced the object, or every header of the change, between the reads of `before` and
+/// Whether other writes have replaced the object, or every header of the change, between the reads of `original` and
 /// `current`.
 ///
 /// The change can then be ordered immediately before such a write, which happened during the request and hides its
 /// effect. It is complete whether or not its proposal was accepted; repeating it could apply it twice.
-fn is_superseded(before: &Object, current: &Object, change: &BesideChange) -> bool {
-    let was_replaced = |name| before.headers.get(name) != current.headers.get(name);
-    before.version != current.version || change.keys().all(was_replaced)
+fn is_superseded(original: &Object, current: &Object, change: &InternalMetadataChange) -> bool {
+    let was_replaced = |name| original.headers.get(name) != current.headers.get(name);
+    original.version != current.version || change.keys().all(was_replaced)
 }

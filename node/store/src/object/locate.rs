@@ -50,7 +50,7 @@ impl<'a> ObjectRef<'a> {
         BucketIndex::of(self.bucket).versioned(self.key).version(id)
     }
 
-    /// The key of the row to which the envelopes of all versions are bound.
+    /// The key of the row to which the [envelopes](super::envelope) of all encrypted versions are bound.
     pub(super) fn envelope_row(self) -> Vec<u8> {
         BucketIndex::of(self.bucket).object(self.key).address.key
     }
@@ -61,13 +61,16 @@ pub(crate) struct FoundVersion {
     pub object: Object,
     /// Its ID and lock; `None` in a bucket that has never had versioning.
     pub version: Option<(VersionId, Lock)>,
+    /// The number of changes to the version since it was created.
     revision: u32,
 }
 
 impl FoundVersion {
     /// The result of a read in a bucket without versioning.
-    pub(super) fn of_object(at: ObjectRef<'_>, object: Option<Object>) -> Result<FoundVersion, StoreError> {
-        object.map(FoundVersion::unversioned).ok_or_else(|| at.missing())
+    pub(super) fn of_object(object_ref: ObjectRef<'_>, object: Option<Object>) -> Result<FoundVersion, StoreError> {
+        object
+            .map(FoundVersion::unversioned)
+            .ok_or_else(|| object_ref.missing())
     }
 
     pub(super) fn unversioned(object: Object) -> FoundVersion {
@@ -80,8 +83,11 @@ impl FoundVersion {
     }
 
     /// The result of a read in a versioned bucket. A delete marker is an error.
-    pub(super) fn of_version(at: ObjectRef<'_>, found: Option<Version<Object>>) -> Result<FoundVersion, StoreError> {
-        let found = found.ok_or_else(|| at.missing())?;
+    pub(super) fn of_version(
+        object_ref: ObjectRef<'_>,
+        found: Option<Version<Object>>,
+    ) -> Result<FoundVersion, StoreError> {
+        let found = found.ok_or_else(|| object_ref.missing())?;
         let (version, revision) = (Some((found.id, found.lock)), found.revision);
         match found.body {
             Body::Object(object) => Ok(FoundVersion {
@@ -100,8 +106,8 @@ impl FoundVersion {
     }
 
     /// The row that stores the version.
-    pub(super) fn row(&self, at: ObjectRef<'_>) -> Address {
-        at.row(self.version)
+    pub(super) fn row(&self, object_ref: ObjectRef<'_>) -> Address {
+        object_ref.row(self.version)
     }
 }
 
@@ -115,50 +121,63 @@ pub(crate) fn with_version(mut info: ObjectInfo, version: Option<(VersionId, Loc
 
 impl Objects {
     /// Reads an object version, in a bucket that existed when it was read. A delete marker is an error.
-    pub(crate) async fn locate(&self, at: ObjectRef<'_>, fetch: Fetch) -> Result<FoundVersion, StoreError> {
-        self.locate_chosen(at, fetch, &mut None).await
+    pub(crate) async fn locate(&self, object_ref: ObjectRef<'_>, fetch: Fetch) -> Result<FoundVersion, StoreError> {
+        self.locate_chosen(object_ref, fetch, &mut None).await
     }
 
-    /// Like [`Self::locate`]. `chosen` receives the row and the ballot on which a quorum agreed, even if they show that
-    /// the object is missing.
+    /// Like [`Self::locate`]. `chosen_row` receives the row and the ballot on which a quorum agreed, even if they show
+    /// that the object is missing.
     pub(super) async fn locate_chosen(
         &self,
-        at: ObjectRef<'_>,
+        object_ref: ObjectRef<'_>,
         fetch: Fetch,
-        chosen: &mut Option<(Address, Stamp)>,
+        chosen_row: &mut Option<(Address, Stamp)>,
     ) -> Result<FoundVersion, StoreError> {
-        if self.buckets.versioning(at.bucket).await?.is_none()
-            && let Some(located) = self.locate_unversioned(at, fetch, chosen).await?
+        if self.buckets.versioning(object_ref.bucket).await?.is_none()
+            && let Some(found_version) = self.locate_unversioned(object_ref, fetch, chosen_row).await?
         {
-            return Ok(located);
+            return Ok(found_version);
         }
         // Boxed, so that reads in other buckets do not carry its state.
-        let (found, row) = Box::pin(self.versions.find_chosen(at.bucket, at.key, at.id, fetch)).await?;
-        *chosen = row.map(|(row, ballot)| (BucketIndex::of(at.bucket).versioned(at.key).row(row), ballot));
-        FoundVersion::of_version(at, found)
+        let (found, row) = Box::pin(
+            self.versions
+                .find_chosen(object_ref.bucket, object_ref.key, object_ref.id, fetch),
+        )
+        .await?;
+        *chosen_row = row.map(|(row, ballot)| {
+            (
+                BucketIndex::of(object_ref.bucket).versioned(object_ref.key).row(row),
+                ballot,
+            )
+        });
+        FoundVersion::of_version(object_ref, found)
     }
 
     /// Returns `None` if the bucket turns out to have versioning.
     async fn locate_unversioned(
         &self,
-        at: ObjectRef<'_>,
+        object_ref: ObjectRef<'_>,
         fetch: Fetch,
-        chosen: &mut Option<(Address, Stamp)>,
+        chosen_row: &mut Option<(Address, Stamp)>,
     ) -> Result<Option<FoundVersion>, StoreError> {
-        let target = BucketIndex::of(at.bucket).object(at.key);
-        let failed = |error| match self.coordinator.is_corrupt_here(&target) {
+        let target = BucketIndex::of(object_ref.bucket).object(object_ref.key);
+        let to_store_error = |error| match self.coordinator.is_corrupt_here(&target) {
             true => StoreError::Unavailable(
                 "the object is corrupt on this node, and no intact replica responded".to_owned(),
             ),
             false => read_failed(error),
         };
-        let found = self.coordinator.read_row(&target, fetch).await.map_err(failed)?;
-        self.buckets.check_gate(at.bucket, found.gate).await?;
+        let found = self
+            .coordinator
+            .read_row(&target, fetch)
+            .await
+            .map_err(to_store_error)?;
+        self.buckets.check_gate(object_ref.bucket, found.gate).await?;
         if found.gate.invalidates_unversioned_read::<NodeRules>() {
             return Ok(None);
         }
-        let is_null = at.id.is_none_or(|id| id == VersionId::Null);
-        *chosen = found.accepted.as_ref().map(|row| (target.address, row.ballot));
-        FoundVersion::of_object(at, found.accepted.and_then(live_object).filter(|_| is_null)).map(Some)
+        let is_null = object_ref.id.is_none_or(|id| id == VersionId::Null);
+        *chosen_row = found.accepted.as_ref().map(|row| (target.address, row.ballot));
+        FoundVersion::of_object(object_ref, found.accepted.and_then(live_object).filter(|_| is_null)).map(Some)
     }
 }

@@ -1,6 +1,8 @@
 //! Objects: writing, reading, copying and deleting them, and changing their headers, locks and annotations.
 //!
-//! A write stores the body first and the row last, so readers see either the old object or the complete new one.
+//! A write stores the body first and the row last, so readers see either the old object or the complete new one. Its
+//! blocks are stored with a reference to their *owner*, the row that will list them, and with a deadline for writing
+//! that row. An object that is encrypted with AES-GCM has an *envelope*, a header that authenticates its metadata.
 
 mod amend;
 mod annotation_rows;
@@ -37,7 +39,7 @@ use trellis_spec::version;
 use trellis_spec::version::lock::Lock;
 
 use crate::body::download::{PageReads, load_page, read_body};
-use crate::body::ingest::{Owner, StoredBody};
+use crate::body::ingest::{BlockOwner, StoredBody};
 use crate::body::share::{StoredRange, ingest_or_share};
 use crate::buckets::Buckets;
 use crate::buckets::quota::Quotas;
@@ -51,7 +53,7 @@ use crate::events::Notifier;
 use crate::versions::Versions;
 use annotation_rows::AnnotationRows;
 use authenticated::AuthenticatedBody;
-use envelope::{Envelope, Envelopes, Sealing};
+use envelope::{Envelope, EnvelopeParams, Envelopes};
 use locate::{FoundVersion, ObjectRef, with_version};
 
 /// Conditional PUTs of at least this size, or of unknown size, check their precondition before reading the body: one
@@ -66,7 +68,7 @@ pub struct OpenObject {
     annotations: AnnotationRows,
     pub key: Option<BodyKey>,
     envelope: Option<Box<Envelope>>,
-    /// Known once the envelope has been verified.
+    /// The ID of the cipher stream. It is known once the envelope has been verified.
     stream: Option<StreamId>,
     pages: PageReads,
 }
@@ -120,14 +122,14 @@ pub struct Writer<'a> {
 
 /// The data that belongs to a new object and is stored before its row is written.
 struct Destination {
-    owner: Owner,
+    owner: BlockOwner,
     has_annotations: bool,
     /// The version whose body the object shares.
     shares_body_of: Option<version::VersionId>,
 }
 
 impl Destination {
-    fn new(owner: Owner, has_annotations: bool) -> Self {
+    fn new(owner: BlockOwner, has_annotations: bool) -> Self {
         Destination {
             owner,
             has_annotations,
@@ -164,7 +166,7 @@ impl Objects {
         version: VersionId,
         metadata: &Metadata,
         (body, digests): (Body, &Digests),
-        sealing: Option<Sealing>,
+        envelope_params: Option<EnvelopeParams>,
     ) -> Object {
         let mut object = Object {
             version,
@@ -175,7 +177,7 @@ impl Objects {
             body,
         };
         self.envelopes
-            .finish_object(row, &mut object, digests.object_checksum(), &[], sealing);
+            .finish_object(row, &mut object, digests.object_checksum(), &[], envelope_params);
         object
     }
 
@@ -199,14 +201,14 @@ impl Objects {
         bucket: &BucketInfo,
         key: &ObjectKey,
         size: Option<u64>,
-    ) -> Result<Owner, StoreError> {
+    ) -> Result<BlockOwner, StoreError> {
         let (index, version) = (BucketIndex::of(bucket), self.coordinator.fresh_version());
         let row = match self.buckets.versioning(bucket).await? {
             Some(_) => index.versioned(key).attempt_log(version),
             None => index.object(key).address,
         };
         let until_us = self.coordinator.until_us(size);
-        Ok(Owner { row, version, until_us })
+        Ok(BlockOwner { row, version, until_us })
     }
 
     /// Writes an object that a client uploads in one request.
@@ -219,10 +221,8 @@ impl Objects {
         put: PutObject,
         body: Incoming,
     ) -> Result<ObjectInfo, StoreError> {
-        self.quotas
-            .reject_over_quota(bucket, key, body.announced_size())
-            .await?;
-        let (size, limits) = (body.announced_size(), &self.coordinator.limits);
+        self.quotas.reject_over_quota(bucket, key, body.declared_size()).await?;
+        let (size, limits) = (body.declared_size(), &self.coordinator.limits);
         let mut owner = self.owner_of_new(bucket, key, size).await?;
         // An inline body is written without a deadline.
         if size.is_none_or(|bytes| bytes > limits.inline_max_bytes as u64 || bytes >= limits.block_bytes as u64) {
@@ -244,16 +244,18 @@ impl Objects {
     ) -> Result<ObjectInfo, StoreError> {
         let owner = &destination.owner;
         let is_small = |bytes| bytes < EARLY_CHECK_MIN_BYTES;
-        if !put.condition.is_none() && !body.announced_size().is_some_and(is_small) {
+        if !put.condition.is_none() && !body.declared_size().is_some_and(is_small) {
             self.check_condition_early(writer.origin, bucket, key, &put.condition)
                 .await?;
         }
         self.encryption_keys.admit_encrypted(&put.metadata).await?;
         let stream = owner.version.0;
-        let sealing = body.set_stream(&stream).and_then(|key| Sealing::new(key, stream));
+        let envelope_params = body
+            .set_stream(&stream)
+            .and_then(|key| EnvelopeParams::new(key, stream));
         let StoredBody { body, digests } = ingest_or_share(&self.coordinator, owner, body, source).await?;
         let row = ObjectRef::current(bucket, key).envelope_row();
-        let object = self.new_object(&row, owner.version, &put.metadata, (body, &digests), sealing);
+        let object = self.new_object(&row, owner.version, &put.metadata, (body, &digests), envelope_params);
         let mut info = self
             .write_object(writer, bucket, key, object, &put.condition, &destination)
             .await?;
@@ -315,7 +317,7 @@ impl Objects {
         let op = conditional_op(&self.coordinator, origin, bucket, key, condition, &current.etag);
         let row = Target::of(BucketIndex::of(bucket).versioned(key).row(version::RowId::Current));
         match self.coordinator.read_row(&row, Fetch::Head).await {
-            Ok(found) if found.accepted.as_ref().is_none_or(|held| held.op != op) => Err(unmet.into()),
+            Ok(found) if found.accepted.as_ref().is_none_or(|accepted| accepted.op != op) => Err(unmet.into()),
             Ok(_) | Err(_) => Ok(()),
         }
     }
@@ -330,7 +332,7 @@ impl Objects {
         condition: &WriteCondition,
         destination: &Destination,
     ) -> Result<ObjectInfo, StoreError> {
-        let _admitted = self.quotas.admit(bucket, key, object.size).await?;
+        let _quota_permit = self.quotas.admit(bucket, key, object.size).await?;
         let op = if condition.is_none() {
             self.coordinator.fresh_op()
         } else {
@@ -374,8 +376,8 @@ impl Objects {
             }
         }
 
-        let own = is_referenced.then_some((object.version, LogUse::New));
-        let shared = destination
+        let own_log = is_referenced.then_some((object.version, LogUse::New));
+        let shared_log = destination
             .shares_body_of
             .map(|source| (object.body_owner(), LogUse::Shared(source)));
         let commit = Commit {
@@ -386,7 +388,7 @@ impl Objects {
             cause,
             mode: CommitMode::Version(VersionMode {
                 condition: self.committer.version_condition(condition),
-                logs: own.into_iter().chain(shared).collect(),
+                logs: own_log.into_iter().chain(shared_log).collect(),
                 until_us: owner.until_us,
             }),
         };
@@ -399,30 +401,31 @@ impl Objects {
 
     /// Opens a version.
     #[boxed]
-    pub async fn open<'a>(&'a self, at: ObjectRef<'a>) -> Result<OpenObject, StoreError> {
-        self.coordinator.note_operation();
-        let located = self.locate(at, Fetch::Full).await?;
-        self.open_located(at, located, PageReads::Quorum).await
+    pub async fn open<'a>(&'a self, object_ref: ObjectRef<'a>) -> Result<OpenObject, StoreError> {
+        self.coordinator.record_client_operation();
+        let found_version = self.locate(object_ref, Fetch::Full).await?;
+        self.open_located(object_ref, found_version, PageReads::Quorum).await
     }
 
     async fn open_located(
         &self,
-        at: ObjectRef<'_>,
-        located: FoundVersion,
+        object_ref: ObjectRef<'_>,
+        found_version: FoundVersion,
         pages: PageReads,
     ) -> Result<OpenObject, StoreError> {
-        let (annotations, FoundVersion { object, version, .. }) = (AnnotationRows::of(at, &located), located);
+        let (annotations, FoundVersion { object, version, .. }) =
+            (AnnotationRows::of(object_ref, &found_version), found_version);
         let parts = parts_of(&self.coordinator, pages, &object).await?;
-        let open = self.open_row(&at.envelope_row(), object, parts, annotations);
-        let open = open.stored_at(|| at.row(version));
-        let info = with_version(open.info, version);
-        Ok(OpenObject { info, pages, ..open })
+        let reader = self.open_row(&object_ref.envelope_row(), object, parts, annotations);
+        let reader = reader.stored_at(|| object_ref.row(version));
+        let info = with_version(reader.info, version);
+        Ok(OpenObject { info, pages, ..reader })
     }
 
     /// The metadata of a version.
     #[boxed]
-    pub async fn head<'a>(&'a self, at: ObjectRef<'a>) -> Result<ObjectInfo, StoreError> {
-        self.describe(self.locate(at, Fetch::Head).await?).await
+    pub async fn head<'a>(&'a self, object_ref: ObjectRef<'a>) -> Result<ObjectInfo, StoreError> {
+        self.describe(self.locate(object_ref, Fetch::Head).await?).await
     }
 
     async fn describe(&self, FoundVersion { object, version, .. }: FoundVersion) -> Result<ObjectInfo, StoreError> {
@@ -434,21 +437,25 @@ impl Objects {
     #[boxed]
     pub(crate) async fn head_with_key<'a>(
         &'a self,
-        at: ObjectRef<'a>,
+        object_ref: ObjectRef<'a>,
         customer: Option<&CustomerKey>,
     ) -> Result<ObjectInfo, StoreError> {
-        let located = self.locate(at, Fetch::Head).await?;
-        self.describe_with_key(at, located, customer, PageReads::Quorum).await
+        let found_version = self.locate(object_ref, Fetch::Head).await?;
+        self.describe_with_key(object_ref, found_version, customer, PageReads::Quorum)
+            .await
     }
 
     async fn describe_with_key(
         &self,
-        at: ObjectRef<'_>,
+        object_ref: ObjectRef<'_>,
         FoundVersion { object, version, .. }: FoundVersion,
         customer: Option<&CustomerKey>,
         pages: PageReads,
     ) -> Result<ObjectInfo, StoreError> {
-        let (row, parts) = (at.envelope_row(), parts_of(&self.coordinator, pages, &object).await?);
+        let (row, parts) = (
+            object_ref.envelope_row(),
+            parts_of(&self.coordinator, pages, &object).await?,
+        );
         let info = self.envelopes.describe_with_key(&row, &object, parts, customer).await?;
         Ok(with_version(info, version))
     }

@@ -1,4 +1,8 @@
 //! Reads of the current version in a bucket that allows [local reads](trellis_spec::local).
+//!
+//! One replica serves such a read, without a quorum, if its *report* about the row satisfies the read's mode. A row is
+//! *confirmed* once a majority is known to have accepted it. A *legacy* version is an object that was written before
+//! versioning was enabled.
 
 use std::time::Duration;
 
@@ -25,7 +29,7 @@ use crate::common::session::{client_token, row_token};
 /// One read, and the settings that apply to it.
 #[derive(Clone, Copy)]
 struct ModalRead<'a> {
-    at: ObjectRef<'a>,
+    object_ref: ObjectRef<'a>,
     fetch: Fetch,
     guarantee: Guarantee,
     settings: &'a Settings,
@@ -69,7 +73,11 @@ impl ModalRead<'_> {
     /// The row that a report is about.
     fn reported_row(self, is_legacy: bool) -> Address {
         match is_legacy {
-            true => BucketIndex::of(self.at.bucket).object(self.at.key).address,
+            true => {
+                BucketIndex::of(self.object_ref.bucket)
+                    .object(self.object_ref.key)
+                    .address
+            }
             false => self.target.address.clone(),
         }
     }
@@ -85,20 +93,20 @@ impl ModalRead<'_> {
         }
     }
 
-    fn observed(self, LocalRow { report, is_legacy }: LocalRow) -> Observed<FoundVersion> {
+    fn to_observed(self, LocalRow { report, is_legacy }: LocalRow) -> Observed<FoundVersion> {
         // An offline read may return a value that is never chosen, and whose ballot then implies nothing about later
         // values.
-        let seen = report.accepted.as_ref().filter(|_| report.is_confirmed);
-        let token = client_token(&self.reported_row(is_legacy), Token::of::<_, NodeRules>(seen));
+        let confirmed_row = report.accepted.as_ref().filter(|_| report.is_confirmed);
+        let token = client_token(&self.reported_row(is_legacy), Token::of::<_, NodeRules>(confirmed_row));
         let result = match report.agrees {
             Some(_) => {
                 let version = report.accepted.and_then(|row| match row.content {
                     Content::Value(row) => version_of(row),
                     Content::Tombstone => None,
                 });
-                FoundVersion::of_version(self.at, version)
+                FoundVersion::of_version(self.object_ref, version)
             }
-            None => FoundVersion::of_object(self.at, report.accepted.and_then(live_object)),
+            None => FoundVersion::of_object(self.object_ref, report.accepted.and_then(live_object)),
         };
         Observed {
             result,
@@ -117,10 +125,13 @@ impl Objects {
         key: &'a ObjectKey,
         guarantee: Guarantee,
     ) -> Observed<OpenObject> {
-        self.coordinator.note_operation();
-        let at = ObjectRef::current(bucket, key);
-        let observed = self.observe(at, Fetch::Full, guarantee).await;
-        let open = async { self.open_located(at, observed.result?, PageReads::Nearest).await };
+        self.coordinator.record_client_operation();
+        let object_ref = ObjectRef::current(bucket, key);
+        let observed = self.observe(object_ref, Fetch::Full, guarantee).await;
+        let open = async {
+            self.open_located(object_ref, observed.result?, PageReads::Nearest)
+                .await
+        };
         Observed {
             result: open.await,
             token: observed.token,
@@ -132,13 +143,13 @@ impl Objects {
     #[boxed]
     pub(crate) async fn head_with<'a>(
         &'a self,
-        at: ObjectRef<'a>,
+        object_ref: ObjectRef<'a>,
         customer: Option<&'a CustomerKey>,
         guarantee: Guarantee,
     ) -> Observed<ObjectInfo> {
-        let observed = self.observe(at, Fetch::Head, guarantee).await;
+        let observed = self.observe(object_ref, Fetch::Head, guarantee).await;
         let info = async {
-            self.describe_with_key(at, observed.result?, customer, PageReads::Nearest)
+            self.describe_with_key(object_ref, observed.result?, customer, PageReads::Nearest)
                 .await
         };
         Observed {
@@ -148,21 +159,24 @@ impl Objects {
         }
     }
 
-    async fn observe(&self, at: ObjectRef<'_>, fetch: Fetch, guarantee: Guarantee) -> Observed<FoundVersion> {
-        let (index, buckets) = (BucketIndex::of(at.bucket), &self.buckets);
+    async fn observe(&self, object_ref: ObjectRef<'_>, fetch: Fetch, guarantee: Guarantee) -> Observed<FoundVersion> {
+        let (index, buckets) = (BucketIndex::of(object_ref.bucket), &self.buckets);
         let bucket = async {
             Ok((
-                buckets.settings_of(at.bucket).await?,
-                buckets.versioning(at.bucket).await?,
+                buckets.settings_of(object_ref.bucket).await?,
+                buckets.versioning(object_ref.bucket).await?,
             ))
         };
         let (settings, target) = match bucket.await {
-            Ok((settings, Some(_))) => (settings, Target::of(index.versioned(at.key).row(RowId::Current))),
-            Ok((settings, None)) => (settings, index.object(at.key)),
+            Ok((settings, Some(_))) => (
+                settings,
+                Target::of(index.versioned(object_ref.key).row(RowId::Current)),
+            ),
+            Ok((settings, None)) => (settings, index.object(object_ref.key)),
             Err(error) => return Observed::linearizable(Err(error)),
         };
         let read = ModalRead {
-            at,
+            object_ref,
             fetch,
             guarantee,
             settings: &settings,
@@ -172,12 +186,12 @@ impl Objects {
         if let Some(local) = local.filter(|local| !self.may_have_lost_blocks(read, local)) {
             return local;
         }
-        let is_unreached =
+        let has_no_quorum =
             |observed: &Observed<FoundVersion>| matches!(observed.result, Err(StoreError::Unavailable(_)));
         let (quorum, offline) = (self.read_quorum(read), self.read_local(read, Connectivity::Offline));
         Box::pin(
             self.coordinator
-                .or_offline(&target.address, quorum, is_unreached, offline),
+                .or_offline(&target.address, quorum, has_no_quorum, offline),
         )
         .await
     }
@@ -190,22 +204,22 @@ impl Objects {
         };
         let modes = (mode, read.legacy_mode(mode));
         let row = self.coordinator.read_local(read.target, read.fetch, modes, replicas);
-        Some(read.observed(row.await?))
+        Some(read.to_observed(row.await?))
     }
 
     /// Whether the object may have been replaced so long ago that a node with a full disk has collected its blocks.
     fn may_have_lost_blocks(&self, read: ModalRead<'_>, local: &Observed<FoundVersion>) -> bool {
         let grace = Duration::from_millis(self.coordinator.limits.collect_grace_full_ms);
-        let has_blocks = |located: &FoundVersion| !matches!(located.object.body, Body::Inline(_));
+        let has_blocks = |version: &FoundVersion| !matches!(version.object.body, Body::Inline(_));
         let is_permanent = (read.settings.content_addressing()).is_some_and(|addressing| !addressing.allow_delete);
         local.staleness > Some(grace) && local.result.as_ref().is_ok_and(has_blocks) && !is_permanent
     }
 
     /// Reads linearizably, and confirms the row so that the next read can be local.
     async fn read_quorum(&self, read: ModalRead<'_>) -> Observed<FoundVersion> {
-        let mut chosen = None;
-        let result = self.locate_chosen(read.at, read.fetch, &mut chosen).await;
-        let token = chosen.map_or(SessionToken::Quorum, |(row, ballot)| {
+        let mut chosen_row = None;
+        let result = self.locate_chosen(read.object_ref, read.fetch, &mut chosen_row).await;
+        let token = chosen_row.map_or(SessionToken::Quorum, |(row, ballot)| {
             self.coordinator.confirm(&row, ballot, Replicas::Nearest);
             client_token(&row, Token::Ballot(ballot))
         });

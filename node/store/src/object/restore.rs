@@ -19,7 +19,7 @@ use crate::common::support::{CoordinatorExt, deadline_for};
 
 impl Objects {
     /// Restores a version, if the condition holds for the current one. No block is read or written, and the object's
-    /// envelope stays valid, so its encryption key is not needed.
+    /// envelope, the header that authenticates its metadata, stays valid, so its encryption key is not needed.
     #[boxed]
     pub async fn restore<'a>(
         &'a self,
@@ -28,13 +28,13 @@ impl Objects {
         condition: &WriteCondition,
     ) -> Result<ObjectInfo, StoreError> {
         let ObjectRef { bucket, key, .. } = source;
-        let located = self.locate(source, Fetch::Full).await?;
+        let found_version = self.locate(source, Fetch::Full).await?;
         let (
             rows,
             FoundVersion {
                 mut object, version, ..
             },
-        ) = (AnnotationRows::of(source, &located), located);
+        ) = (AnnotationRows::of(source, &found_version), found_version);
         let parts = parts_of(&self.coordinator, PageReads::Quorum, &object).await?;
         let Some((id, _)) = version else {
             // Without versioning, the only version is the current one.
@@ -65,7 +65,7 @@ impl Objects {
                 .insert(Object::BODY_OWNER.to_owned(), hex(&object.body_owner().0));
         }
         (object.version, object.modified_ms) = (owner.version, self.coordinator.creation_ms());
-        let described = self.envelopes.describe(&object, &parts);
+        let description = self.envelopes.describe(&object, &parts);
 
         let cause = ChangeCause::Copy;
         let destination = Destination {
@@ -73,11 +73,8 @@ impl Objects {
             has_annotations,
             shares_body_of,
         };
-        let written = self.write_object(Writer { origin, cause }, bucket, key, object, condition, &destination);
-        let parts = described.parts;
-        Ok(ObjectInfo {
-            parts,
-            ..written.await?
-        })
+        let write = self.write_object(Writer { origin, cause }, bucket, key, object, condition, &destination);
+        let parts = description.parts;
+        Ok(ObjectInfo { parts, ..write.await? })
     }
 }

@@ -2,6 +2,10 @@
 //!
 //! Anti-entropy repair finds lost blocks through their references, which are lost together with a block's partition.
 //! The audit starts from the rows of objects instead, and also finds lost parts and lost pages of manifests.
+//!
+//! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
+//! quorum; it can lose or roll back rows. The *manifest* of a large object lists its blocks or parts, and is stored in
+//! separate rows, its *pages*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -38,28 +42,28 @@ impl Reconciler {
         let (coordinator, repairs) = (&*self.coordinator, self.coordinator.replica.repairs());
         let partitions = coordinator.replica.partitions_of_rows();
         repairs.recovery.begin(RecoveryStage::Audit, partitions.len());
-        // This comes first, because the transition moves the references to other nodes.
+        // This comes first, because the transition to the new layout moves the block references to other nodes.
         self.retry(|| find_missing_keys(coordinator)).await;
         let mut losses = BTreeMap::new();
         for partition in partitions {
             self.until_synced(partition).await;
-            let lost = self.retry(|| self.audit_partition(partition)).await;
-            repairs.copies.record_unreadable(partition, &lost);
-            losses.insert(partition, lost);
+            let lost_blocks = self.retry(|| self.audit_partition(partition)).await;
+            repairs.copies.record_unreadable(partition, &lost_blocks);
+            losses.insert(partition, lost_blocks);
             repairs.recovery.step();
         }
         repairs.recovery.end();
         loop {
-            let held = coordinator.replica.partitions_of_rows();
-            losses.retain(|partition, lost| !lost.is_empty() && held.contains(partition));
+            let local_partitions = coordinator.replica.partitions_of_rows();
+            losses.retain(|partition, lost_blocks| !lost_blocks.is_empty() && local_partitions.contains(partition));
             if losses.is_empty() {
                 return;
             }
             let interval = Duration::from_millis(coordinator.limits.collect_pause_ms);
             coordinator.env.clock.sleep(interval).await;
-            for (partition, lost) in &mut losses {
-                *lost = self.retry(|| self.recheck(*partition, lost)).await;
-                repairs.copies.record_unreadable(*partition, lost);
+            for (partition, lost_blocks) in &mut losses {
+                *lost_blocks = self.retry(|| self.recheck(*partition, lost_blocks)).await;
+                repairs.copies.record_unreadable(*partition, lost_blocks);
             }
         }
     }
@@ -68,34 +72,37 @@ impl Reconciler {
     async fn until_synced(&self, partition: Partition) {
         let (coordinator, mut changes) = (&*self.coordinator, self.coordinator.layouts().changes());
         let is_syncing = || {
-            let synced = coordinator.layouts().synced(partition, coordinator.me());
-            let is_held = coordinator.replica.partitions_of_rows().contains(&partition);
-            is_held && synced < coordinator.recovery.now().forced
+            let synced_version = coordinator.layouts().synced(partition, coordinator.me());
+            let is_local = coordinator.replica.partitions_of_rows().contains(&partition);
+            is_local && synced_version < coordinator.recovery.now().forced
         };
         while is_syncing() {
             changes.changed().await;
         }
     }
 
-    /// Removes the objects that have been deleted, overwritten or healed.
+    /// Checks earlier losses again, and omits the objects that have since been deleted, overwritten or repaired.
     #[boxed]
-    async fn recheck(&self, partition: Partition, before: &LostBlocks) -> Result<LostBlocks, String> {
-        let (mut lost, references) = (LostBlocks::default(), Vec::from_iter(before.references().cloned()));
+    async fn recheck(&self, partition: Partition, previous_losses: &LostBlocks) -> Result<LostBlocks, String> {
+        let (mut lost_blocks, references) = (
+            LostBlocks::default(),
+            Vec::from_iter(previous_losses.references().cloned()),
+        );
         for reference in references {
             if let Some(reference) = self.check_row(reference.owner).await? {
-                lost.add(&reference);
+                lost_blocks.add(&reference);
             }
         }
-        match lost.is_empty() && before.is_truncated() {
+        match lost_blocks.is_empty() && previous_losses.is_truncated() {
             true => self.audit_partition(partition).await,
-            false => Ok(lost),
+            false => Ok(lost_blocks),
         }
     }
 
     #[boxed]
     async fn audit_partition(&self, partition: Partition) -> Result<LostBlocks, String> {
         let coordinator = &*self.coordinator;
-        let (mut lost, mut locked) = (LostBlocks::default(), BTreeSet::<BucketId>::new());
+        let (mut lost_blocks, mut buckets_with_locks) = (LostBlocks::default(), BTreeSet::<BucketId>::new());
         for table in TABLES {
             let (mut next, end) = (Some(table.to_vec()), successor(table).unwrap_or_default());
             while let Some(from) = next {
@@ -104,15 +111,15 @@ impl Reconciler {
                 let mut objects = Vec::new();
                 for (key, cell) in page.cells {
                     let key = coordinator.logical_key(partition, &key);
-                    let row = cell.accepted.as_ref().and_then(|held| held.content.live());
+                    let row = cell.accepted.as_ref().and_then(|accepted| accepted.content.live());
                     let (Some(bucket), Some(row)) = (bucket_of(&key), row) else {
                         continue;
                     };
                     let is_locked = row.version().is_some_and(|version| version.lock != Lock::default());
-                    if is_locked && locked.insert(bucket) {
+                    if is_locked && buckets_with_locks.insert(bucket) {
                         self.throttle(1).await;
-                        let restored = self.buckets.restore_object_lock(bucket).await;
-                        restored.map_err(|error| format!("cannot restore Object Lock: {error}"))?;
+                        let result = self.buckets.restore_object_lock(bucket).await;
+                        result.map_err(|error| format!("cannot restore Object Lock: {error}"))?;
                     }
                     let placement = Placement::Index(bucket, 0);
                     let object = row.object().filter(|object| !matches!(object.body, Body::Inline(_)));
@@ -123,15 +130,15 @@ impl Reconciler {
                     for (address, object) in chunk {
                         checks.push(self.check_local(address, object));
                     }
-                    for checked in join_all(checks).await {
-                        checked?.iter().for_each(|reference| lost.add(reference));
+                    for check in join_all(checks).await {
+                        check?.iter().for_each(|reference| lost_blocks.add(reference));
                     }
                 }
                 next = page.bound;
                 self.throttle(1).await;
             }
         }
-        Ok(lost)
+        Ok(lost_blocks)
     }
 
     /// The local row may be stale, so a loss is confirmed on a quorum.
@@ -160,17 +167,17 @@ impl Reconciler {
     /// The hash of a block that no replica has, or of the key of a missing row.
     #[boxed]
     async fn first_missing(&self, object: &Object) -> Result<Option<BlockName>, String> {
-        let (coordinator, mut needed) = (&*self.coordinator, vec![Dependency::Body(object.body.clone())]);
-        while let Some(next) = needed.pop() {
+        let (coordinator, mut dependencies) = (&*self.coordinator, vec![Dependency::Body(object.body.clone())]);
+        while let Some(next) = dependencies.pop() {
             match next {
                 Dependency::Body(Body::Inline(_)) => {}
                 Dependency::Body(Body::Blocks(blocks)) => {
                     for chunk in blocks.chunks(CONCURRENT_CHECKS) {
                         self.throttle(chunk.len() as u64).await;
                         let probes: Vec<_> = chunk.iter().map(|block| coordinator.has_block(*block)).collect();
-                        let found = join_all(probes).await;
-                        for (block, found) in chunk.iter().zip(found) {
-                            if !found.map_err(|error| error.to_string())? {
+                        let results = join_all(probes).await;
+                        for (block, exists) in chunk.iter().zip(results) {
+                            if !exists.map_err(|error| error.to_string())? {
                                 return Ok(Some(block.name));
                             }
                         }
@@ -178,10 +185,11 @@ impl Reconciler {
                 }
                 Dependency::Body(Body::Paged(pages)) => {
                     let numbers = (0..).take(pages.page_bytes.len());
-                    needed.extend(numbers.map(|number| Dependency::Row(Address::manifest(pages.manifest, number))));
+                    dependencies
+                        .extend(numbers.map(|number| Dependency::Row(Address::manifest(pages.manifest, number))));
                 }
                 Dependency::Row(address) => match self.live_row(address.clone()).await? {
-                    Some(row) => needed.extend(dependencies_of(row)),
+                    Some(row) => dependencies.extend(dependencies_of(row)),
                     None => return Ok(Some(BlockName::of(&address.key))),
                 },
             }
@@ -204,14 +212,14 @@ impl Reconciler {
 
 /// The data that a part or a page refers to.
 fn dependencies_of(row: Row) -> Vec<Dependency> {
-    let listed = if let Row::Page(page) = row {
+    let manifest = if let Row::Page(page) = row {
         page.listed
-    } else if let Row::Manifest(listed) = row {
-        listed
+    } else if let Row::Manifest(manifest) = row {
+        manifest
     } else {
         return Vec::from_iter(row.part().map(|part| Dependency::Body(part.body.clone())));
     };
-    match listed {
+    match manifest {
         Manifest::Blocks(blocks) => vec![Dependency::Body(Body::Blocks(blocks))],
         Manifest::Parts(parts) => parts.into_iter().map(|part| Dependency::Row(part.part)).collect(),
     }

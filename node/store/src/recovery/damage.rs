@@ -1,4 +1,8 @@
 //! Records which key ranges a forced layout has affected, before their shards can move.
+//!
+//! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
+//! quorum; it can lose or roll back rows. A [shard](trellis_spec::shard) is a range of a bucket's keys whose rows are
+//! stored in one partition.
 
 use trellis_cluster::{BucketDamage, Coordinator, DamagedKeys, has_items, shard_map_in};
 use trellis_env::boxed;
@@ -12,15 +16,15 @@ use crate::common::support::system_table;
 /// Records the damage of the forced layouts that have no record yet. The buckets must have been reconciled.
 #[boxed]
 pub(super) async fn record_damage(coordinator: &Coordinator) -> Result<(), StoreError> {
-    let (losses, known) = (coordinator.recovery.losses(), coordinator.layouts().now());
-    let recorded = losses.recorded_layout();
+    let (losses, layouts) = (coordinator.recovery.losses(), coordinator.layouts().now());
+    let recorded_layout = losses.recorded_layout();
     let rows = system_table(coordinator, b"b").await?;
     let mut damage = Vec::new();
-    for layout in known.peer.knowledge.since(recorded.next()) {
+    for layout in layouts.peer.knowledge.since(recorded_layout.next()) {
         let Some(forced) = &layout.forced else { continue };
         // A member reconciles immediately, but a node that joins later also finds the buckets that were created since.
-        let decided_ms = known.dates(layout.version).decided_ms;
-        let decided_ms = decided_ms.filter(|_| layout.member(known.peer.me).is_none());
+        let decided_ms = layouts.dates(layout.version).decided_ms;
+        let decided_ms = decided_ms.filter(|_| layout.member(layouts.peer.me).is_none());
         let latest_ms = decided_ms.map_or(u64::MAX, |ms| ms.saturating_add(coordinator.limits.clock_skew_max_ms));
         for (_, row) in &rows {
             let bucket = row.bucket().filter(|bucket| bucket.state != BucketState::Deleted);
@@ -38,12 +42,13 @@ pub(super) async fn record_damage(coordinator: &Coordinator) -> Result<(), Store
         }
     }
     damage.retain(|damage| damage.affects_items || !damage.objects.is_empty());
-    losses.record_damage(known.newest(), &damage);
+    losses.record_damage(layouts.newest(), &damage);
     Ok(())
 }
 
 fn damaged_keys(layout: &Layout, forced: &Forced, map: &ShardMap) -> Vec<DamagedKeys> {
-    // A rebuilt map does not list a shard that was lost together with its fence.
+    // A shard map that was rebuilt from the shards' [fences](trellis_spec::shard::Fence) does not list a shard that was
+    // lost together with its fence.
     let may_hide_shards = map.version() > 0 && is_damaged(layout, forced, Placement::System);
     let mut ranges: Vec<DamagedKeys> = Vec::new();
     for (index, shard) in map.shards().iter().enumerate() {
@@ -68,6 +73,7 @@ fn damaged_keys(layout: &Layout, forced: &Forced, map: &ShardMap) -> Vec<Damaged
     ranges
 }
 
+/// Whether the forced layout may have lost rows of this placement's partition.
 fn is_damaged(layout: &Layout, forced: &Forced, placement: Placement) -> bool {
     let partition = placement.partition(layout);
     forced.doubtful.contains(&partition) || forced.gone.contains(&partition)

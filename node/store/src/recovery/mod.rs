@@ -1,5 +1,8 @@
 //! The worker that [reconciles](trellis_spec::recovery) all buckets after a forced layout, and then searches for lost
 //! data.
+//!
+//! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
+//! quorum; it can lose or roll back rows.
 
 mod audit;
 mod damage;
@@ -62,13 +65,13 @@ impl Reconciler {
         while coordinator.recovery.now().forced == LayoutVersion::default() {
             changes.changed().await;
         }
-        let (clock, mut took) = (&coordinator.env.clock, Duration::ZERO);
+        let (clock, mut elapsed) = (&coordinator.env.clock, Duration::ZERO);
         loop {
             let interval = Duration::from_millis(coordinator.limits.collect_pause_ms.max(1));
-            clock.sleep(interval.max(took * IDLE_PER_RECHECK)).await;
+            clock.sleep(interval.max(elapsed * IDLE_PER_RECHECK)).await;
             let started = clock.monotonic();
             recheck_missing_keys(coordinator).await;
-            took = clock.monotonic().saturating_sub(started);
+            elapsed = clock.monotonic().saturating_sub(started);
         }
     }
 
@@ -79,12 +82,13 @@ impl Reconciler {
             tokio::select! {
                 biased;
                 () = self.until_superseded(run) => {}
-                () = self.work(run) => {}
+                () = self.run_next_stage(run) => {}
             }
             self.coordinator.replica.repairs().recovery.end();
         }
     }
 
+    /// Returns when another forced layout, or an operator's request, has started a new run.
     async fn until_superseded(&self, run: RecoveryRun) {
         let recovery = &self.coordinator.recovery;
         let (mut layouts, mut requests) = (self.coordinator.layouts().changes(), recovery.changes());
@@ -97,9 +101,10 @@ impl Reconciler {
         }
     }
 
-    /// Returns only after it has changed the recorded progress.
+    /// Reconciles the buckets or audits the objects, whichever is due. Returns only after it has changed the recorded
+    /// progress.
     #[boxed]
-    async fn work(&self, run: RecoveryRun) {
+    async fn run_next_stage(&self, run: RecoveryRun) {
         let coordinator = &*self.coordinator;
         let is_fenced = coordinator.layouts().now().fenced().is_some();
         if run.recovery.is_pending() && !is_fenced {
@@ -134,7 +139,7 @@ impl Reconciler {
         }
     }
 
-    /// A bucket that fails does not keep the others from being reconciled.
+    /// Reconciles all buckets. A bucket that fails does not keep the others from being reconciled.
     #[boxed]
     async fn reconcile_buckets(&self) -> Result<(), String> {
         let (coordinator, progress) = (&*self.coordinator, &self.coordinator.replica.repairs().recovery);
@@ -151,18 +156,19 @@ impl Reconciler {
         let (survey, mut result) = (&survey, Ok(()));
         let reconcile = |id: BucketId| async move { (id, self.buckets.reconcile(id, survey, may_hide_items).await) };
         let mut attempts = stream::iter(ids).map(reconcile).buffer_unordered(CONCURRENT_BUCKETS);
-        while let Some((id, reconciled)) = attempts.next().await {
-            match reconciled {
+        while let Some((id, outcome)) = attempts.next().await {
+            match outcome {
                 Ok(()) => progress.step(),
                 Err(error) => result = Err(format!("bucket with ID {}: {error}", hex(&id.0))),
             }
         }
         result?;
-        let recorded = damage::record_damage(coordinator).await;
-        recorded.map_err(|error| format!("cannot list the buckets: {error}"))
+        let damage_result = damage::record_damage(coordinator).await;
+        damage_result.map_err(|error| format!("cannot list the buckets: {error}"))
     }
 
-    /// The buckets that have not been deleted, with or without a name, and those of which only fences are left.
+    /// The buckets that have not been deleted, with or without a name, and those of which only the
+    /// [fences](trellis_spec::shard::Fence) of their shards are left.
     async fn bucket_ids(&self, survey: &Survey) -> Result<BTreeSet<BucketId>, StoreError> {
         let rows = system_table(&self.coordinator, b"b").await?;
         let buckets = rows.iter().filter_map(|(_, row)| row.bucket());

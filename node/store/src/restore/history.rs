@@ -18,13 +18,13 @@ pub(super) struct KeyHistory {
     pub(super) earlier: Option<ListedVersion>,
 }
 
-/// Lists one page of versions, and returns the keys whose version at the time `to` it determines.
+/// Lists one page of versions, and returns the keys whose version at the time `restore_time` it determines.
 pub(super) async fn scan(
     store: &ClusterStore,
     bucket: &BucketInfo,
     prefix: &str,
     from: VersionBound,
-    to: Timestamp,
+    restore_time: Timestamp,
     limit: usize,
 ) -> Result<Page<KeyHistory, VersionBound>, StoreError> {
     let mut keys = Vec::new();
@@ -40,7 +40,7 @@ pub(super) async fn scan(
     };
     let Page { entries, mut resume } = store.scan_versions(bucket, scan).await?;
     for version in entries {
-        let earlier = (version.modified <= to).then(|| version.clone());
+        let earlier = (version.modified <= restore_time).then(|| version.clone());
         match keys.last_mut().filter(|last| last.current.key == version.key) {
             Some(last) => last.earlier = last.earlier.take().or(earlier),
             None => keys.push(KeyHistory {

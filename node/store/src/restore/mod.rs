@@ -69,8 +69,8 @@ impl ClusterStore {
             let message = format!("the prefix is longer than a key can be ({KEY_MAX_BYTES} bytes)");
             return Err(StoreError::InvalidRequest(message));
         }
-        require_enabled(bucket, self.buckets.versioning_now(bucket).await?)?;
-        let settings = self.settings_now(bucket).await?;
+        require_enabled(bucket, self.buckets.versioning_uncached(bucket).await?)?;
+        let settings = self.settings_uncached(bucket).await?;
         let restore = Restore {
             store: self,
             bucket,
@@ -82,7 +82,7 @@ impl ClusterStore {
     }
 }
 
-/// While versioning is suspended, a write would replace the null version.
+/// Fails unless versioning is enabled. While it is suspended, a write would replace the null version.
 fn require_enabled(bucket: &BucketInfo, state: Option<VersionedBucket>) -> Result<(), StoreError> {
     let name = &bucket.name;
     let enable = format!("`trellis bucket versioning {name} enable`");
@@ -133,9 +133,9 @@ struct Outcome {
 
 impl Restore<'_> {
     async fn page(&self, from: VersionBound, limit: usize) -> Result<RestorePage, StoreError> {
-        let (prefix, to) = (&self.request.prefix, Timestamp::from_ms(self.request.to_ms));
-        let listed = history::scan(self.store, self.bucket, prefix, from, to, limit).await?;
-        let keys = &listed.entries;
+        let (prefix, restore_time) = (&self.request.prefix, Timestamp::from_ms(self.request.to_ms));
+        let listing = history::scan(self.store, self.bucket, prefix, from, restore_time, limit).await?;
+        let keys = &listing.entries;
 
         let clock = &self.store.coordinator.env.clock;
         let deadline = clock.monotonic() + PAGE_TIME_LIMIT;
@@ -148,7 +148,7 @@ impl Restore<'_> {
 
         let next = match keys.get(outcomes.len()) {
             Some(skipped) => Some(VersionBound::Key(Bound::Included(skipped.current.key.to_string()))),
-            None => listed.resume,
+            None => listing.resume,
         };
         let started = self.started;
         let mut page = RestorePage {
@@ -172,17 +172,17 @@ impl Restore<'_> {
         Ok(page)
     }
 
-    /// Returns `None` if the key had no object then and has none now.
+    /// Restores one key. Returns `None` if the key had no object at the earlier time and has none now.
     async fn restore_key(&self, history: &KeyHistory) -> Result<Option<Outcome>, KeyFailure> {
         let KeyHistory { current, earlier } = history;
         let source = earlier.as_ref().filter(|earlier| earlier.object.is_some());
         let (change, object) = match (&current.object, source.and_then(|source| source.object.as_ref())) {
             (None, None) => return Ok(None),
-            (None, Some(then)) => (Change::Undelete, then),
-            (Some(now), None) if self.request.keep_newer => (Change::Keep, now),
-            (Some(now), None) => (Change::Hide, now),
-            (Some(_), Some(then)) if self.is_restored(history).await? => (Change::Unchanged, then),
-            (Some(_), Some(then)) => (Change::RollBack, then),
+            (None, Some(old)) => (Change::Undelete, old),
+            (Some(new), None) if self.request.keep_newer => (Change::Keep, new),
+            (Some(new), None) => (Change::Hide, new),
+            (Some(_), Some(old)) if self.is_restored(history).await? => (Change::Unchanged, old),
+            (Some(_), Some(old)) => (Change::RollBack, old),
         };
         if !self.request.dry_run && !matches!(change, Change::Keep | Change::Unchanged) {
             self.write(current, source).await?;
@@ -211,9 +211,9 @@ impl Restore<'_> {
             key: version.key.as_str(),
             size: version.object.as_ref()?.size,
             modified,
-            tags: &info.map(|info| Tags::of(&info.metadata)).unwrap_or_default(),
+            tags: &info.map(|info| Tags::from_metadata(&info.metadata)).unwrap_or_default(),
         };
-        let (time, rule) = lifecycle.end(subject, self.store.lifecycle.day_ms)?;
+        let (time, rule) = lifecycle.expiration_time(subject, self.store.lifecycle.day_ms)?;
         Some(RestoreExpiry {
             rule: rule.id.clone(),
             objects: 1,
@@ -251,12 +251,14 @@ impl Restore<'_> {
         if current.version == earlier.version {
             return Ok(true);
         }
-        let [now, then] = [current, earlier].map(|version| version.object.as_ref().map(|object| &object.etag));
-        if now != then {
+        let [current_etag, earlier_etag] =
+            [current, earlier].map(|version| version.object.as_ref().map(|object| &object.etag));
+        if current_etag != earlier_etag {
             return Ok(false);
         }
-        let (now, then) = try_join(self.contents(address(current)), self.contents(address(earlier))).await?;
-        Ok(now == then)
+        let (current_contents, earlier_contents) =
+            try_join(self.contents(address(current)), self.contents(address(earlier))).await?;
+        Ok(current_contents == earlier_contents)
     }
 
     /// Everything that a restored version has in common with its source.
@@ -267,7 +269,7 @@ impl Restore<'_> {
         let mut info = self.store.head_version(self.bucket, version, None).await?;
         info.modified = Timestamp::from_ms(0);
         info.metadata.beside.remove(VERSION_ID);
-        Lock::take(&mut info.metadata);
+        Lock::take_from(&mut info.metadata);
 
         let (mut annotations, mut after) = (Vec::new(), None);
         loop {
@@ -286,9 +288,9 @@ impl Restore<'_> {
     }
 }
 
-fn address(listed: &ListedVersion) -> ObjectVersion<'_> {
+fn address(entry: &ListedVersion) -> ObjectVersion<'_> {
     ObjectVersion {
-        key: &listed.key,
-        version: &listed.version,
+        key: &entry.key,
+        version: &entry.version,
     }
 }

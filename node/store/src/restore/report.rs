@@ -122,10 +122,10 @@ impl RestoreTotals {
     }
 
     pub(super) fn record_expiry(&mut self, expiry: RestoreExpiry) {
-        match self.expiring.iter_mut().find(|known| known.rule == expiry.rule) {
-            Some(known) => {
-                known.objects += expiry.objects;
-                known.first_ms = known.first_ms.min(expiry.first_ms);
+        match self.expiring.iter_mut().find(|existing| existing.rule == expiry.rule) {
+            Some(existing) => {
+                existing.objects += expiry.objects;
+                existing.first_ms = existing.first_ms.min(expiry.first_ms);
             }
             None => self.expiring.push(expiry),
         }

@@ -12,7 +12,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::lock::{Bypass, LockChange};
 use trellis_s3api::object::version::VersionId;
-use trellis_s3api::object::{BesideChange, Metadata, ObjectInfo, ObjectKey};
+use trellis_s3api::object::{InternalMetadataChange, Metadata, ObjectInfo, ObjectKey};
 use trellis_s3api::reads::{Guarantee, Observed};
 use trellis_s3api::settings::consistency::ContentAddressing;
 use trellis_s3api::settings::{Settings, SettingsChange};
@@ -101,7 +101,7 @@ impl ObjectStore for ClusterStore {
         _: &Origin,
         bucket: &BucketInfo,
         key: &ObjectKey,
-        change: BesideChange,
+        change: InternalMetadataChange,
     ) -> Result<ObjectInfo, StoreError> {
         self.objects
             .change_headers(ObjectRef::current(bucket, key), &change)
@@ -116,8 +116,8 @@ impl ObjectStore for ClusterStore {
         put: PutAnnotation,
         text: Body,
     ) -> Result<ObjectInfo, StoreError> {
-        let at = ObjectRef::current(bucket, key);
-        self.objects.annotate(at, put, text, Bypass::None).await
+        let object_ref = ObjectRef::current(bucket, key);
+        self.objects.annotate(object_ref, put, text, Bypass::None).await
     }
 
     async fn get_annotation(
@@ -126,8 +126,8 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         name: &AnnotationName,
     ) -> Result<OpenObject, StoreError> {
-        let at = ObjectRef::current(bucket, key);
-        self.objects.open_annotation(at, name).await
+        let object_ref = ObjectRef::current(bucket, key);
+        self.objects.open_annotation(object_ref, name).await
     }
 
     async fn list_annotations(
@@ -136,8 +136,8 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         scan: AnnotationScan,
     ) -> Result<AnnotationPage, StoreError> {
-        let at = ObjectRef::current(bucket, key);
-        self.objects.annotations_page(at, &scan).await
+        let object_ref = ObjectRef::current(bucket, key);
+        self.objects.annotations_page(object_ref, &scan).await
     }
 
     async fn delete_annotation(
@@ -193,12 +193,12 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         customer_key: Option<&CustomerKey>,
     ) -> Result<ObjectInfo, StoreError> {
-        let at = ObjectRef::current(bucket, key);
-        self.objects.head_with_key(at, customer_key).await
+        let object_ref = ObjectRef::current(bucket, key);
+        self.objects.head_with_key(object_ref, customer_key).await
     }
 
-    async fn get_object_with(&self, bucket: &BucketInfo, key: &ObjectKey, wanted: Guarantee) -> Observed<OpenObject> {
-        self.objects.open_with(bucket, key, wanted).await
+    async fn get_object_with(&self, bucket: &BucketInfo, key: &ObjectKey, mode: Guarantee) -> Observed<OpenObject> {
+        self.objects.open_with(bucket, key, mode).await
     }
 
     async fn head_object_with(
@@ -206,10 +206,10 @@ impl ObjectStore for ClusterStore {
         bucket: &BucketInfo,
         key: &ObjectKey,
         customer_key: Option<&CustomerKey>,
-        wanted: Guarantee,
+        mode: Guarantee,
     ) -> Observed<ObjectInfo> {
-        let at = ObjectRef::current(bucket, key);
-        self.objects.head_with(at, customer_key, wanted).await
+        let object_ref = ObjectRef::current(bucket, key);
+        self.objects.head_with(object_ref, customer_key, mode).await
     }
 
     async fn delete_object(
@@ -256,7 +256,7 @@ impl ObjectStore for ClusterStore {
         _: &Origin,
         bucket: &BucketInfo,
         object: ObjectVersion<'_>,
-        change: BesideChange,
+        change: InternalMetadataChange,
     ) -> Result<ObjectInfo, StoreError> {
         self.objects
             .change_headers(ObjectRef::version(bucket, object)?, &change)
@@ -316,8 +316,8 @@ impl ObjectStore for ClusterStore {
         text: Body,
         bypass: Bypass,
     ) -> Result<ObjectInfo, StoreError> {
-        let at = ObjectRef::version(bucket, object)?;
-        self.objects.annotate(at, put, text, bypass).await
+        let version = ObjectRef::version(bucket, object)?;
+        self.objects.annotate(version, put, text, bypass).await
     }
 
     async fn get_version_annotation(
@@ -363,8 +363,8 @@ impl ObjectStore for ClusterStore {
         condition: WriteCondition,
         bypass: Bypass,
     ) -> Result<(), StoreError> {
-        let at = ObjectRef::version(bucket, object)?;
-        self.objects.remove_annotation(at, name, &condition, bypass).await
+        let version = ObjectRef::version(bucket, object)?;
+        self.objects.remove_annotation(version, name, &condition, bypass).await
     }
 
     async fn copy_object(

@@ -1,7 +1,9 @@
 //! Spreads the index of a bucket over the nodes, as [range shards](trellis_spec::shard).
 //!
-//! [`plan`] chooses the next move, `worker` runs it periodically, and `mover` drives a move through its stages.
-//! This file starts moves, including those that operators request, and `report` describes shards to operators.
+//! A *shard* is a range of a bucket's keys whose rows are stored in one partition, and a *move* transfers a range from
+//! one shard to another, in [stages](trellis_spec::shard::Stage). [`plan`] chooses the next move, `worker` runs it
+//! periodically, and `mover` drives a move through its stages. This file starts moves, including those that operators
+//! request, and `report` describes shards to operators.
 
 mod mover;
 pub mod plan;
@@ -80,7 +82,7 @@ impl Sharding {
     }
 
     #[boxed]
-    pub async fn split(&self, bucket: &BucketInfo, at: Option<ObjectKey>) -> Result<ShardMap, ShardError> {
+    pub async fn split(&self, bucket: &BucketInfo, boundary: Option<ObjectKey>) -> Result<ShardMap, ShardError> {
         let layout = self.layout()?;
         if plan::is_fully_replicated(&layout) {
             return Err(ShardError::FullyReplicated);
@@ -89,39 +91,47 @@ impl Sharding {
         let map = self.idle_map(bucket).await?;
         let client = ShardClient::new(&self.coordinator, &map);
         let loads = loads(&layout, &map, &client.sizes().await?);
-        let (from, bytes) = match at {
-            Some(at) if is_boundary(&map, &at) => return Err(ShardError::BoundaryExists(at.to_string())),
+        let (from, bytes) = match boundary {
+            Some(boundary) if is_boundary(&map, &boundary) => {
+                return Err(ShardError::BoundaryExists(boundary.to_string()));
+            }
             // The share above the key is unknown, so this is an upper bound.
-            Some(at) => (at.as_str().into(), loads[map.index_of(at.as_str().as_bytes())].bytes),
+            Some(boundary) => (
+                boundary.as_str().into(),
+                loads[map.index_of(boundary.as_str().as_bytes())].bytes,
+            ),
             None => {
                 let largest = (0..loads.len()).max_by_key(|index| loads[*index].bytes).unwrap_or(0);
-                let cut = client.cut(largest, 500).await?.ok_or(ShardError::TooFewKeys)?;
-                (cut.key, loads[largest].bytes / 1000 * u64::from(cut.upper_permille))
+                let split_point = client.cut(largest, 500).await?.ok_or(ShardError::TooFewKeys)?;
+                (
+                    split_point.key,
+                    loads[largest].bytes / 1000 * u64::from(split_point.upper_permille),
+                )
             }
         };
         let partition = plan::least_loaded(&layout, &loads, self.coordinator.env.random_u64());
-        let started = self.start_split(&map, from, (&layout, partition), bytes).await?;
-        self.wake(&started).await;
-        Ok(started)
+        let new_map = self.start_split(&map, from, (&layout, partition), bytes).await?;
+        self.wake(&new_map).await;
+        Ok(new_map)
     }
 
     #[boxed]
-    pub async fn merge(&self, bucket: &BucketInfo, at: &ObjectKey) -> Result<ShardMap, ShardError> {
+    pub async fn merge(&self, bucket: &BucketInfo, boundary: &ObjectKey) -> Result<ShardMap, ShardError> {
         let map = self.idle_map(bucket).await?;
-        let index = map.index_of(at.as_str().as_bytes()).checked_sub(1);
-        let index = index.filter(|_| is_boundary(&map, at));
-        let index = index.ok_or_else(|| ShardError::NoSuchBoundary(at.to_string()))?;
+        let index = map.index_of(boundary.as_str().as_bytes()).checked_sub(1);
+        let index = index.filter(|_| is_boundary(&map, boundary));
+        let index = index.ok_or_else(|| ShardError::NoSuchBoundary(boundary.to_string()))?;
         let client = ShardClient::new(&self.coordinator, &map);
         let bytes = client.size(map.shards()[index].id).await?;
-        let started = self.start_merge(&map, index, bytes).await?;
-        self.wake(&started).await;
-        Ok(started)
+        let new_map = self.start_merge(&map, index, bytes).await?;
+        self.wake(&new_map).await;
+        Ok(new_map)
     }
 
     /// The map of a bucket in which no range is moving.
     async fn idle_map(&self, bucket: &BucketInfo) -> Result<ShardMap, ShardError> {
         let map = self.buckets.active_shard_map(bucket_id(bucket)).await?;
-        if map.moving().is_some() {
+        if map.current_move().is_some() {
             // The node that started the move may have failed before any other node learned of it.
             self.wake(&map).await;
             return Err(ShardError::Moving);
@@ -129,6 +139,7 @@ impl Sharding {
         Ok(map)
     }
 
+    /// Notifies the node that plans the bucket's moves, so that it drives the map's move without delay.
     async fn wake(&self, map: &ShardMap) {
         if let Err(error) = ShardClient::new(&self.coordinator, map).wake().await {
             tracing::debug!(%error, "cannot notify the planner of a move; it will find the move in its next round");
@@ -174,8 +185,8 @@ impl Sharding {
 
     async fn change(&self, map: &ShardMap, change: Change) -> Result<ShardMap, ShardError> {
         require_reconciled(&self.coordinator).await?;
-        let changed = self.buckets.change_shard_map(map, change).await?;
-        changed.map_err(|rejected| match rejected {
+        let result = self.buckets.change_shard_map(map, change).await?;
+        result.map_err(|rejection| match rejection {
             Rejected::Full => ShardError::TooManyShards,
             Rejected::WrongStage | Rejected::WrongDestination => ShardError::Moving,
             Rejected::Inactive => ShardError::Store(StoreError::SlowDown),

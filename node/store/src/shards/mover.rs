@@ -1,4 +1,7 @@
 //! Drives a move through its stages. The map records all progress that matters, so any node can take over at any time.
+//!
+//! A *move* transfers a range of keys from a source [shard](trellis_spec::shard) to a destination. To *fence* a shard
+//! is to make its replicas reject requests under an older shard map.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,7 +20,8 @@ use crate::common::support::CoordinatorExt;
 
 /// A move whose destination cannot be reached is abandoned when it is this many intervals old.
 const ABANDON_AFTER_INTERVALS: u64 = 30;
-/// The number of times that the mover checks whether departed rows are removed, before it turns to other buckets.
+/// The number of times that the mover checks whether the rows that have left a shard are removed, before it turns to
+/// other buckets.
 const REMOVAL_CHECKS: usize = 240;
 
 /// How a move ended.
@@ -33,11 +37,11 @@ impl Sharding {
     pub(super) async fn drive(&self, mut map: ShardMap) -> Result<(ShardMap, Outcome), ShardError> {
         let (env, workers) = (&self.coordinator.env, self.coordinator.worker_progress());
         let mut outcome = Outcome::Moved;
-        let Some(moving) = map.moving() else {
+        let Some(moving) = map.current_move() else {
             return Ok((map, outcome));
         };
         workers.begin(env, Worker::Sharding, moving.bytes.div_ceil(1 << 20));
-        while let Some(moving) = map.moving().cloned() {
+        while let Some(moving) = map.current_move().cloned() {
             let (bucket, from) = (hex(&map.bucket().0), String::from_utf8_lossy(&moving.keys.from));
             tracing::info!(bucket, ?from, stage = ?moving.stage, bytes = moving.bytes, "moving a range between shards");
             if moving.stage == Stage::Abandoned {
@@ -71,18 +75,20 @@ impl Sharding {
     /// Runs the steps of the current stage, and returns the change that ends it.
     async fn run_stage(&self, map: &ShardMap, moving: &Move) -> Result<Change, ClusterError> {
         let client = ShardClient::new(&self.coordinator, map);
-        let (mut floor, mut range) = (Stamp::ZERO, Usage::default());
+        let (mut watermark, mut range_usage) = (Stamp::ZERO, Usage::default());
         for step in moving.stage.steps::<NodeRules>() {
             let result = match step {
                 MoverStep::FenceDestination => client.fence(moving.destination).await.map(drop),
-                MoverStep::FenceSource => client.fence(moving.source).await.map(|highest| floor = highest),
+                MoverStep::FenceSource => client.fence(moving.source).await.map(|highest| watermark = highest),
                 MoverStep::Precopy => self.precopy(client, moving).await,
-                MoverStep::Transfer => (client.transfer(moving, Pass::Final, &|_| {}).await).map(|usage| range = usage),
+                MoverStep::Transfer => {
+                    (client.transfer(moving, Pass::Final, &|_| {}).await).map(|usage| range_usage = usage)
+                }
                 MoverStep::AwaitRemoval => self.await_removal(client, moving).await,
             };
             match result {
                 Ok(()) => {}
-                Err(error) if map.can_abandon::<NodeRules>() && self.is_hopeless(moving, step, error) => {
+                Err(error) if map.can_abandon::<NodeRules>() && self.should_abandon(moving, step, error) => {
                     let bucket = hex(&map.bucket().0);
                     tracing::warn!(bucket, %error, "abandoning the move of a range; it stays in its shard");
                     return Ok(Change::Abandon);
@@ -93,23 +99,24 @@ impl Sharding {
             }
         }
         Ok(match moving.stage {
-            Stage::Copying => Change::Join(floor),
-            Stage::Joint => Change::Commit(self.overlap_of_source(moving, range).await),
+            Stage::Copying => Change::Join(watermark),
+            Stage::Joint => Change::Commit(self.overlap_of_source(moving, range_usage).await),
             Stage::Moved | Stage::Abandoned => Change::Finish,
         })
     }
 
-    fn is_hopeless(&self, moving: &Move, step: MoverStep, error: ClusterError) -> bool {
+    fn should_abandon(&self, moving: &Move, step: MoverStep, error: ClusterError) -> bool {
         let age_ms = self.coordinator.now_ms().saturating_sub(moving.started_ms);
         let is_old = age_ms / ABANDON_AFTER_INTERVALS > self.coordinator.limits.shard_interval_ms;
         error == ClusterError::Full || (step == MoverStep::FenceDestination && is_old)
     }
 
+    /// Copies the rows of the range while only the source serves it, and reports the progress in MiB.
     async fn precopy(&self, client: ShardClient<'_>, moving: &Move) -> Result<(), ClusterError> {
-        let (workers, copied) = (self.coordinator.worker_progress(), AtomicU64::new(0));
+        let (workers, copied_bytes) = (self.coordinator.worker_progress(), AtomicU64::new(0));
         let progress = |amount: Amount| {
-            workers.did(Worker::Sharding, amount);
-            let before = copied.fetch_add(amount.bytes, Ordering::Relaxed);
+            workers.record_processed(Worker::Sharding, amount);
+            let before = copied_bytes.fetch_add(amount.bytes, Ordering::Relaxed);
             let [from, to] = [before, before + amount.bytes].map(|bytes| bytes.min(moving.bytes).div_ceil(1 << 20));
             (from..to).for_each(|_| workers.step(Worker::Sharding));
         };
@@ -117,24 +124,26 @@ impl Sharding {
     }
 
     async fn await_removal(&self, client: ShardClient<'_>, moving: &Move) -> Result<(), ClusterError> {
-        let pause = Duration::from_millis(self.coordinator.limits.sync_pause_ms);
+        let interval = Duration::from_millis(self.coordinator.limits.sync_pause_ms);
         for _ in 0..REMOVAL_CHECKS {
             if client.is_clean(moving.source).await? && client.is_clean(moving.destination).await? {
                 return Ok(());
             }
-            self.coordinator.env.clock.sleep(pause).await;
+            self.coordinator.env.clock.sleep(interval).await;
         }
         Err(ClusterError::Unreached)
     }
 
+    /// The usage of the range and of the rest of the source. It keeps the range from being counted twice while both
+    /// shards store it.
     async fn overlap_of_source(&self, moving: &Move, range: Usage) -> Option<Overlap> {
         let shard = moving.source;
-        let all = self.coordinator.usage_of_shards(&[shard]).await.remove(&shard);
-        let all = all.unwrap_or_default();
+        let total = self.coordinator.usage_of_shards(&[shard]).await.remove(&shard);
+        let total = total.unwrap_or_default();
         let rest = Usage {
-            objects: all.objects.saturating_sub(range.objects),
-            bytes: all.bytes.saturating_sub(range.bytes),
-            uploads: all.uploads.saturating_sub(range.uploads),
+            objects: total.objects.saturating_sub(range.objects),
+            bytes: total.bytes.saturating_sub(range.bytes),
+            uploads: total.uploads.saturating_sub(range.uploads),
             is_exact: false,
         };
         Some(Overlap { shard, range, rest })

@@ -1,4 +1,4 @@
-//! Chooses the next move of a bucket.
+//! Chooses the next move of a bucket: the transfer of a range of keys from one [shard](trellis_spec::shard) to another.
 //!
 //! A node's *share* of a bucket is its fraction of the partitions, which the layout derives from capacities and zones.
 //! Its *excess* is the size of the shards that it stores, minus that share. Each move reduces the sum of the squared
@@ -51,36 +51,36 @@ pub fn next_move(layout: &Layout, shards: &[ShardLoad], min_bytes: u64, random: 
     let balance = Balance::new(layout, shards, |shard| shard.bytes);
     let limit = |node: usize| (balance.share[node] * TOLERANCE).max(min_bytes as f64);
     let trend = Balance::new(layout, shards, |shard| shard.growth);
-    let fastest = (0..shards.len()).max_by_key(|index| shards[*index].growth)?;
+    let fastest_growing = (0..shards.len()).max_by_key(|index| shards[*index].growth)?;
     // Nothing is copied to correct what the coming writes can correct.
     let is_unbalanced = |node: usize| match balance.excess[node] {
         excess if excess > limit(node) => excess + trend.excess[node] > 0.0,
-        excess => -excess > limit(node).max(shards[fastest].growth as f64),
+        excess => -excess > limit(node).max(shards[fastest_growing].growth as f64),
     };
     if !(0..layout.members.len()).any(is_unbalanced) {
         return merge(&balance, shards, min_bytes, limit);
     }
     let best_move = |index: usize| balance.best_move(index, &shards[index], min_bytes as f64 / 4.0, random);
     let is_overloaded = |node: usize| balance.excess[node] > 0.0 && is_unbalanced(node);
-    let is_hot = shards[fastest].growth >= min_bytes && balance.replicas(shards[fastest].partition).any(is_overloaded);
+    let is_hot = shards[fastest_growing].growth >= min_bytes
+        && balance.replicas(shards[fastest_growing].partition).any(is_overloaded);
     let mut candidates: Vec<usize> = (0..shards.len()).filter(|index| shards[*index].bytes > 0).collect();
     let urgency = |index: &usize| balance.pressure(shards[*index].partition) * (shards[*index].bytes as f64).sqrt();
-    candidates.sort_by(|one, other| urgency(other).total_cmp(&urgency(one)));
+    candidates.sort_by(|a, b| urgency(b).total_cmp(&urgency(a)));
     let moves = candidates.into_iter().take(CANDIDATE_SHARDS).filter_map(best_move);
-    let hot = is_hot.then(|| best_move(fastest)).flatten();
-    let best = hot.or_else(|| moves.max_by(|(one, _), (other, _)| one.total_cmp(other)));
+    let hot_move = is_hot.then(|| best_move(fastest_growing)).flatten();
+    let best = hot_move.or_else(|| moves.max_by(|(a, _), (b, _)| a.total_cmp(b)));
     // A full map must shrink before it can take another shard.
-    let crowded = (shards.len() >= SHARDS_MAX).then(|| merge(&balance, shards, min_bytes, |_| f64::INFINITY));
-    crowded.flatten().or(best.map(|(_, plan)| plan))
+    let forced_merge = (shards.len() >= SHARDS_MAX).then(|| merge(&balance, shards, min_bytes, |_| f64::INFINITY));
+    forced_merge.flatten().or(best.map(|(_, plan)| plan))
 }
 
 /// The partition whose replicas store the least of the bucket.
 pub fn least_loaded(layout: &Layout, shards: &[ShardLoad], random: u64) -> Partition {
     // Empty shards count too, so that splitting a new bucket spreads it.
     let balance = Balance::new(layout, shards, |shard| shard.bytes + 1);
-    let least =
-        partitions(layout, random).min_by(|one, other| balance.pressure(*one).total_cmp(&balance.pressure(*other)));
-    least.unwrap_or_default()
+    let partition = partitions(layout, random).min_by(|a, b| balance.pressure(*a).total_cmp(&balance.pressure(*b)));
+    partition.unwrap_or_default()
 }
 
 /// The smallest shard that can join its successor without unbalancing a node.
@@ -145,8 +145,8 @@ impl<'a> Balance<'a> {
     fn changes(&self, from: Partition, to: Partition) -> impl Iterator<Item = (usize, f64)> + use<'a> {
         let (from, to) = (self.replicas(from), self.replicas(to));
         let (source, destination) = (from.clone(), to.clone());
-        let losing = from.filter(move |node| !destination.clone().any(|other| other == *node));
-        let gaining = to.filter(move |node| !source.clone().any(|other| other == *node));
+        let losing = from.filter(move |node| !destination.clone().any(|replica| replica == *node));
+        let gaining = to.filter(move |node| !source.clone().any(|replica| replica == *node));
         losing.map(|node| (node, -1.0)).chain(gaining.map(|node| (node, 1.0)))
     }
 
@@ -169,6 +169,6 @@ impl<'a> Balance<'a> {
             Some((bytes * (2.0 * slope - bytes * curvature), plan))
         };
         let moves = partitions(self.layout, random).filter_map(evaluate);
-        moves.max_by(|(one, _), (other, _)| one.total_cmp(other))
+        moves.max_by(|(a, _), (b, _)| a.total_cmp(b))
     }
 }

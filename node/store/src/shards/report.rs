@@ -1,5 +1,8 @@
 //! Describes the shards and moves of buckets for operators. A figure that the replicas do not report in time is
 //! omitted.
+//!
+//! A [shard](trellis_spec::shard) is a range of a bucket's keys whose rows are stored in one partition. A *move*
+//! transfers a range from one shard to another.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -129,14 +132,14 @@ impl Sharding {
         let layout = self.layout()?;
         let ids: Vec<ShardId> = map.shards().iter().map(|shard| shard.id).collect();
         // Earlier versions cannot decode a request for a size, and only a split proves that no node runs one.
-        let measured = if map.version() == 0 { Vec::new() } else { map.gates() };
-        let measured = measured.into_iter().map(|id| (map, id)).collect();
-        let sizes = self.sizes(&layout, measured, SIZES_TIMEOUT);
+        let measured_shards = if map.version() == 0 { Vec::new() } else { map.gates() };
+        let measured_shards = measured_shards.into_iter().map(|id| (map, id)).collect();
+        let sizes = self.sizes(&layout, measured_shards, SIZES_TIMEOUT);
         let (mut usage, sizes) = join(self.coordinator.usage_of_shards(&ids), sizes).await;
-        if let Some(overlap) = map.moving().and_then(|moving| moving.overlap)
-            && let Some(reported) = usage.get_mut(&overlap.shard)
+        if let Some(overlap) = map.current_move().and_then(|moving| moving.overlap)
+            && let Some(shard_usage) = usage.get_mut(&overlap.shard)
         {
-            *reported = overlap.correct(*reported);
+            *shard_usage = overlap.correct(*shard_usage);
         }
         let shards = map.shards().iter().map(|shard| ShardSummary {
             first_key: text(&shard.start),
@@ -158,12 +161,12 @@ impl Sharding {
     pub(crate) async fn all_moves(&self) -> Option<Vec<BucketMove>> {
         let layout = self.layout().ok()?;
         // The rows of all buckets are in one partition.
-        let rows = Address::bucket(BucketId([0; 16])).placement.partition(&layout);
-        if self.lacks_quorum(&layout, rows) {
+        let partition = Address::bucket(BucketId([0; 16])).placement.partition(&layout);
+        if self.lacks_quorum(&layout, partition) {
             return None;
         }
-        let listed = self.coordinator.env.timeout(MOVES_TIMEOUT, self.buckets.all_buckets());
-        let buckets = listed.await.ok()?.ok()?;
+        let listing = self.coordinator.env.timeout(MOVES_TIMEOUT, self.buckets.all_buckets());
+        let buckets = listing.await.ok()?.ok()?;
         Some(self.moves(&buckets).await)
     }
 
@@ -173,19 +176,19 @@ impl Sharding {
         let (mut moving, mut moves) = (Vec::new(), Vec::new());
         for bucket in buckets {
             let map = self.coordinator.shard_maps.get(bucket_id(bucket));
-            if let Some(map) = map.filter(|map| map.moving().is_some()) {
+            if let Some(map) = map.filter(|map| map.current_move().is_some()) {
                 moving.push((bucket.name.to_string(), map));
             }
         }
         let Ok(layout) = self.layout() else { return moves };
         let mut destinations = Vec::new();
         for (_, map) in &moving {
-            destinations.extend(map.moving().map(|moving| (Arc::as_ref(map), moving.destination)));
+            destinations.extend(map.current_move().map(|moving| (Arc::as_ref(map), moving.destination)));
         }
         let sizes = self.sizes(&layout, destinations, MOVES_TIMEOUT).await;
         for (bucket, map) in moving {
-            let described = self.describe_move(&layout, &map, &sizes);
-            moves.extend(described.map(|moving| BucketMove { bucket, moving }));
+            let description = self.describe_move(&layout, &map, &sizes);
+            moves.extend(description.map(|moving| BucketMove { bucket, moving }));
         }
         moves
     }
@@ -217,10 +220,10 @@ impl Sharding {
     }
 
     fn describe_move(&self, layout: &Layout, map: &ShardMap, sizes: &BTreeMap<ShardId, u64>) -> Option<ShardMove> {
-        let moving = map.moving()?;
+        let moving = map.current_move()?;
         let is_merge = is_merge(map, moving);
         let lacks_quorum = |shard| self.lacks_quorum(layout, partition(layout, shard));
-        let copied = sizes.get(&moving.destination).copied();
+        let copied_bytes = sizes.get(&moving.destination).copied();
         Some(ShardMove {
             stage: match moving.stage {
                 Stage::Copying => MoveStage::Copying,
@@ -237,14 +240,14 @@ impl Sharding {
             lacks_quorum: lacks_quorum(moving.source) || lacks_quorum(moving.destination),
             started_ms: moving.started_ms,
             estimated_bytes: moving.bytes,
-            copied_bytes: copied.filter(|_| !is_merge && moving.stage != Stage::Abandoned),
+            copied_bytes: copied_bytes.filter(|_| !is_merge && moving.stage != Stage::Abandoned),
         })
     }
 
     /// Whether this node has lost contact with too many of a partition's replicas for a majority.
     fn lacks_quorum(&self, layout: &Layout, partition: Partition) -> bool {
         let (replicas, contact) = (layout.replicas(partition), &self.coordinator.replica.repairs().contact);
-        contact.away(|node| replicas.contains(&node)).len() * 2 >= replicas.len()
+        contact.unreachable(|node| replicas.contains(&node)).len() * 2 >= replicas.len()
     }
 }
 

@@ -1,5 +1,5 @@
-//! The background worker that balances buckets. A bucket is planned by a replica of the partition that its ID hashes
-//! to.
+//! The background worker that balances buckets, by moving ranges of keys between [shards](trellis_spec::shard). The
+//! moves of a bucket are chosen by its *planner*, a replica of the partition that the bucket's ID hashes to.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,9 +45,10 @@ struct History {
 }
 
 /// A move that the planner has started.
-struct Started {
+struct StartedMove {
     map: ShardMap,
-    /// Whether it only redirects appends, so that its effect shows in later rounds.
+    /// Whether it moves only the end of the shard, to which clients are appending, so that its effect shows in later
+    /// rounds.
     is_tail: bool,
 }
 
@@ -62,15 +63,16 @@ impl Sharding {
         loop {
             let _ = self.coordinator.env.timeout(self.interval(), requests.changed()).await;
             self.coordinator.pause_until_reconciled(Worker::Sharding).await;
-            let known = self.coordinator.layouts().now();
-            let can_spread = !known.peer.knowledge.newest().is_none_or(plan::is_fully_replicated);
+            let layouts = self.coordinator.layouts().now();
+            let can_spread = !layouts.peer.knowledge.newest().is_none_or(plan::is_fully_replicated);
             let min_bytes = can_spread.then_some(self.coordinator.limits.shard_min_imbalance_bytes);
             let mut previous = std::mem::take(&mut histories);
             for bucket in local_buckets(&self.coordinator, min_bytes) {
                 let mut history = previous.remove(&bucket.id).unwrap_or_default();
                 match self.maintain(bucket, &mut history).await {
                     Ok(()) | Err(ShardError::Moving) => {}
-                    // An ID that was found by its size alone can also be a shard whose fence has not arrived yet.
+                    // An ID that was found by its size alone can also be a shard whose fence row, which names its
+                    // bucket, has not arrived yet.
                     Err(ShardError::Store(StoreError::NoSuchBucket)) => history.is_deleted = true,
                     Err(error) => {
                         let bucket = hex(&bucket.id.0);
@@ -114,7 +116,7 @@ impl Sharding {
                 break;
             };
             match self.start(&layout, &map, &loads, plan).await {
-                Ok(Some(started)) => (map, is_tail) = (started.map, started.is_tail),
+                Ok(Some(started_move)) => (map, is_tail) = (started_move.map, started_move.is_tail),
                 Ok(None) | Err(ShardError::TooManyShards) => self.back_off(history),
                 Err(error) => return Err(error),
             }
@@ -122,10 +124,11 @@ impl Sharding {
         Ok(())
     }
 
-    /// Sizes are unreliable during a layout transition, and earlier versions cannot serve shards.
+    /// Whether moves may start. Sizes are unreliable during a layout transition, and earlier versions cannot serve
+    /// shards.
     async fn is_cluster_ready(&self) -> bool {
-        let known = self.coordinator.layouts().now();
-        let knowledge = &known.peer.knowledge;
+        let layouts = self.coordinator.layouts().now();
+        let knowledge = &layouts.peer.knowledge;
         let mut partitions = knowledge.newest().into_iter().flat_map(Layout::row_partitions);
         let is_stable = partitions.all(|partition| knowledge.view(partition).lo == knowledge.view(partition).hi);
         is_stable && is_format_harmless(&self.coordinator, SINCE_SHARDS).await
@@ -148,8 +151,8 @@ impl Sharding {
             .saturating_mul(NEW_FOR_INTERVALS);
         let key = |shard: &Shard| (shard.id, shard.version);
         for (load, shard) in loads.iter_mut().zip(map.shards()) {
-            let before = history.sizes.get(&key(shard)).copied().unwrap_or(load.bytes);
-            load.growth = (load.bytes.saturating_sub(before) as f64 * scale) as u64;
+            let previous_bytes = history.sizes.get(&key(shard)).copied().unwrap_or(load.bytes);
+            load.growth = (load.bytes.saturating_sub(previous_bytes) as f64 * scale) as u64;
             load.is_new = self.coordinator.now_ms() < shard.created_ms.saturating_add(new_for_ms);
         }
         history.measured_at = now;
@@ -157,19 +160,19 @@ impl Sharding {
         Ok(loads)
     }
 
-    /// Returns `None` if the shard cannot be cut anywhere near the planned size, because few keys have most of its
-    /// rows.
+    /// Starts a planned move. Returns `None` if the shard cannot be cut anywhere near the planned size, because few
+    /// keys have most of its rows.
     async fn start(
         &self,
         layout: &Layout,
         map: &ShardMap,
         loads: &[ShardLoad],
         plan: Plan,
-    ) -> Result<Option<Started>, ShardError> {
+    ) -> Result<Option<StartedMove>, ShardError> {
         let (index, partition, permille) = match plan {
             Plan::Merge { index } => {
                 let map = self.start_merge(map, index, loads[index].bytes).await?;
-                return Ok(Some(Started { map, is_tail: false }));
+                return Ok(Some(StartedMove { map, is_tail: false }));
             }
             Plan::Move {
                 index,
@@ -178,8 +181,8 @@ impl Sharding {
             } => (index, partition, permille),
         };
         let bytes = |permille: u16| (u128::from(loads[index].bytes) * u128::from(permille) / 1000) as u64;
-        let (is_growing, is_whole) = (loads[index].growth >= bytes(permille).max(1), permille == 1000);
-        let cut = match is_growing || !is_whole {
+        let (is_growing, is_entire_shard) = (loads[index].growth >= bytes(permille).max(1), permille == 1000);
+        let cut = match is_growing || !is_entire_shard {
             true => ShardClient::new(&self.coordinator, map).cut(index, permille).await?,
             false => None,
         };
@@ -187,19 +190,19 @@ impl Sharding {
         let is_tail = tail.is_some();
         let (from, bytes) = match (tail, cut) {
             (Some(tail), _) => (tail, 0),
-            _ if is_whole => (map.span(index).from, bytes(permille)),
+            _ if is_entire_shard => (map.span(index).from, bytes(permille)),
             (None, Some(cut)) if cut.upper_permille.abs_diff(permille) <= permille / 2 => {
                 (cut.key, bytes(cut.upper_permille))
             }
             (None, _) => return Ok(None),
         };
         let map = self.start_split(map, from, (layout, partition), bytes).await?;
-        Ok(Some(Started { map, is_tail }))
+        Ok(Some(StartedMove { map, is_tail }))
     }
 
     /// Whether the planner has a move that makes no progress, for example because its peers no longer trust it.
     async fn is_stalled(&self, map: &ShardMap, history: &mut History) -> bool {
-        let Some(moving) = map.moving() else { return false };
+        let Some(moving) = map.current_move() else { return false };
         let size = ShardClient::new(&self.coordinator, map).size(moving.destination).await;
         // After the first stage, only clients change the destination's size.
         let size = size.ok().filter(|_| moving.stage == Stage::Copying);

@@ -1,4 +1,6 @@
 //! Builds the row and the manifest of a multipart object from the parts that the client lists.
+//!
+//! The *manifest* lists the parts, and is stored in separate rows, its *pages*.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +10,15 @@ use trellis_s3api::encryption::{BodyKey, CustomerKey, Seal, is_authenticated};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::store::multipart::{
-    Completion as CompletionBody, PartInfo, admit_completion, assemble, open_upload,
+    Completion as CompletionBody, PartInfo, assemble, check_completion, open_upload,
 };
 use trellis_spec::row::{BlockName, Body, Manifest, Object, PageRef, PartRef, RowKey, VersionId};
 
 use super::{StoredUpload, Uploads, upload_info};
-use crate::body::parts::{StoredPart, newest};
+use crate::body::parts::{StoredPart, newest_part};
 use crate::common::support::CoordinatorExt;
 use crate::object::attributes;
-use crate::object::envelope::Sealing;
+use crate::object::envelope::EnvelopeParams;
 
 /// The number of parts that one manifest page lists.
 const PARTS_IN_PAGE: usize = 500;
@@ -35,39 +37,50 @@ impl Uploads {
         &self,
         (key, row): (&ObjectKey, &RowKey),
         upload: &StoredUpload,
-        stored: &BTreeMap<u16, Vec<StoredPart>>,
+        stored_parts: &BTreeMap<u16, Vec<StoredPart>>,
         Request { completion, customer }: Request<'_>,
     ) -> Result<(Object, Vec<Manifest>), StoreError> {
         let (info, metadata) = (upload_info(key, upload), attributes::to_metadata(&upload.row.headers));
-        admit_completion(&metadata, info.checksum.is_some(), completion)?;
+        check_completion(&metadata, info.checksum.is_some(), completion)?;
         let body_key = open_upload(&*self.encryption_keys, &metadata, customer).await?;
         let attribute_key = body_key.as_ref().and_then(BodyKey::attribute_key);
         let is_sealed = is_authenticated(&upload.row.headers);
-        let keyless = (is_sealed && attribute_key.is_none()).then(|| without_part_checksums(completion));
-        if let Some(keyless) = &keyless {
-            admit_completion(
+        let keyless_request = (is_sealed && attribute_key.is_none()).then(|| without_part_checksums(completion));
+        if let Some(keyless_request) = &keyless_request {
+            check_completion(
                 &metadata,
                 info.checksum.is_some() || completion.checksum.is_some(),
-                keyless,
+                keyless_request,
             )?;
         }
-        let mut chosen: BTreeMap<u16, (&StoredPart, PartInfo)> = BTreeMap::new();
-        for named in &completion.parts {
-            if let Some(part) = stored.get(&named.number).and_then(|versions| newest(versions)) {
-                chosen.insert(
-                    named.number,
+        let mut selected_parts: BTreeMap<u16, (&StoredPart, PartInfo)> = BTreeMap::new();
+        for requested_part in &completion.parts {
+            if let Some(part) = stored_parts
+                .get(&requested_part.number)
+                .and_then(|writes| newest_part(writes))
+            {
+                selected_parts.insert(
+                    requested_part.number,
                     (part, self.part_info(upload, part, attribute_key.as_ref())?),
                 );
             }
         }
-        let lookup = |number: u16| chosen.get(&number).map(|(_, info)| info);
+        let lookup = |number: u16| selected_parts.get(&number).map(|(_, info)| info);
         let min_part_bytes = self.coordinator.limits.part_min_bytes;
-        let assembly = assemble(&info, keyless.as_ref().unwrap_or(completion), min_part_bytes, lookup)?;
+        let assembly = assemble(
+            &info,
+            keyless_request.as_ref().unwrap_or(completion),
+            min_part_bytes,
+            lookup,
+        )?;
 
         let algorithm = info.checksum.map_or(Algorithm::Crc64Nvme, |(algorithm, _)| algorithm);
-        let parts: Vec<PartRef> = chosen.values().map(|(part, _)| part_ref(part, algorithm)).collect();
+        let parts: Vec<PartRef> = selected_parts
+            .values()
+            .map(|(part, _)| part_ref(part, algorithm))
+            .collect();
         let pages = parts.chunks(PARTS_IN_PAGE);
-        let bytes = |page: &[PartRef]| page.iter().map(|part| part.size).sum();
+        let total_bytes = |page: &[PartRef]| page.iter().map(|part| part.size).sum();
         // Every completion of an upload uses the upload's ID as the version, so the parts are kept while it is current.
         let mut object = Object {
             version: VersionId(upload.id.0),
@@ -77,15 +90,15 @@ impl Uploads {
             headers: attributes::to_headers(&metadata),
             body: Body::Paged(PageRef {
                 manifest: self.coordinator.fresh_version(),
-                page_bytes: pages.clone().map(bytes).collect(),
+                page_bytes: pages.clone().map(total_bytes).collect(),
             }),
         };
-        let sealing = is_sealed.then(|| Sealing {
+        let envelope_params = is_sealed.then(|| EnvelopeParams {
             key: attribute_key.unwrap_or_else(|| self.envelopes.upload_key(upload.id.0)),
             stream: upload.id.0,
         });
         self.envelopes
-            .finish_object(row, &mut object, assembly.checksum, &parts, sealing);
+            .finish_object(row, &mut object, assembly.checksum, &parts, envelope_params);
         Ok((object, pages.map(|page| Manifest::Parts(page.to_vec())).collect()))
     }
 
@@ -97,7 +110,7 @@ impl Uploads {
         if !is_authenticated(&upload.row.headers) {
             return fingerprint(completion);
         }
-        let seal = Seal::read(&upload.row.headers).ok().flatten();
+        let seal = Seal::from_internal_metadata(&upload.row.headers).ok().flatten();
         let digest = match seal.is_some_and(|seal| seal.method.key_name().is_some()) {
             true => fingerprint(completion),
             false => fingerprint(&CompletionBody {
@@ -119,7 +132,7 @@ fn without_part_checksums(completion: &CompletionBody) -> CompletionBody {
     completion
 }
 
-/// A manifest keeps one checksum of each part, in its stored form.
+/// The entry of a part in a manifest. A manifest keeps one checksum of each part, in its stored form.
 fn part_ref(part: &StoredPart, algorithm: Algorithm) -> PartRef {
     let checksum = part.checksums.get_key_value(algorithm.header());
     PartRef {

@@ -8,9 +8,9 @@
 //!    fails, the upload is reopened.
 //! 3. The upload's row moves to completed.
 //!
-//! To save round trips, the promises for each change of the upload's row are collected while its new value is being
-//! determined, and the manifest pages are stored concurrently with the claim. If the pages never arrive, the first
-//! request that finds the claim after its deadline reopens the upload.
+//! To save round trips, the Paxos promises for each change of the upload's row are collected while its new value is
+//! being determined, and the pages of the manifest, which lists the parts, are stored concurrently with the claim. If
+//! the pages never arrive, the first request that finds the claim after its deadline reopens the upload.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ use crate::body::parts::{StoredPart, stored_parts};
 use crate::buckets::quota::QuotaPermit;
 use crate::commit::{Commit, CommitMode, CommitResult};
 use crate::common::cause::ChangeCause;
-use crate::common::ids::upload_id;
+use crate::common::ids::parse_upload_id;
 use crate::common::index::BucketIndex;
 use crate::common::support::CoordinatorExt;
 use crate::object::locate::with_version;
@@ -61,14 +61,15 @@ struct Plan {
     pages: Vec<Manifest>,
     /// The reservation within the bucket's quota.
     #[expect(dead_code, reason = "held only to be released on drop")]
-    admitted: QuotaPermit,
+    quota_permit: QuotaPermit,
 }
 
 /// Why an upload was not claimed.
 enum ClaimError {
     /// The upload was already completed by the same request, so the response is repeated.
     Completed(Completion),
-    /// The gate is closed, because the bucket is being deleted or has been deleted.
+    /// The bucket's [gate](trellis_spec::gate) has rejected the claim, because the bucket is being deleted or has been
+    /// deleted.
     Gated,
     /// The claim failed, or its outcome is unknown.
     Failed(StoreError),
@@ -124,7 +125,7 @@ impl Uploads {
         request: Request<'a>,
         condition: &WriteCondition,
     ) -> Result<ObjectInfo, StoreError> {
-        let id = upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
+        let id = parse_upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
         // The steps are boxed because their states together would fill a large part of the stack.
         let (object, pages, version) = match Box::pin(self.claim(bucket, key, id, request)).await {
             Ok(plan) => Box::pin(self.write_completed(bucket, key, plan, condition)).await,
@@ -154,31 +155,35 @@ impl Uploads {
         request: Request<'_>,
     ) -> Result<Plan, ClaimError> {
         let (target, op) = (BucketIndex::of(bucket).upload(key, id), self.coordinator.fresh_op());
-        let (planned, to_store) = oneshot::channel();
-        let decided = async {
+        let (plan_sender, plan_receiver) = oneshot::channel();
+        let prepare_swap = async {
             let plan = Arc::new(Box::pin(self.plan(bucket, key, id, request)).await?);
             let swap = plan
                 .upload
                 .swap_to_state(UploadState::Completing(plan.completion.clone()));
             // The receiver is dropped only if the client has disconnected.
-            let _ = planned.send(plan);
+            let _ = plan_sender.send(plan);
             Ok::<Swap, ClaimError>(swap)
         };
-        let claiming = async {
-            match self.coordinator.swap_row_when(&target, op, u64::MAX, decided).await? {
+        let claim = async {
+            match self
+                .coordinator
+                .swap_row_when(&target, op, u64::MAX, prepare_swap)
+                .await?
+            {
                 Swapped::Written(_) => Ok(()),
                 Swapped::Refused(_) => Err(ClaimError::Failed(StoreError::SlowDown)),
             }
         };
-        let storing = async {
-            let Ok(plan) = to_store.await else { return Ok(None) };
+        let store_pages = async {
+            let Ok(plan) = plan_receiver.await else { return Ok(None) };
             if let Body::Paged(pages) = &plan.completion.object.body {
                 let needed_by = NeededBy::Upload(target.address.clone());
                 write_pages(&self.coordinator, pages.manifest, &needed_by, &plan.pages).await?;
             }
             Ok(Arc::into_inner(plan))
         };
-        let ((), plan) = try_join(claiming, storing).await?;
+        let ((), plan) = try_join(claim, store_pages).await?;
         let mut plan = plan.expect("a successful claim has a plan, and has dropped its reference to it");
         plan.upload.op = op;
         plan.upload.row.state = UploadState::Completing(plan.completion.clone());
@@ -206,11 +211,11 @@ impl Uploads {
                     }
                 }
                 Ok(plan) => {
-                    let admitted = self
+                    let quota_permit = self
                         .quotas
                         .admit_completed(bucket, key, plan.completion.object.size)
                         .await?;
-                    Ok(Plan { admitted, ..plan })
+                    Ok(Plan { quota_permit, ..plan })
                 }
                 Err(error) => Err(error.into()),
             },
@@ -239,11 +244,11 @@ impl Uploads {
         &self,
         (bucket, key): (&BucketInfo, &ObjectKey),
         mut upload: StoredUpload,
-        stored: &Parts,
+        parts: &Parts,
         request: Request<'_>,
     ) -> Result<Plan, StoreError> {
         let row = BucketIndex::of(bucket).object(key).address.key;
-        let (object, pages) = self.assemble((key, &row), &upload, stored, request).await?;
+        let (object, pages) = self.assemble((key, &row), &upload, parts, request).await?;
         let (stamp, until) = self.claim_stamp((bucket, key), &mut upload, Stamp::ZERO).await;
         let completion = Completion {
             op: self.coordinator.fresh_op(),
@@ -256,7 +261,7 @@ impl Uploads {
             upload,
             completion,
             pages,
-            admitted: QuotaPermit::default(),
+            quota_permit: QuotaPermit::default(),
         })
     }
 
@@ -288,7 +293,7 @@ impl Uploads {
             completion,
             pages,
             // The quota was checked when the completion started.
-            admitted: QuotaPermit::default(),
+            quota_permit: QuotaPermit::default(),
         })
     }
 
@@ -303,7 +308,8 @@ impl Uploads {
         Ok(found.iter().all(|page| page.live().is_some()))
     }
 
-    /// Returns a unique stamp for a claim, and the claim's deadline.
+    /// Returns a unique [stamp](trellis_spec::stamp) (the ballot under which the object will be written) for a claim,
+    /// and the claim's deadline.
     ///
     /// The stamp exceeds those of all earlier attempts by any node, so a value that they left on a minority cannot
     /// supersede this attempt's write. The upload's row keeps the latest deadline of all attempts, because clocks
@@ -336,7 +342,7 @@ impl Uploads {
     ) -> Result<CompletedObject, StoreError> {
         const ATTEMPTS: usize = 3;
         let first_stamp = plan.completion.stamp;
-        for number in 0..ATTEMPTS {
+        for attempt in 0..ATTEMPTS {
             match self.write_and_record(bucket, key, &plan, first_stamp, condition).await {
                 Ok(version) => return Ok((plan.completion.object, plan.pages, version)),
                 // The row may hold a newer value. Retry under a later stamp to replace it, as a PUT would.
@@ -347,7 +353,7 @@ impl Uploads {
                         .map_err(|_| StoreError::OutcomeUnknown)?;
                 }
                 // A deleted bucket decides all attempts, whereas other errors describe only the last one.
-                Err(CompletionError::Failed(error)) if number == 0 || error == StoreError::NoSuchBucket => {
+                Err(CompletionError::Failed(error)) if attempt == 0 || error == StoreError::NoSuchBucket => {
                     return Err(error);
                 }
                 Err(CompletionError::Failed(_)) => return Err(StoreError::OutcomeUnknown),
@@ -372,16 +378,18 @@ impl Uploads {
     ) -> Result<Option<VersionId>, CompletionError> {
         let (upload, completion) = (&plan.upload, &plan.completion);
         let mut version = None;
-        let written = async {
-            let committed = match upload.row.is_versioned() {
+        let write_object = async {
+            let result = match upload.row.is_versioned() {
                 true => Box::pin(self.add_completed_version(bucket, key, completion, condition)).await?,
                 false => {
                     self.write_claimed(bucket, key, completion, first_stamp, condition)
                         .await?
                 }
             };
-            match committed {
-                CommitResult::Done { version: added, .. } => version = added,
+            match result {
+                CommitResult::Done {
+                    version: added_version, ..
+                } => version = added_version,
                 CommitResult::Rejected(current) => return Err(CompletionError::Rejected(current)),
                 CommitResult::Versioned => return Err(CompletionError::Failed(StoreError::OutcomeUnknown)),
             }
@@ -390,7 +398,7 @@ impl Uploads {
         let op = self.coordinator.fresh_op();
         match self
             .coordinator
-            .swap_row_when(&upload.target, op, u64::MAX, written)
+            .swap_row_when(&upload.target, op, u64::MAX, write_object)
             .await?
         {
             Swapped::Written(_) => Ok(version),
@@ -409,8 +417,8 @@ impl Uploads {
             self.coordinator.fresh_op(),
             UploadState::Completing(plan.completion.clone()),
         );
-        let moved = self.change_state(&plan.upload, op, state.clone()).await?;
-        plan.upload.op = moved.ok_or(StoreError::SlowDown)?;
+        let new_op = self.change_state(&plan.upload, op, state.clone()).await?;
+        plan.upload.op = new_op.ok_or(StoreError::SlowDown)?;
         plan.upload.row.state = state;
         Ok(plan)
     }
@@ -431,10 +439,7 @@ impl Uploads {
             content: Content::Value(object_row(completion.object.clone())),
             cause: ChangeCause::CompleteUpload,
             mode: match condition.is_none() {
-                true => CommitMode::Claimed {
-                    stamp,
-                    first: first_stamp,
-                },
+                true => CommitMode::Claimed { stamp, first_stamp },
                 false => CommitMode::Request { condition, until_us },
             },
         };

@@ -59,9 +59,9 @@ pub struct IdlePeriods {
     /// An upload is idle after this time without a write.
     idle_us: u64,
     /// A part that starts when the upload's row is older than this rewrites the row.
-    renewed_after_us: u64,
+    renew_after_us: u64,
     /// Once the row is older than this, no invisible part can still be in flight.
-    settled_after_us: u64,
+    parts_finished_after_us: u64,
 }
 
 impl IdlePeriods {
@@ -70,20 +70,20 @@ impl IdlePeriods {
         /// Clock skew applies three times: to the node that writes the part, to its stamp, and to the node that scans.
         const SKEWS: u64 = 3;
         let idle_us = limits.upload_idle_s.saturating_mul(1_000_000);
-        let renewed_after_us = idle_us / 2;
+        let renew_after_us = idle_us / 2;
         let part_us = limits.upload_valid_s.saturating_mul(1_000_000);
         let skew_us = limits.clock_skew_max_ms.saturating_mul(1000 * SKEWS);
         (idle_us > 0).then_some(IdlePeriods {
             idle_us,
-            renewed_after_us,
-            settled_after_us: renewed_after_us.saturating_add(part_us).saturating_add(skew_us),
+            renew_after_us,
+            parts_finished_after_us: renew_after_us.saturating_add(part_us).saturating_add(skew_us),
         })
     }
 
     /// Whether an upload has expired, given the times at which its row and its newest part were written.
     pub fn has_expired(&self, now_us: u64, row_us: u64, part_us: u64) -> bool {
         let age_us = |since_us: u64| now_us.saturating_sub(since_us);
-        age_us(row_us.max(part_us)) > self.idle_us && age_us(row_us) > self.settled_after_us
+        age_us(row_us.max(part_us)) > self.idle_us && age_us(row_us) > self.parts_finished_after_us
     }
 }
 
@@ -129,14 +129,14 @@ impl UploadExpiry {
 
     async fn scan_uploads(&self) -> Result<UnfinishedUploads, StoreError> {
         let mut totals = UnfinishedUploads::default();
-        let known = self.coordinator.layouts().now();
-        let me = known.peer.me;
-        let newest = known.peer.knowledge.newest();
-        let held = newest.into_iter().flat_map(|layout| {
+        let layouts = self.coordinator.layouts().now();
+        let me = layouts.peer.me;
+        let newest = layouts.peer.knowledge.newest();
+        let local_partitions = newest.into_iter().flat_map(|layout| {
             let partitions = layout.row_partitions();
             partitions.filter(move |partition| layout.holds(me, *partition))
         });
-        for partition in held {
+        for partition in local_partitions {
             self.scan_partition(partition, &mut totals).await?;
         }
         totals.seen_ms = self.coordinator.now_ms();
@@ -145,22 +145,22 @@ impl UploadExpiry {
 
     #[boxed]
     async fn scan_partition(&self, partition: Partition, totals: &mut UnfinishedUploads) -> Result<(), StoreError> {
-        let mut bucket: Option<(BucketId, Option<BucketInfo>)> = None;
+        let mut last_lookup: Option<(BucketId, Option<BucketInfo>)> = None;
         let mut from = Some(UPLOADS.to_vec());
         while let Some(start) = from {
             let (candidates, next) = self.candidates(partition, &start)?;
             for candidate in candidates {
                 let id = candidate.bucket;
                 // Candidates are ordered by bucket, so the last lookup can be reused.
-                let found = match bucket.take().filter(|(last, _)| *last == id) {
-                    Some((_, found)) => found,
+                let bucket_info = match last_lookup.take().filter(|(last, _)| *last == id) {
+                    Some((_, bucket_info)) => bucket_info,
                     None => self.existing_bucket(id).await?,
                 };
-                if let Some(found) = &found {
-                    self.check_upload(found, &candidate, totals).await?;
+                if let Some(bucket_info) = &bucket_info {
+                    self.check_upload(bucket_info, &candidate, totals).await?;
                     self.coordinator.worker_progress().step(Worker::UploadExpiry);
                 }
-                bucket = Some((id, found));
+                last_lookup = Some((id, bucket_info));
             }
             self.coordinator.throttle_steps(1).await;
             from = next;
@@ -178,8 +178,9 @@ impl UploadExpiry {
         let range = replica.cells().scan(epoch, from, end.as_deref(), STEP_ROWS, max_bytes);
         let range = range.map_err(|error| StoreError::Internal(error.to_string()))?.value;
         let rows = range.cells.into_iter();
-        let upload = |cell: &Cell<Row>| cell.accepted.as_ref().and_then(upload_in).is_some_and(is_unfinished);
-        let unfinished = rows.filter(|(_, cell)| upload(cell));
+        let is_unfinished_upload =
+            |cell: &Cell<Row>| cell.accepted.as_ref().and_then(upload_in).is_some_and(is_unfinished);
+        let unfinished = rows.filter(|(_, cell)| is_unfinished_upload(cell));
         let keys = unfinished.map(|(key, _)| self.coordinator.logical_key(partition, &key));
         let candidates = keys.filter_map(|key| candidate(&key)).collect();
         Ok((candidates, range.bound))
@@ -228,7 +229,8 @@ impl UploadExpiry {
         Ok(())
     }
 
-    /// Aborts an idle upload, and returns whether it is gone. The abort fails if the row has changed since it was read.
+    /// Aborts an idle upload, and returns whether it no longer exists. The abort fails if the row has changed since it
+    /// was read.
     async fn abort_idle(&self, bucket: &BucketInfo, key: &ObjectKey, upload: &StoredUpload) -> bool {
         match self.uploads.abort_stored(bucket, key, upload).await {
             Ok(()) => {
@@ -238,11 +240,13 @@ impl UploadExpiry {
                     key,
                     "aborted a multipart upload that was idle for limits.upload_idle_s"
                 );
-                let done = Amount {
+                let amount = Amount {
                     rows: 1,
                     ..Amount::default()
                 };
-                self.coordinator.worker_progress().did(Worker::UploadExpiry, done);
+                self.coordinator
+                    .worker_progress()
+                    .record_processed(Worker::UploadExpiry, amount);
                 true
             }
             Err(StoreError::NoSuchUpload) => true,
@@ -260,7 +264,7 @@ impl Uploads {
     pub(crate) async fn renew(&self, upload: &StoredUpload) -> Result<(), StoreError> {
         let age_us = self.coordinator.creation_us().saturating_sub(upload.written_us);
         let periods = IdlePeriods::of(&self.coordinator.limits);
-        if periods.is_none_or(|periods| age_us <= periods.renewed_after_us) {
+        if periods.is_none_or(|periods| age_us <= periods.renew_after_us) {
             return Ok(());
         }
         let (op, swap) = (
@@ -268,8 +272,8 @@ impl Uploads {
             upload.swap_to_state(upload.row.state.clone()),
         );
         // This is rare, so the future is boxed to keep other parts from carrying its state.
-        let swapping = Box::pin(self.coordinator.swap_row(&upload.target, op, swap, u64::MAX));
-        match swapping.await {
+        let rewrite = Box::pin(self.coordinator.swap_row(&upload.target, op, swap, u64::MAX));
+        match rewrite.await {
             // Either another part has renewed the row, or the upload no longer accepts parts.
             Ok(Swapped::Refused(current)) => match current.as_ref().and_then(upload_in) {
                 Some(current) if current.state == UploadState::Open => Ok(()),
@@ -280,8 +284,8 @@ impl Uploads {
     }
 }
 
-fn upload_in(held: &Accepted<Row>) -> Option<&Upload> {
-    held.content.live()?.upload()
+fn upload_in(accepted: &Accepted<Row>) -> Option<&Upload> {
+    accepted.content.live()?.upload()
 }
 
 fn candidate(row: &RowKey) -> Option<Candidate> {

@@ -1,7 +1,8 @@
 //! Multipart uploads: creating and aborting them, and storing and listing their parts.
 //!
-//! An upload's row is in the index of its bucket, and changes state only by compare-and-swap. Each write of a part is a
-//! separate immutable row in the upload's own partition.
+//! An upload's row is stored with the object rows of its bucket, and changes state only by compare-and-swap. Each write
+//! of a part is a separate immutable row in the upload's own partition. To *fence* an interrupted completion is to
+//! ensure that it has either taken effect or never will.
 
 pub mod assembly;
 pub(crate) mod complete;
@@ -20,7 +21,7 @@ use trellis_s3api::bucket::{AccessKey, BucketInfo};
 use trellis_s3api::encryption::{AttributeKey, BodyKey, CustomerKey, is_authenticated, is_encrypted};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{Metadata, ObjectKey, Timestamp};
-use trellis_s3api::store::multipart::{PartInfo, admit_part, encrypt_part};
+use trellis_s3api::store::multipart::{PartInfo, encrypt_part, prepare_part};
 use trellis_s3api::store::scan::{UploadId, UploadInfo};
 use trellis_s3api::store::{NewUpload, Origin, PartPage, PartTarget, Rest};
 use trellis_spec::block::Finding;
@@ -30,18 +31,18 @@ use trellis_spec::row::{
 };
 use trellis_spec::stamp::Stamp;
 
-use crate::body::ingest::{Owner, StoredBody};
-use crate::body::parts::{StoredPart, newest, parts_between, stored_parts};
+use crate::body::ingest::{BlockOwner, StoredBody};
+use crate::body::parts::{StoredPart, newest_part, parts_between, stored_parts};
 use crate::body::share::{StoredRange, ingest_or_share};
 use crate::buckets::Buckets;
 use crate::buckets::gate::BucketStatus;
 use crate::buckets::quota::Quotas;
 use crate::commit::Committer;
-use crate::common::ids::{upload_id, upload_text};
+use crate::common::ids::{format_upload_id, parse_upload_id};
 use crate::common::index::BucketIndex;
 use crate::common::support::{CoordinatorExt, deadline_for};
 use crate::encryption::keyring::EncryptionKeys;
-use crate::object::envelope::{Envelopes, Sealing, open_checksums, part_stream};
+use crate::object::envelope::{EnvelopeParams, Envelopes, open_checksums, part_stream};
 use crate::object::{OpenObject, attributes};
 use crate::{read_failed, write_failed};
 
@@ -72,7 +73,7 @@ impl StoredUpload {
 /// The final outcome of an interrupted completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FenceOutcome {
-    /// The completion can no longer take effect, and any object that it wrote is gone.
+    /// The completion can no longer take effect, and any object that it wrote no longer exists.
     Void,
     /// The completion's object exists.
     Written,
@@ -96,12 +97,12 @@ impl Uploads {
         origin: &Origin,
         bucket: &BucketInfo,
         key: &ObjectKey,
-        new: NewUpload,
+        request: NewUpload,
     ) -> Result<UploadId, StoreError> {
-        self.encryption_keys.admit_encrypted(&new.metadata).await?;
+        self.encryption_keys.admit_encrypted(&request.metadata).await?;
         let id = RowUploadId(self.coordinator.env.random_id());
-        let mut headers = attributes::to_headers(&new.metadata);
-        attributes::put_upload_checksum(&mut headers, new.checksum);
+        let mut headers = attributes::to_headers(&request.metadata);
+        attributes::put_upload_checksum(&mut headers, request.checksum);
         let initiator = origin.caller.as_str().to_owned();
         let upload = Upload {
             initiated_ms: self.coordinator.creation_ms(),
@@ -112,15 +113,15 @@ impl Uploads {
         };
         let target = BucketIndex::of(bucket).upload(key, id);
         let content = Content::Value(upload_row(upload));
-        let started = self.coordinator.stamp(Stamp::ZERO);
+        let start_stamp = self.coordinator.stamp(Stamp::ZERO);
         match self
             .coordinator
             .write_row(&target, self.coordinator.fresh_op(), content, u64::MAX)
             .await
         {
-            Ok(_) => Ok(upload_text(id)),
+            Ok(_) => Ok(format_upload_id(id)),
             Err(ClusterError::Gated) => match self.buckets.resolve_closed_gate(bucket).await? {
-                BucketStatus::Deleted => Err(self.buckets.deleted_write_error(bucket, &target, started).await),
+                BucketStatus::Deleted => Err(self.buckets.deleted_write_error(bucket, &target, start_stamp).await),
                 BucketStatus::Active => Err(StoreError::OutcomeUnknown),
             },
             Err(error) => Err(write_failed(error)),
@@ -161,7 +162,7 @@ impl Uploads {
         key: &ObjectKey,
         upload: &UploadId,
     ) -> Result<Metadata, StoreError> {
-        let id = upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
+        let id = parse_upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
         let stored = self.stored_upload(bucket, key, id).await?;
         Ok(attributes::to_metadata(&stored.row.headers))
     }
@@ -176,33 +177,35 @@ impl Uploads {
         mut body: Incoming,
         source: Option<StoredRange>,
     ) -> Result<PartInfo, StoreError> {
-        let id = upload_id(&part.upload).ok_or(StoreError::NoSuchUpload)?;
+        let id = parse_upload_id(&part.upload).ok_or(StoreError::NoSuchUpload)?;
         let (from, to) = (
             Address::parts_from(id, part.number),
             Address::parts_from(id, part.number + 1),
         );
-        let earlier = parts_between(&self.coordinator, id, from, to, usize::MAX);
-        let (upload, (earlier, _)) = try_join(self.stored_upload(bucket, &part.key, id), earlier).await?;
+        let earlier_parts = parts_between(&self.coordinator, id, from, to, usize::MAX);
+        let (upload, (earlier_parts, _)) = try_join(self.stored_upload(bucket, &part.key, id), earlier_parts).await?;
         if upload.row.state != UploadState::Open {
             return Err(StoreError::NoSuchUpload);
         }
-        let replaced = earlier.get(&part.number).and_then(|versions| newest(versions));
-        let replaced = replaced.map_or(0, |part| part.info.size);
+        let replaced_part = earlier_parts.get(&part.number).and_then(|writes| newest_part(writes));
+        let replaced_bytes = replaced_part.map_or(0, |part| part.info.size);
         self.quotas
-            .reject_part_over_quota(bucket, part, body.announced_size(), replaced)
+            .reject_part_over_quota(bucket, part, body.declared_size(), replaced_bytes)
             .await?;
-        admit_part(&upload_info(&part.key, &upload), &mut body)?;
+        prepare_part(&upload_info(&part.key, &upload), &mut body)?;
         let (op, version) = (self.coordinator.fresh_op(), self.coordinator.fresh_version());
         let metadata = attributes::to_metadata(&upload.row.headers);
         encrypt_part(&*self.encryption_keys, &metadata, version.0, &mut body).await?;
         let stream = part_stream(op, part.number);
-        let sealing = body.set_stream(&stream).and_then(|key| Sealing::new(key, stream));
+        let envelope_params = body
+            .set_stream(&stream)
+            .and_then(|key| EnvelopeParams::new(key, stream));
         let row = Address::part(upload.id, part.number, op);
-        let until_us = deadline_for(&self.coordinator, &row, body.announced_size()).await?;
-        let owner = Owner { row, version, until_us };
+        let until_us = deadline_for(&self.coordinator, &row, body.declared_size()).await?;
+        let owner = BlockOwner { row, version, until_us };
         let source = source.filter(|_| !is_encrypted(&upload.row.headers));
-        let storing = ingest_or_share(&self.coordinator, &owner, body, source);
-        let (StoredBody { body, digests }, ()) = try_join(storing, self.renew(&upload)).await?;
+        let store_body = ingest_or_share(&self.coordinator, &owner, body, source);
+        let (StoredBody { body, digests }, ()) = try_join(store_body, self.renew(&upload)).await?;
         let info = PartInfo::new(
             part.number,
             Timestamp::from_ms(self.coordinator.creation_ms()),
@@ -212,10 +215,10 @@ impl Uploads {
             upload: upload.target.address.clone(),
             number: part.number,
             version: owner.version,
-            turn: earlier
+            turn: earlier_parts
                 .values()
-                .filter_map(|versions| newest(versions))
-                .map(|part| part.turn.saturating_add(1))
+                .filter_map(|writes| newest_part(writes))
+                .map(|part| part.sequence.saturating_add(1))
                 .max()
                 .unwrap_or_default(),
             modified_ms: info.modified.ms(),
@@ -224,12 +227,15 @@ impl Uploads {
             checksums: attributes::from_checksums(&info.checksums),
             body,
         };
-        if let Some(sealing) = &sealing {
-            self.envelopes.seal_part(upload.id, &mut row, sealing);
+        if let Some(envelope_params) = &envelope_params {
+            self.envelopes.seal_part(upload.id, &mut row, envelope_params);
         }
         let content = Content::Value(Row::Part(row));
         let target = Target::of(owner.row);
-        let _reserved = self.quotas.reserve_part(bucket, part, info.size, replaced).await?;
+        let _quota_permit = self
+            .quotas
+            .reserve_part(bucket, part, info.size, replaced_bytes)
+            .await?;
         self.coordinator
             .write_row(&target, op, content, owner.until_us)
             .await
@@ -245,9 +251,9 @@ impl Uploads {
         bucket: &BucketInfo,
         part: &PartTarget,
     ) -> Result<PartInfo, StoreError> {
-        let (shared, size) = (source.plaintext_range(range.clone()), range.end - range.start);
+        let (shared_range, size) = (source.plaintext_range(range.clone()), range.end - range.start);
         let body = Incoming::from_stream(source.bytes(range), size);
-        self.store_part(bucket, part, body, shared).await
+        self.store_part(bucket, part, body, shared_range).await
     }
 
     /// At most `limit` parts with numbers above `after`.
@@ -261,7 +267,7 @@ impl Uploads {
         limit: usize,
         customer: Option<&CustomerKey>,
     ) -> Result<PartPage, StoreError> {
-        let id = upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
+        let id = parse_upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
         let (parts, rest) = stored_parts(&self.coordinator, id, after, limit).await?;
         // The row is read after the parts, because some of them may already have been collected with their upload.
         let stored = self.stored_upload(bucket, key, id).await?;
@@ -277,7 +283,7 @@ impl Uploads {
         let parts = parts
             .values()
             .take(limit)
-            .filter_map(|versions| newest(versions))
+            .filter_map(|writes| newest_part(writes))
             .map(|part| self.part_info(&stored, part, attribute_key.as_ref()))
             .collect::<Result<_, _>>()?;
         Ok(PartPage {
@@ -315,7 +321,7 @@ impl Uploads {
         key: &ObjectKey,
         upload: &UploadId,
     ) -> Result<(), StoreError> {
-        let id = upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
+        let id = parse_upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
         let stored = self.stored_upload(bucket, key, id).await?;
         self.abort_stored(bucket, key, &stored).await
     }
@@ -362,13 +368,14 @@ impl Uploads {
     ) -> Result<FenceOutcome, StoreError> {
         let skew_us = self.coordinator.limits.clock_skew_max_ms.saturating_mul(1000);
         let object = BucketIndex::of(bucket).object(key).address;
-        // Nothing can wait for a deadline that is far in the future. The inquiry is safe at any time.
+        // Nothing can wait for a deadline that is far in the future. The inquiry below is safe at any time.
         let is_far_ahead = self.coordinator.is_far_ahead(completion.until);
         if self.coordinator.due_us() <= completion.until.saturating_add(skew_us) && !is_far_ahead {
             return Err(StoreError::SlowDown);
         }
         // A promise from a majority is not enough: a later read could find and adopt a value that a minority accepted
-        // earlier. The row is therefore settled above every stamp under which the upload's object was ever proposed.
+        // earlier. The row's newest value is therefore accepted again, under a ballot above all those under which the
+        // upload's object was ever proposed.
         let until = completion.until.max(upload.row.until);
         let version = VersionId(upload.id.0);
         if upload.row.is_versioned() {
@@ -420,7 +427,7 @@ pub(crate) fn is_unfinished(upload: &Upload) -> bool {
 pub(crate) fn upload_info(key: &ObjectKey, upload: &StoredUpload) -> UploadInfo {
     UploadInfo {
         key: key.clone(),
-        id: upload_text(upload.id),
+        id: format_upload_id(upload.id),
         initiated: Timestamp::from_ms(upload.row.initiated_ms),
         checksum: attributes::upload_checksum(&upload.row.headers),
         storage_class: attributes::storage_class(&upload.row.headers),

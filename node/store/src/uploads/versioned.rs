@@ -42,8 +42,8 @@ impl Uploads {
         // A later request acknowledges any attempt that it finds stored, even a rejected one. Reading the current
         // version advances this node's clock, so that no attempt is older than a version that was acknowledged before
         // this request.
-        let current = self.committer.versions.run(bucket, key, KeyCommand::Get(Fetch::Head));
-        let (earlier, _) = try_join(self.earlier_attempts(bucket, key, object), current).await?;
+        let read_current = self.committer.versions.run(bucket, key, KeyCommand::Get(Fetch::Head));
+        let (earlier, _) = try_join(self.earlier_attempts(bucket, key, object), read_current).await?;
         let log = match earlier {
             EarlierAttempts::Stored(id) => {
                 let (version, row) = (Some(id), None);
@@ -102,12 +102,12 @@ impl Uploads {
     ) -> Result<FenceOutcome, StoreError> {
         // If the log is live, the first pass removes it and the second one proves that it stays absent.
         for _ in 0..2 {
-            let held = match self.coordinator.inquire(address, object, until_us).await {
+            let log_row = match self.coordinator.inquire(address, object, until_us).await {
                 Finding::Dead(_) => return Ok(FenceOutcome::Void),
-                Finding::Alive(held) => held,
+                Finding::Alive(log_row) => log_row,
                 Finding::Unreached => break,
             };
-            let Some(log) = held.content.live().and_then(Row::attempt_log) else {
+            let Some(log) = log_row.content.live().and_then(Row::attempt_log) else {
                 break;
             };
             match self
@@ -116,7 +116,7 @@ impl Uploads {
                 .await
             {
                 LogVerdict::Stored(_) => return Ok(FenceOutcome::Written),
-                LogVerdict::Dead(proofs) => self.coordinator.remove_attempt_log(address, &held, &proofs).await,
+                LogVerdict::Dead(proofs) => self.coordinator.remove_attempt_log(address, &log_row, &proofs).await,
                 LogVerdict::Undecided => break,
             };
         }

@@ -1,4 +1,7 @@
 //! Conversions between the version IDs and locks of S3 and those of the protocol.
+//!
+//! In the protocol, the ID of a version is the [stamp](trellis_spec::stamp) under which it was created: a unique
+//! timestamp.
 
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::lock::{self as s3, LEGAL_HOLD, MODE, RETAIN_UNTIL};
@@ -58,7 +61,7 @@ pub(crate) fn is_delete_marker<P>(version: &Version<P>) -> bool {
 
 /// Adds a version's ID and lock to its metadata.
 pub(crate) fn describe_version(metadata: &mut Metadata, id: VersionId, lock: Lock) {
-    client_id(id).put(metadata);
+    client_id(id).write_to(metadata);
     let retention = lock.retention.map(|Retention { mode, until_ms }| s3::Retention {
         mode: match mode {
             Mode::Governance => s3::Mode::Governance,
@@ -67,14 +70,14 @@ pub(crate) fn describe_version(metadata: &mut Metadata, id: VersionId, lock: Loc
         until: Timestamp::from_ms(until_ms),
     });
     let legal_hold = lock.legal_hold;
-    s3::Lock { retention, legal_hold }.put(metadata);
+    s3::Lock { retention, legal_hold }.write_to(metadata);
 }
 
 /// Removes the lock that a write requested from the headers of its object.
 pub(crate) fn take_lock(headers: &mut Headers) -> Lock {
-    let beside = [MODE, RETAIN_UNTIL, LEGAL_HOLD].into_iter();
-    let lock = s3::Lock::of(&Metadata {
-        beside: beside.filter_map(|name| headers.remove_entry(name)).collect(),
+    let names = [MODE, RETAIN_UNTIL, LEGAL_HOLD].into_iter();
+    let lock = s3::Lock::from_metadata(&Metadata {
+        beside: names.filter_map(|name| headers.remove_entry(name)).collect(),
         ..Metadata::default()
     });
     Lock {

@@ -1,4 +1,7 @@
 //! ListObjects and ListObjectVersions in a versioned bucket.
+//!
+//! The versions of a key are ordered by their [stamps](trellis_spec::stamp), the unique timestamps from which their IDs
+//! are derived.
 
 use std::ops::Bound;
 
@@ -76,22 +79,22 @@ impl Versions {
             .and_then(text)
             .map(|key| VersionBound::Key(Bound::Included(key)));
         let mut entries = Vec::new();
-        for (key, listed) in page.keys {
+        for (key, history) in page.keys {
             let Some(key) = text(key).and_then(|key| ObjectKey::parse(key).ok()) else {
                 continue;
             };
-            if let Some(below) = listed.bound.and_then(|bound| Window::at_or_below(bound, 1).below) {
+            if let Some(below) = history.bound.and_then(|bound| Window::at_or_below(bound, 1).below) {
                 resume = Some(VersionBound::After(
                     key.to_string(),
                     client_id(VersionId::Stamped(below)),
                 ));
             }
             let mut newer = None;
-            for version in listed.versions {
+            for version in history.versions {
                 if entries.len() == limit {
                     return Ok(truncated(entries));
                 }
-                let (stamp, is_latest) = (version.stamp, listed.current == Some(version.stamp));
+                let (stamp, is_latest) = (version.stamp, history.current == Some(version.stamp));
                 let entry = listed_version(&key, version, is_latest, newer, etags);
                 newer = Some(entry.modified);
                 entries.push((entry, stamp));
@@ -111,8 +114,8 @@ impl Versions {
             _ if !key.starts_with(&scan.prefix) => None,
             (Some(stamp), _) => Some(stamp),
             (None, Ok(name)) => match self.find(bucket, &name, Some(id), Fetch::Head).await? {
-                Some(null) => Some(null.stamp),
-                // A listing returns the marker `null` only for the oldest version of a key.
+                Some(null_version) => Some(null_version.stamp),
+                // A listing returns the marker `null_version` only for the oldest version of a key.
                 None => return Ok((just_after(key.clone().into_bytes()), None)),
             },
             (None, Err(_)) => None,
@@ -131,7 +134,8 @@ fn truncated(entries: Vec<(ListedVersion, Stamp)>) -> VersionPage {
     VersionPage { entries, resume }
 }
 
-/// `newer` is the time of the next newer version, if that is on the same page.
+/// Converts a version into an entry of a listing. `newer` is the time of the next newer version, if that is on the same
+/// page.
 fn listed_version(
     key: &ObjectKey,
     version: Version<Summary>,

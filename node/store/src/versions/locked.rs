@@ -97,7 +97,8 @@ impl Versions {
         Ok(None)
     }
 
-    /// Decides whether a pending version exists. A listing either activates or aborts it.
+    /// Decides whether a pending version, whose write has not finished, exists. A listing either activates or aborts
+    /// it.
     async fn is_activated(
         &self,
         bucket: &BucketInfo,
@@ -106,9 +107,9 @@ impl Versions {
     ) -> Result<bool, StoreError> {
         let key = ObjectKey::parse(key).map_err(|_| StoreError::Internal(format!("invalid object key {key:?}")))?;
         let list = KeyCommand::List(Window::at_or_below(pending.stamp, 1));
-        let KeyOutcome::Listed(listed) = self.run(bucket, &key, list).await? else {
+        let KeyOutcome::Listed(listing) = self.run(bucket, &key, list).await? else {
             return Err(unexpected());
         };
-        Ok(listed.versions.iter().any(|version| version.id == pending.id))
+        Ok(listing.versions.iter().any(|version| version.id == pending.id))
     }
 }

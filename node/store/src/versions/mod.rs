@@ -1,6 +1,10 @@
 //! Versions: reads and changes of the keys of a versioned bucket ([`trellis_spec::version`]).
 //!
 //! New versions are written by `Committer`, like all other objects.
+//!
+//! Each version has a row, and each key has a *current row* with a copy of its newest version; to *reconcile* a key is
+//! to bring that row up to date. A *legacy* object was written before versioning was enabled. A bucket's
+//! [gate](trellis_spec::gate) rejects requests while the bucket is being deleted.
 
 pub mod convert;
 mod listing;
@@ -57,7 +61,7 @@ impl Versions {
         if let Some(state) = self.buckets.versioning(bucket).await? {
             return Ok(state);
         }
-        let state = Box::pin(self.buckets.versioning_now(bucket)).await?;
+        let state = Box::pin(self.buckets.versioning_uncached(bucket)).await?;
         state.ok_or_else(|| {
             StoreError::Internal(format!(
                 "bucket {} has a versioned gate, but no versioning",
@@ -144,8 +148,11 @@ impl Versions {
         match version {
             // Only a legacy object can be missing its body, if the replicas from which it was requested did not
             // respond.
-            Some(head) if fetch == Fetch::Full && !head.is_whole() && id.is_none() => {
-                match Box::pin(self.find_chosen(bucket, key, Some(head.id), fetch)).await?.0 {
+            Some(without_body) if fetch == Fetch::Full && !without_body.is_whole() && id.is_none() => {
+                match Box::pin(self.find_chosen(bucket, key, Some(without_body.id), fetch))
+                    .await?
+                    .0
+                {
                     Some(full) if full.is_legacy() => Ok((Some(full), None)),
                     // It has been deleted or replaced since.
                     Some(_) | None => Box::pin(self.find_chosen(bucket, key, None, fetch)).await,
@@ -156,7 +163,7 @@ impl Versions {
     }
 
     /// The versions that store an object. None of them is older than the object.
-    pub(crate) async fn holding(
+    pub(crate) async fn versions_of_object(
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
@@ -167,16 +174,17 @@ impl Versions {
         let earliest_us = modified_ms
             .saturating_sub(limits.clock_skew_max_ms)
             .saturating_mul(1000);
-        let (mut found, mut window) = (Vec::new(), Window::newest(WINDOW_ROWS));
+        let (mut versions, mut window) = (Vec::new(), Window::newest(WINDOW_ROWS));
         loop {
-            let KeyOutcome::Listed(listed) = self.run(bucket, key, KeyCommand::List(window)).await? else {
+            let KeyOutcome::Listed(listing) = self.run(bucket, key, KeyCommand::List(window)).await? else {
                 return Err(unexpected());
             };
-            let holds = |version: &Version<Object>| version.body.object().is_some_and(|held| held.version == object);
-            found.extend(listed.versions.into_iter().filter(holds));
-            match listed.bound.filter(|bound| bound.time >= earliest_us) {
+            let stores_object =
+                |version: &Version<Object>| version.body.object().is_some_and(|stored| stored.version == object);
+            versions.extend(listing.versions.into_iter().filter(stores_object));
+            match listing.bound.filter(|bound| bound.time >= earliest_us) {
                 Some(bound) => window = Window::at_or_below(bound, WINDOW_ROWS),
-                None => return Ok(found),
+                None => return Ok(versions),
             }
         }
     }
@@ -196,7 +204,7 @@ impl Versions {
             return Ok(false);
         }
         // A cached state may predate Object Lock.
-        let Some(state) = self.buckets.versioning_now(bucket).await? else {
+        let Some(state) = self.buckets.versioning_uncached(bucket).await? else {
             return Ok(false);
         };
         let target = target(bucket, key, state);

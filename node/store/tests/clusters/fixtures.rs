@@ -8,10 +8,12 @@ use trellis_s3api::store::{ObjectReader, ObjectStore, Origin};
 use trellis_spec::layout::Member;
 use trellis_store::ClusterStore;
 
+/// A storage node in its own zone, whose keys are derived from `number`.
 pub(crate) fn member(number: u8) -> Member {
     Member::storage([number; 32], [number; 16], format!("zone-{number}"), 1 << 40)
 }
 
+/// The caller of all requests, without an ID that would identify retries.
 pub(crate) fn origin() -> Origin {
     Origin {
         caller: AccessKey("caller".to_owned()),

@@ -1,13 +1,13 @@
-//! A bucket owner cannot use the keys that it creates to reach beyond its bucket or its own limits.
+//! A bucket owner cannot use the keys that it creates, its *child keys*, to reach beyond its bucket or its own limits.
 
 use serde_json::{Value, json};
 
 use super::Node;
 use super::client::Caller;
 
-fn listed(node: &Node, key: &Caller) -> Value {
+fn list_entry(node: &Node, key: &Caller) -> Value {
     let keys = node.json("key list");
-    let found = keys.as_array().unwrap().iter().find(|listed| listed["id"] == key.id());
+    let found = keys.as_array().unwrap().iter().find(|entry| entry["id"] == key.id());
     found.cloned().unwrap_or_default()
 }
 
@@ -22,13 +22,13 @@ fn owner_can_delete_only_keys_created_for_its_bucket() {
     };
     assert_eq!(delete(&node.owner, &foreign), 409);
     assert_eq!(delete(&node.token("buckets"), &foreign), 409);
-    assert_eq!(listed(&node, &foreign)["name"], "anna");
+    assert_eq!(list_entry(&node, &foreign)["name"], "anna");
 
     node.run("bucket deny photos --key app");
     assert_eq!(delete(&node.owner, &child), 200, "it needs no permission to be deleted");
     assert_eq!(delete(&node.token("all"), &foreign), 200);
     assert_eq!(
-        [listed(&node, &foreign), listed(&node, &child)],
+        [list_entry(&node, &foreign), list_entry(&node, &child)],
         [Value::Null, Value::Null]
     );
 }
@@ -41,7 +41,7 @@ fn only_operators_create_keys_with_global_names() {
     let from_token = node.bucket_key(&node.token("buckets"), "deploy");
     let from_operator = node.bucket_key(&operator, "gallery");
     let provenance = |key: &Caller| {
-        let key = listed(&node, key);
+        let key = list_entry(&node, key);
         json!([key["created_by"], key["bucket"], key["qualified_name"], key["parent"]])
     };
     let owner = node.owner.id();
@@ -110,7 +110,7 @@ fn child_uses_the_rate_limit_of_its_parent() {
     let node = Node::start();
     let child = node.bucket_key(&node.owner, "app");
     node.run("key limit owner --bytes 1B");
-    assert_eq!(listed(&node, &child)["rate"], json!({ "bytes": 1 }));
+    assert_eq!(list_entry(&node, &child)["rate"], json!({ "bytes": 1 }));
     // This upload uses up the limit for hours.
     node.as_owner("PUT /photos/object", &[], &"x".repeat(10_000));
     assert_eq!(node.s3.send(&child, "HEAD /photos/object", "").status, 503);

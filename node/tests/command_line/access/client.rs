@@ -28,14 +28,14 @@ pub(crate) struct Endpoint {
 pub(crate) struct Response {
     pub(crate) status: u16,
     pub(crate) body: String,
-    head: String,
+    header_lines: String,
 }
 
 impl Response {
     /// The value of a header, whose name is in lower case.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        let mut headers = self.head.lines().filter_map(|line| line.split_once(": "));
-        Some(headers.find(|(found, _)| found.eq_ignore_ascii_case(name))?.1)
+        let mut headers = self.header_lines.lines().filter_map(|line| line.split_once(": "));
+        Some(headers.find(|(header, _)| header.eq_ignore_ascii_case(name))?.1)
     }
 }
 
@@ -80,17 +80,23 @@ impl Endpoint {
 
     pub(crate) fn send_with(&self, caller: &Caller, request: &str, headers: &[(&str, &str)], body: &str) -> Response {
         let hash = hex(&sha256(body));
-        let mut all = BTreeMap::from_iter(headers.iter().copied());
-        all.entry("host").or_insert(&self.host);
+        let mut all_headers = BTreeMap::from_iter(headers.iter().copied());
+        all_headers.entry("host").or_insert(&self.host);
         let authorization = match caller {
             Caller::Anonymous => String::new(),
             Caller::Token(token) => format!("authorization: Bearer {token}\r\n"),
             Caller::Key { id, secret } => {
-                all.extend([("x-amz-date", self.date.as_str()), ("x-amz-content-sha256", &hash)]);
-                format!("authorization: {}\r\n", self.authorization(id, secret, request, &all))
+                all_headers.extend([("x-amz-date", self.date.as_str()), ("x-amz-content-sha256", &hash)]);
+                format!(
+                    "authorization: {}\r\n",
+                    self.authorization(id, secret, request, &all_headers)
+                )
             }
         };
-        let headers: String = all.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        let headers: String = all_headers
+            .iter()
+            .map(|(name, value)| format!("{name}: {value}\r\n"))
+            .collect();
         let length = body.len();
         let message = format!(
             "{request} HTTP/1.1\r\n{headers}{authorization}content-length: {length}\r\nconnection: close\r\n\r\n{body}"
@@ -98,11 +104,11 @@ impl Endpoint {
         let (mut stream, mut response) = (TcpStream::connect(&self.host).unwrap(), String::new());
         stream.write_all(message.as_bytes()).unwrap();
         stream.read_to_string(&mut response).unwrap();
-        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        let (header_lines, body) = response.split_once("\r\n\r\n").unwrap();
         Response {
-            status: head.split(' ').nth(1).unwrap().parse().unwrap(),
+            status: header_lines.split(' ').nth(1).unwrap().parse().unwrap(),
             body: body.to_owned(),
-            head: head.to_owned(),
+            header_lines: header_lines.to_owned(),
         }
     }
 

@@ -1,4 +1,5 @@
-//! Configuring read modes and content-addressed buckets.
+//! Configuring read modes (`docs/use/read-modes.md`) and content-addressed buckets, whose object keys are the hashes of
+//! their contents.
 
 use serde_json::{Value, json};
 use trellis_s3api::object::hex;
@@ -23,7 +24,7 @@ pub(super) fn put_blob(content: &str) -> String {
 }
 
 #[test]
-fn read_mode_options_change_only_what_they_name() {
+fn read_mode_options_change_only_their_own_settings() {
     let node = Node::start();
     assert_eq!(node.json("bucket consistency photos"), linearizable());
     for (options, expected) in [

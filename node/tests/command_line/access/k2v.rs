@@ -54,9 +54,9 @@ fn generated_node_serves_k2v_and_counts_its_requests() {
     running.wait_until_healthy(&url);
     let owner = create_owner(text(&home.path().join("node-1")));
     assert_eq!(Endpoint::k2v(&url).send(&owner, WRITE, "a").status, 204);
-    let (_, counted) = get(&format!("http://{metrics}"), "/metrics").unwrap();
+    let (_, metrics_text) = get(&format!("http://{metrics}"), "/metrics").unwrap();
     let line = r#"trellis_s3_requests_total{operation="InsertItem",code="204"} 1"#;
-    assert!(counted.contains(line), "{counted}");
+    assert!(metrics_text.contains(line), "{metrics_text}");
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Every S3 operation and every admin route, for every kind of caller. The test fails if one is missing from its tables.
+//! Every S3 operation and every admin route, for every kind of caller. The test fails if one is missing from its
+//! tables.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,7 @@ enum Role {
     OtherKey,
     /// A key with read permission that may not create buckets.
     Reader,
-    /// The same with write permission.
+    /// A key with write permission that may not create buckets.
     Writer,
     /// A key with write permission that the owner created.
     Child,
@@ -187,10 +188,10 @@ fn each_role_can_use_exactly_its_operations_and_routes() {
 
     // Keeps DeleteBucket from succeeding, and is the source of copies.
     node.as_owner("PUT /photos/source", &[], "content");
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     let mut check = |name: &str, role: Role, is_expected: bool, Response { status, body, .. }: Response| {
         if !is_expected {
-            wrong.push(format!("{name} as {role:?}: {status} {body}"));
+            mismatches.push(format!("{name} as {role:?}: {status} {body}"));
         }
     };
     for operation in TABLE {
@@ -214,7 +215,7 @@ fn each_role_can_use_exactly_its_operations_and_routes() {
             check(route, *role, is_expected, response);
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
 fn callers(node: &Node) -> [(Role, Caller); 10] {
@@ -250,12 +251,12 @@ fn routes(node: &Node) -> Vec<String> {
 
 fn assert_lists_exactly<'a>(table: &[Rule], existing: impl Iterator<Item = &'a str>) {
     let names: Vec<&str> = table.iter().flat_map(|(_, names)| names.iter().copied()).collect();
-    let (listed, existing) = (
+    let (in_table, existing) = (
         BTreeSet::from_iter(names.iter().copied()),
         BTreeSet::from_iter(existing),
     );
-    assert_eq!(names.len(), listed.len(), "the table has a duplicate");
-    let differences: Vec<_> = existing.symmetric_difference(&listed).collect();
+    assert_eq!(names.len(), in_table.len(), "the table has a duplicate");
+    let differences: Vec<_> = existing.symmetric_difference(&in_table).collect();
     assert!(
         differences.is_empty(),
         "add these to the table, or remove them: {differences:?}"
@@ -268,12 +269,13 @@ fn allows(table: &[Rule], name: &str, role: Role) -> bool {
         .any(|(roles, names)| names.contains(&name) && roles.contains(&role))
 }
 
-/// DeleteObjects reports a denial for each key, with status 200.
+/// Whether a response denies access. DeleteObjects reports a denial for each key, with status 200.
 fn is_denied(response: &Response) -> bool {
     [401, 403].contains(&response.status) || response.body.contains("<Code>AccessDenied</Code>")
 }
 
-/// Names the real bucket, and otherwise things that do not exist, so that permitted requests destroy nothing.
+/// Fills in the parameters of a route. It names the real bucket, and otherwise resources that do not exist, so that
+/// permitted requests destroy nothing.
 fn with_arguments(route: &str) -> String {
     let parts = route.split('/').map(|part| match part {
         "{bucket}" => "photos",

@@ -15,7 +15,7 @@ fn versioning_lock_and_restore_ask_for_confirmation_and_take_effect() {
     node.run("bucket versioning photos enable");
     node.as_owner("PUT /photos/2025/a", &[], "original");
     let preview = node.json("bucket restore photos --to 0s --dry-run");
-    let written = preview["to"].as_str().unwrap();
+    let restore_time = preview["to"].as_str().unwrap();
 
     assert!(node.error("bucket lock photos enable").contains("--yes"));
     assert_eq!(node.json("bucket show photos")["object_lock"], json!(null));
@@ -25,16 +25,16 @@ fn versioning_lock_and_restore_ask_for_confirmation_and_take_effect() {
             .contains("--yes")
     );
     assert!(node.error("bucket versioning photos suspend").contains("Object Lock"));
-    let shown = node.json("bucket show photos");
+    let bucket = node.json("bucket show photos");
     let retention = json!({ "mode": "governance", "days": 30, "years": null });
-    assert_eq!(shown["versioning"], "enabled");
-    assert_eq!(shown["object_lock"]["default_retention"], retention);
+    assert_eq!(bucket["versioning"], "enabled");
+    assert_eq!(bucket["object_lock"]["default_retention"], retention);
     let file = "[[bucket]]\nname = 'photos'\nowner = 'owner'\nobject_lock = true\ndefault_retention = {}";
     let apply = node.apply_command(file);
     assert!(node.run(&apply).contains("no default retention"));
     assert!(node.run(&apply).contains("No changes"));
 
-    let restore = format!("bucket restore photos/2025/ --to {written}");
+    let restore = format!("bucket restore photos/2025/ --to {restore_time}");
     node.as_owner("PUT /photos/2025/a", &[], "encrypted");
     node.as_owner("PUT /photos/2025/ransom", &[], "pay");
     assert!(node.error(&restore).contains("--yes"));

@@ -6,7 +6,7 @@ use super::*;
 #[track_caller]
 fn holds(operator: &str, key: &str, values: &str, facts: Option<&[&str]>) -> bool {
     let condition = Condition::parse(operator, key, &Json::read(values).unwrap()).unwrap();
-    condition.holds(&facts.map_or_else(TestFacts::default, |facts| TestFacts::of(&[(key, facts)])))
+    condition.holds(&facts.map_or_else(TestFacts::default, |facts| TestFacts::new(&[(key, facts)])))
 }
 
 /// Each case gives the expected results for a request with the first value, with the second value, and without the key.
@@ -181,9 +181,9 @@ fn operators_do_what_aws_documents() {
         ("Null", "s3:if-none-match", "\"true\"", "*", "x", [false, false, true]),
     ];
     for (operator, key, values, first, second, expected) in cases {
-        let found = [Some([first]), Some([second]), None]
+        let actual = [Some([first]), Some([second]), None]
             .map(|facts| holds(operator, key, values, facts.as_ref().map(|facts| facts.as_slice())));
-        assert_eq!(found, expected, "{operator} {key} {values}");
+        assert_eq!(actual, expected, "{operator} {key} {values}");
     }
 }
 

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::{Effect, Needs, Policy, Principal, Selection, Statement, VERSIONS};
-use crate::access::actions::{self, Subject};
+use crate::access::actions::{self, ResourceKind};
 use crate::access::condition::Condition;
 use crate::access::json::Json;
 use crate::access::pattern::{Pattern, Wildcards};
 use crate::bucket::BucketName;
 
-pub(super) fn policy(json: &Json, bucket: &BucketName) -> Result<Policy, String> {
+pub(super) fn parse_policy(json: &Json, bucket: &BucketName) -> Result<Policy, String> {
     let Json::Map(members) = json else {
         return Err("The policy must be a JSON object".to_owned());
     };
@@ -31,14 +31,14 @@ pub(super) fn policy(json: &Json, bucket: &BucketName) -> Result<Policy, String>
     }
     let statements = match statements {
         Some(Json::List(list)) if !list.is_empty() => list.iter().collect(),
-        Some(one @ Json::Map(_)) => vec![one],
+        Some(single @ Json::Map(_)) => vec![single],
         Some(Json::List(_) | Json::Text(_) | Json::Float(_)) | None => {
             return Err("Statement: the policy needs at least one statement".to_owned());
         }
     };
     let statements = statements.into_iter().enumerate().map(|(position, json)| {
         let label = label(json, position + 1);
-        statement(json, &label, bucket).map_err(|reason| format!("{label}: {reason}"))
+        parse_statement(json, &label, bucket).map_err(|reason| format!("{label}: {reason}"))
     });
     Ok(Policy {
         statements: statements.collect::<Result<_, _>>()?,
@@ -57,38 +57,38 @@ fn label(json: &Json, position: usize) -> String {
     }
 }
 
-fn statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Statement, String> {
+fn parse_statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Statement, String> {
     let Json::Map(members) = json else {
         return Err("must be a JSON object".to_owned());
     };
     let (mut effect, mut principal_element, mut action_element, mut resource_element, mut conditions) =
         (None, None, None, None, Vec::new());
     for (name, value) in members {
-        let within = |reason: String| format!("{name}: {reason}");
+        let in_element = |reason: String| format!("{name}: {reason}");
         let negated = name.starts_with("Not");
         let is_duplicate = match name.as_str() {
-            "Sid" if value.text().is_none() => return Err(within("must be a string".to_owned())),
+            "Sid" if value.text().is_none() => return Err(in_element("must be a string".to_owned())),
             "Sid" => false,
-            "Effect" => effect.replace(effect_of(value).map_err(within)?).is_some(),
+            "Effect" => effect.replace(parse_effect(value).map_err(in_element)?).is_some(),
             "Principal" | "NotPrincipal" => {
-                let items = principals(value).map_err(within)?;
+                let items = parse_principals(value).map_err(in_element)?;
                 principal_element.replace(Selection { items, negated }).is_some()
             }
             "Action" | "NotAction" => action_element
-                .replace((actions_of(value).map_err(within)?, negated))
+                .replace((parse_actions(value).map_err(in_element)?, negated))
                 .is_some(),
             "Resource" | "NotResource" => {
-                let items = resources(value, bucket, negated).map_err(within)?;
+                let items = parse_resources(value, bucket, negated).map_err(in_element)?;
                 resource_element.replace(Selection { items, negated }).is_some()
             }
             "Condition" => {
-                conditions = conditions_of(value).map_err(within)?;
+                conditions = parse_conditions(value).map_err(in_element)?;
                 false
             }
             other => return Err(format!("unknown element \"{other}\"")),
         };
         if is_duplicate {
-            return Err(within(
+            return Err(in_element(
                 "an element and its \"Not\" form cannot be in the same statement".to_owned(),
             ));
         }
@@ -99,48 +99,56 @@ fn statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Statement,
     if principals.negated && effect == Effect::Allow {
         return Err("NotPrincipal: cannot be used with \"Effect\": \"Allow\"".to_owned());
     }
-    let (named, negated) = action_element.ok_or_else(|| missing("Action"))?;
+    let (action_patterns, negated) = action_element.ok_or_else(|| missing("Action"))?;
     let resources = resource_element.ok_or_else(|| missing("Resource"))?;
-    let reached = |subject| resources.negated || resources.items.iter().any(|one| reaches(one, subject, bucket));
-    let (reaches_bucket, reaches_objects) = (reached(Subject::Bucket), reached(Subject::Object));
-    let mut listed = BTreeSet::new();
-    for text in named.iter().filter(|text| actions::of_minio(text).is_none()) {
-        let found =
+    let can_match_kind =
+        |kind| resources.negated || resources.items.iter().any(|pattern| can_match(pattern, kind, bucket));
+    let (matches_bucket, matches_objects) = (
+        can_match_kind(ResourceKind::Bucket),
+        can_match_kind(ResourceKind::Object),
+    );
+    let mut listed_actions = BTreeSet::new();
+    for text in action_patterns
+        .iter()
+        .filter(|text| actions::minio_action(text).is_none())
+    {
+        let expanded =
             actions::expand(text).map_err(|reason| format!("{}Action: {reason}", if negated { "Not" } else { "" }))?;
-        let is_reached = |(_, subject): &(&str, Subject)| match subject {
-            Subject::Bucket => reaches_bucket,
-            Subject::Object => reaches_objects,
+        let has_resource = |(_, kind): &(&str, ResourceKind)| match kind {
+            ResourceKind::Bucket => matches_bucket,
+            ResourceKind::Object => matches_objects,
         };
-        if !negated && !found.iter().any(is_reached) {
+        if !negated && !expanded.iter().any(has_resource) {
             return Err(format!(
                 "Action: \"{text}\" does not apply to any resource of the statement (buckets are \"arn:aws:s3:::{bucket}\", \
                  objects are \"arn:aws:s3:::{bucket}/*\")"
             ));
         }
-        listed.extend(found.into_iter().map(|(name, _)| name));
+        listed_actions.extend(expanded.into_iter().map(|(name, _)| name));
     }
-    let of_minio = named
+    let minio_actions = action_patterns
         .iter()
-        .filter_map(|text| actions::of_minio(text))
+        .filter_map(|text| actions::minio_action(text))
         .filter(|_| !negated);
-    let actions = actions::all().filter(|name| listed.contains(name) != negated);
-    let mut actions: BTreeSet<&str> = actions.chain(of_minio).collect();
-    for (of_current, of_version) in actions::VERSIONED_ANNOTATIONS {
-        match (effect, actions.contains(of_current)) {
-            (Effect::Deny, true) => _ = actions.insert(*of_version),
-            (Effect::Allow, false) if negated => _ = actions.remove(of_version),
+    let actions = actions::all().filter(|name| listed_actions.contains(name) != negated);
+    let mut actions: BTreeSet<&str> = actions.chain(minio_actions).collect();
+    for (current_action, version_action) in actions::VERSIONED_ANNOTATIONS {
+        match (effect, actions.contains(current_action)) {
+            (Effect::Deny, true) => _ = actions.insert(*version_action),
+            (Effect::Allow, false) if negated => _ = actions.remove(version_action),
             (Effect::Deny | Effect::Allow, _) => {}
         }
     }
     let mut actions: Vec<&str> = actions.into_iter().collect();
     actions.shrink_to_fit();
     let in_resources = resources.items.iter().flat_map(Pattern::keys);
-    let needs = Needs::of(in_resources.chain(conditions.iter().flat_map(Condition::keys)));
-    let is_open = |one: &Pattern| !one.needs_signature() && reaches(one, Subject::Object, bucket);
+    let needs = Needs::for_keys(in_resources.chain(conditions.iter().flat_map(Condition::keys)));
+    let is_open_to_anonymous =
+        |pattern: &Pattern| !pattern.needs_signature() && can_match(pattern, ResourceKind::Object, bucket);
     let grants_anonymous_reads = effect == Effect::Allow
         && principals.items.contains(&Principal::AllUsers)
         && actions.contains(&"GetObject")
-        && (resources.negated || resources.items.iter().any(is_open))
+        && (resources.negated || resources.items.iter().any(is_open_to_anonymous))
         && !conditions.iter().any(Condition::excludes_anonymous);
     Ok(Statement {
         label: label.to_owned(),
@@ -154,7 +162,7 @@ fn statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Statement,
     })
 }
 
-fn effect_of(value: &Json) -> Result<Effect, String> {
+fn parse_effect(value: &Json) -> Result<Effect, String> {
     match value.text() {
         Some("Allow") => Ok(Effect::Allow),
         Some("Deny") => Ok(Effect::Deny),
@@ -162,31 +170,33 @@ fn effect_of(value: &Json) -> Result<Effect, String> {
     }
 }
 
-fn principals(value: &Json) -> Result<Vec<Principal>, String> {
-    let form = "must be \"*\" or {\"AWS\": \"ACCESS KEY\"}";
+fn parse_principals(value: &Json) -> Result<Vec<Principal>, String> {
+    let expected_form = "must be \"*\" or {\"AWS\": \"ACCESS KEY\"}";
     let members = match value {
         Json::Text(text) if text == "*" => return Ok(vec![Principal::AllUsers]),
         Json::Map(members) if !members.is_empty() => members,
-        Json::Text(_) | Json::Float(_) | Json::List(_) | Json::Map(_) => return Err(form.to_owned()),
+        Json::Text(_) | Json::Float(_) | Json::List(_) | Json::Map(_) => return Err(expected_form.to_owned()),
     };
     let mut principals = Vec::new();
     for (kind, names) in members {
         if kind != "AWS" && kind != "CanonicalUser" {
             return Err(format!(
-                "\"{kind}\" is not a supported principal type; the value {form}"
+                "\"{kind}\" is not a supported principal type; the value {expected_form}"
             ));
         }
-        let names = names.texts().filter(|names| !names.is_empty()).ok_or(form)?;
+        let names = names.texts().filter(|names| !names.is_empty()).ok_or(expected_form)?;
         for name in names {
-            principals
-                .push(principal(name).ok_or_else(|| format!("\"{name}\" is not an access key; the value {form}"))?);
+            principals.push(
+                parse_principal(name)
+                    .ok_or_else(|| format!("\"{name}\" is not an access key; the value {expected_form}"))?,
+            );
         }
     }
     Ok(principals)
 }
 
-/// `*`, an access key, `arn:aws:iam::ACCOUNT:user/KEY` or `arn:aws:iam::KEY:root`.
-fn principal(name: &str) -> Option<Principal> {
+/// Parses a principal: `*`, an access key, `arn:aws:iam::ACCOUNT:user/KEY` or `arn:aws:iam::KEY:root`.
+fn parse_principal(name: &str) -> Option<Principal> {
     if name == "*" {
         return Some(Principal::AllUsers);
     }
@@ -205,17 +215,17 @@ fn principal(name: &str) -> Option<Principal> {
     is_plain.then(|| Principal::Key(key.to_owned()))
 }
 
-fn actions_of(value: &Json) -> Result<BTreeSet<&str>, String> {
+fn parse_actions(value: &Json) -> Result<BTreeSet<&str>, String> {
     let names = value.texts().filter(|names| !names.is_empty());
     let names = names.ok_or("must be a string or a non-empty array of strings")?;
     Ok(names.into_iter().collect())
 }
 
 /// Parses the resource ARNs into the patterns that follow `arn:aws:s3:::`: `BUCKET` or `BUCKET/KEY`.
-fn resources(value: &Json, bucket: &BucketName, negated: bool) -> Result<Vec<Pattern>, String> {
+fn parse_resources(value: &Json, bucket: &BucketName, negated: bool) -> Result<Vec<Pattern>, String> {
     let names = value.texts().filter(|names| !names.is_empty());
     let names = names.ok_or("must be a string or a non-empty array of strings")?;
-    let one = |name: &str| {
+    let parse_resource = |name: &str| {
         let parts: Vec<&str> = name.splitn(6, ':').collect();
         let path = match parts.as_slice() {
             ["*"] => "*",
@@ -223,27 +233,27 @@ fn resources(value: &Json, bucket: &BucketName, negated: bool) -> Result<Vec<Pat
             _ => return Err(format!("\"{name}\" does not begin with \"arn:aws:s3:::\"")),
         };
         let pattern = Pattern::parse(path, Wildcards::Yes)?;
-        let is_in_bucket = [Subject::Bucket, Subject::Object]
+        let is_in_bucket = [ResourceKind::Bucket, ResourceKind::Object]
             .into_iter()
-            .any(|subject| reaches(&pattern, subject, bucket));
+            .any(|kind| can_match(&pattern, kind, bucket));
         // `NotResource` may name resources outside the bucket.
         match is_in_bucket || negated {
             true => Ok(pattern),
             false => Err(format!("\"{name}\" is not in the bucket {bucket}")),
         }
     };
-    names.into_iter().map(one).collect()
+    names.into_iter().map(parse_resource).collect()
 }
 
 /// Whether a pattern can match the bucket itself, or objects in it.
-fn reaches(pattern: &Pattern, subject: Subject, bucket: &BucketName) -> bool {
-    match subject {
-        Subject::Bucket => pattern.may_match(bucket.as_str()),
-        Subject::Object => pattern.may_match_longer(&format!("{bucket}/")),
+fn can_match(pattern: &Pattern, kind: ResourceKind, bucket: &BucketName) -> bool {
+    match kind {
+        ResourceKind::Bucket => pattern.may_match(bucket.as_str()),
+        ResourceKind::Object => pattern.may_match_longer(&format!("{bucket}/")),
     }
 }
 
-fn conditions_of(value: &Json) -> Result<Vec<Condition>, String> {
+fn parse_conditions(value: &Json) -> Result<Vec<Condition>, String> {
     let Json::Map(operators) = value else {
         return Err("must be a JSON object".to_owned());
     };

@@ -5,8 +5,8 @@ use crate::access::actions;
 use crate::access::pattern::Pattern;
 
 impl Policy {
-    /// Describes each condition that compares a count with a fraction, or text with a number whose spelling is easily lost. A new
-    /// policy is rejected for it, but a stored one still applies.
+    /// Describes each condition that compares a count with a fraction, or text with a number whose spelling is easily
+    /// lost. A new policy is rejected for it, but a stored one still applies.
     pub(crate) fn ambiguous_numbers(&self) -> impl Iterator<Item = String> {
         self.statements.iter().flat_map(|statement| {
             statement.conditions.iter().filter_map(|condition| {
@@ -26,19 +26,19 @@ impl Policy {
     /// Describes each `Deny` that a request with a version ID can bypass in a bucket with versioning.
     pub(crate) fn denials_without_versions(&self) -> impl Iterator<Item = String> {
         self.denials().filter_map(|denial| {
-            let is_open = |action: &&'static str| {
-                let of_version = actions::of_version(action);
-                let closes = |other: &Statement| other.covers(of_version) && other.applies_whenever(denial);
-                !denial.covers(of_version) && !self.denials().any(closes)
+            let can_be_bypassed = |action: &&'static str| {
+                let version_action = actions::for_version(action);
+                let prevents_bypass = |other: &Statement| other.covers(version_action) && other.applies_whenever(denial);
+                !denial.covers(version_action) && !self.denials().any(prevents_bypass)
             };
-            let open: Vec<&'static str> = denial.actions.iter().copied().filter(is_open).collect();
-            let missing: Vec<&str> = open.iter().copied().map(actions::of_version).collect();
-            (!open.is_empty()).then(|| {
+            let bypassable: Vec<&'static str> = denial.actions.iter().copied().filter(can_be_bypassed).collect();
+            let missing: Vec<&str> = bypassable.iter().copied().map(actions::for_version).collect();
+            (!bypassable.is_empty()).then(|| {
                 format!(
                     "{} denies s3:{} but not s3:{}. With versioning, a request bypasses this Deny by naming a version ID, \
                      including \"null\"; add the version actions to the statement",
                     denial.label,
-                    open.join(", s3:"),
+                    bypassable.join(", s3:"),
                     missing.join(", s3:")
                 )
             })
@@ -67,7 +67,7 @@ impl Statement {
 
 impl<T: PartialEq> Selection<T> {
     fn includes(&self, other: &Selection<T>, includes: fn(&T, &T) -> bool) -> bool {
-        let is_included = |item: &T| self.items.iter().any(|own| includes(own, item));
+        let is_included = |item: &T| self.items.iter().any(|selected| includes(selected, item));
         self == other || (!self.negated && !other.negated && other.items.iter().all(is_included))
     }
 }
@@ -109,8 +109,8 @@ mod tests {
             (json!([plain, deny("app", "DeleteObjectVersion", "payroll/2026/*")]), 1),
             (json!([plain, conditional]), 1),
         ] {
-            let found = parse(&statements.to_string()).denials_without_versions().count();
-            assert_eq!(found, expected, "{statements}");
+            let actual = parse(&statements.to_string()).denials_without_versions().count();
+            assert_eq!(actual, expected, "{statements}");
         }
     }
 

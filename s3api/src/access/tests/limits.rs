@@ -25,8 +25,9 @@ impl Facts for Request {
     }
 }
 
-/// For how many of 1,000 keys a `Deny` that matches none of them is evaluated within the limits.
-fn evaluated(resources: Value, condition: Value, user_agent: String, key: &str) -> usize {
+/// Evaluates a `Deny` that never matches for 1,000 keys of one request. Returns how many evaluations stay within the
+/// limits.
+fn count_completed_decisions(resources: Value, condition: Value, user_agent: String, key: &str) -> usize {
     let (bucket, caller) = (bucket(&[]), caller("anna"));
     let statement =
         json!({"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": resources, "Condition": condition});
@@ -44,12 +45,12 @@ fn evaluated(resources: Value, condition: Value, user_agent: String, key: &str) 
     let decisions: Vec<_> = (0..1000).map(|_| policy.evaluate(&query, &request)).collect();
     let completed = decisions
         .iter()
-        .take_while(|found| **found == PolicyDecision::NotApplicable)
+        .take_while(|decision| **decision == PolicyDecision::NotApplicable)
         .count();
     assert!(
         decisions[completed..]
             .iter()
-            .all(|found| *found == PolicyDecision::LimitExceeded)
+            .all(|decision| *decision == PolicyDecision::LimitExceeded)
     );
     completed
 }
@@ -57,10 +58,13 @@ fn evaluated(resources: Value, condition: Value, user_agent: String, key: &str) 
 #[test]
 fn large_policies_work_for_ordinary_requests() {
     let agents = json!({"StringLike": {"aws:UserAgent": vec!["*a?b*"; 2000]}});
-    assert_eq!(evaluated(json!("*"), agents, "a".repeat(200), "key"), 1000);
+    assert_eq!(
+        count_completed_decisions(json!("*"), agents, "a".repeat(200), "key"),
+        1000
+    );
     let prefixes = (0..500).map(|number| format!("arn:aws:s3:::bucket/*/tmp{number}/*"));
     assert_eq!(
-        evaluated(prefixes.collect(), json!({}), String::new(), &"a/".repeat(100)),
+        count_completed_decisions(prefixes.collect(), json!({}), String::new(), &"a/".repeat(100)),
         1000
     );
 }
@@ -68,14 +72,23 @@ fn large_policies_work_for_ordinary_requests() {
 #[test]
 fn an_expensive_decision_fails_closed() {
     let agents = json!({"StringLike": {"aws:UserAgent": vec!["*a?b*"; 2000]}});
-    assert_eq!(evaluated(json!("*"), agents, "a".repeat(8000), "key"), 0);
+    assert_eq!(
+        count_completed_decisions(json!("*"), agents, "a".repeat(8000), "key"),
+        0
+    );
     let repeated = json!({"StringLike": {"aws:UserAgent": vec!["*?${aws:UserAgent}"; 900]}});
-    assert_eq!(evaluated(json!("*"), repeated, "a".repeat(8000), "key"), 0);
+    assert_eq!(
+        count_completed_decisions(json!("*"), repeated, "a".repeat(8000), "key"),
+        0
+    );
 }
 
 #[test]
 fn the_decisions_of_a_request_share_a_limit() {
     let resources = json!(vec!["arn:aws:s3:::*a?c*"; 400]);
-    let found = evaluated(resources, json!({}), String::new(), &"a".repeat(1000));
-    assert!((REQUEST_MAX_STEPS / DECISION_MAX_STEPS..50).contains(&found), "{found}");
+    let completed = count_completed_decisions(resources, json!({}), String::new(), &"a".repeat(1000));
+    assert!(
+        (REQUEST_MAX_STEPS / DECISION_MAX_STEPS..50).contains(&completed),
+        "{completed}"
+    );
 }

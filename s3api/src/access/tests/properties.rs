@@ -35,7 +35,7 @@ fn conditions() -> impl Strategy<Value = Value> {
         ("StringLikeIfExists", json!({"aws:UserAgent": "curl*"})),
         ("ForAnyValue:StringLike", json!({"aws:UserAgent": "c*"})),
     ];
-    subsequence(all, 0..3).prop_map(|some| some.into_iter().map(|(name, test)| (name.to_owned(), test)).collect())
+    subsequence(all, 0..3).prop_map(|chosen| chosen.into_iter().map(|(name, test)| (name.to_owned(), test)).collect())
 }
 
 fn facts() -> impl Strategy<Value = Vec<(&'static str, Vec<&'static str>)>> {
@@ -50,28 +50,28 @@ fn facts() -> impl Strategy<Value = Vec<(&'static str, Vec<&'static str>)>> {
 proptest! {
     #[test]
     fn explicit_deny_overrides_allows_in_any_position(
-        mut others in proptest::collection::vec(statement("Allow"), 0..4),
-        place in any::<proptest::sample::Index>(),
+        mut statements in proptest::collection::vec(statement("Allow"), 0..4),
+        position in any::<proptest::sample::Index>(),
         caller_name in select(vec!["", "anna", "writer", "owner"]),
         operation in select(vec!["GetObject a", "PutObject b"]),
     ) {
         let denial = json!({"Effect": "Deny", "Principal": "*", "Action": "s3:*Object", "Resource": "arn:aws:s3:::bucket/*"});
-        others.insert(place.index(others.len() + 1), denial);
-        prop_assert!(!policy_allows(&policy_of(json!(others)), caller_name, operation, &[]));
+        statements.insert(position.index(statements.len() + 1), denial);
+        prop_assert!(!policy_allows(&policy_of(json!(statements)), caller_name, operation, &[]));
     }
 
     #[test]
     fn another_condition_never_allows_more(
         before in statement("Allow"),
         denial in statement("Deny"),
-        more in conditions(),
+        extra_conditions in conditions(),
         facts in facts(),
         caller_name in select(vec!["", "anna", "otto"]),
         operation in select(vec!["GetObject a", "PutObject b"]),
     ) {
         let facts: Vec<(&str, &[&str])> = facts.iter().map(|(name, values)| (*name, values.as_slice())).collect();
         let mut after = before.clone();
-        for (operator, test) in more.as_object().unwrap() {
+        for (operator, test) in extra_conditions.as_object().unwrap() {
             if after["Condition"].get(operator).is_none() {
                 after["Condition"][operator] = test.clone();
             }

@@ -1,7 +1,9 @@
 //! Authorisation of K2V requests, and access to their bodies.
 //!
-//! A key must own the bucket or have a grant. Policies, ACLs and public access were written for objects, so they never allow a
-//! K2V request. A `Deny` does apply, with the partition key in place of the object key.
+//! A key must own the bucket or have a grant. Policies, ACLs and public access were written for objects, so they never
+//! allow a K2V request. A `Deny` does apply, with the partition key in place of the object key.
+//!
+//! The K2V data model is described in [`crate::store::items`].
 
 use std::collections::BTreeSet;
 
@@ -74,10 +76,10 @@ impl<'c> BatchAuthorizer<'c> {
     /// Returns the bucket if the caller has every permission for its partition key.
     pub(super) fn authorize<'p>(
         self,
-        needs: impl Iterator<Item = (Permission, &'p str)>,
+        required: impl Iterator<Item = (Permission, &'p str)>,
     ) -> Result<BucketInfo, S3Error> {
-        if self.0.rules().known_policy().is_some() {
-            for (permission, partition) in needs.collect::<BTreeSet<_>>() {
+        if self.0.rules().parsed_policy().is_some() {
+            for (permission, partition) in required.collect::<BTreeSet<_>>() {
                 let resource = partition_resource(partition)?;
                 self.0
                     .require_grant(permission.action(), permission.grant(), Some(&resource))?;
@@ -87,10 +89,11 @@ impl<'c> BatchAuthorizer<'c> {
     }
 }
 
-/// Reads a body that was taken from `request`. It counts against the memory limit for request bodies until it is dropped.
+/// Reads a body that was taken from `request`. It counts against the memory limit for request bodies until it is
+/// dropped.
 pub(super) async fn read_body(body: UnreadBody, request: &S3Request, limit_bytes: usize) -> Result<Bytes, S3Error> {
-    let read = body.document(&request.headers, limit_bytes as u64).await;
-    read.map_err(|error| match error.code == Code::MaxMessageLengthExceeded {
+    let result = body.document(&request.headers, limit_bytes as u64).await;
+    result.map_err(|error| match error.code == Code::MaxMessageLengthExceeded {
         true => invalid(format!("The request body exceeds the limit of {limit_bytes} bytes.")),
         false => error,
     })

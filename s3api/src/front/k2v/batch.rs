@@ -1,6 +1,8 @@
 //! InsertBatch, ReadBatch and DeleteBatch. Every entry is validated and authorised before the first one is executed.
 //!
 //! Unknown fields are rejected: a misspelt `v` would delete an item, and a misspelt `prefix` a whole partition.
+//!
+//! The K2V data model is described in [`crate::store::items`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,13 +11,12 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
-use super::Backend;
-use super::Outcome;
 use super::authorization::{BatchAuthorizer, Permission, read_body};
 use super::input::{check_key, check_length, check_read_mode, check_token, in_entry, invalid, key_range, parse_batch};
 use super::item::write_all;
 use super::json::{self, Document, RangeItem};
 use super::range::Cursor;
+use super::{Backend, Outcome};
 use crate::bucket::{Action, BucketInfo};
 use crate::error::StoreError;
 use crate::http::error::S3Error;
@@ -32,6 +33,7 @@ const SEARCHES_MAX: usize = 100_000;
 const CONCURRENT_SEARCHES: usize = 64;
 const CONCURRENT_DELETIONS: usize = 16;
 
+/// An entry of an InsertBatch: the partition key, the sort key, the causality token and the value in Base64.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Insertion {
@@ -41,6 +43,7 @@ struct Insertion {
     v: Option<String>,
 }
 
+/// An entry of a ReadBatch.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Search {
@@ -59,6 +62,7 @@ struct Search {
     tombstones: bool,
 }
 
+/// An entry of a DeleteBatch.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Deletion {
@@ -85,14 +89,14 @@ struct Scan {
 }
 
 /// The response to ReadBatch.
-struct Results {
+struct ReadBatchResponse {
     server: Arc<Backend>,
     bucket: BucketInfo,
     /// The searches that have not started.
     queued: std::vec::IntoIter<Scan>,
-    /// The searches that precede them, with their first pages.
+    /// The started searches, with their first pages. They precede the queued ones in the response.
     started: VecDeque<(Scan, RangePage<Item>)>,
-    /// The search that is partly written.
+    /// The search whose results are partly written to the response.
     current: Option<Scan>,
     is_first: bool,
 }
@@ -118,7 +122,7 @@ pub(super) async fn read(server: &Arc<Backend>, mut request: S3Request) -> Resul
     if scans.is_empty() {
         return Ok(Outcome::Response(json::response(&[(); 0])));
     }
-    let results = Results {
+    let results = ReadBatchResponse {
         server: Arc::clone(server),
         bucket: authorizer.authorize(scans.iter().map(|scan| (Permission::Read, scan.partition())))?,
         queued: scans.into_iter(),
@@ -276,9 +280,9 @@ impl Scan {
     }
 }
 
-impl Results {
-    /// Reads the first pages of the next searches. All reads finish before anything is sent, because a slow client would
-    /// otherwise leave some of them suspended beyond their deadlines.
+impl ReadBatchResponse {
+    /// Reads the first pages of the next searches. All reads finish before anything is sent, because a slow client
+    /// would otherwise leave some of them suspended beyond their deadlines.
     async fn start_searches(&mut self) -> Result<(), StoreError> {
         let scans: Vec<Scan> = self.queued.by_ref().take(CONCURRENT_SEARCHES).collect();
         let reads: Vec<_> = scans
@@ -291,7 +295,7 @@ impl Results {
     }
 }
 
-impl Document for Results {
+impl Document for ReadBatchResponse {
     async fn write_next(&mut self, out: &mut Vec<u8>) -> Result<bool, StoreError> {
         let (mut scan, page) = if let Some(scan) = self.current.take() {
             let page = scan.read_page(&*self.server.items, &self.bucket).await?;

@@ -1,9 +1,9 @@
 //! Connections of the K2V port, which are parked while a poll waits.
 //!
-//! The HTTP library keeps more than 16 KiB of buffers for each HTTP/1 connection, and they cannot be made smaller. While a poll
-//! waits, the connection is therefore taken out of the library, and only its socket is kept. When the response is ready, the
-//! socket is handed back with a placeholder request in front of its input, and the library sends the response to that request.
-//! Polls over HTTP/2 share their connection and are not parked.
+//! The HTTP library keeps more than 16 KiB of buffers for each HTTP/1 connection, and they cannot be made smaller.
+//! While a poll waits, the connection is therefore taken out of the library, and only its socket is kept. When the
+//! response is ready, the socket is handed back with a placeholder request in front of its input, and the library sends
+//! the response to that request. Polls over HTTP/2 share their connection and are not parked.
 
 use std::convert::Infallible;
 use std::future::{pending, poll_fn, ready};
@@ -45,7 +45,7 @@ struct Parked {
     placeholder: &'static str,
 }
 
-/// Serves requests from one instance of the library's connection.
+/// The service of one connection from when it is handed to the HTTP library until it is parked or closed.
 struct Session {
     handler: K2v,
     peer: Peer,
@@ -159,7 +159,7 @@ impl Service<Request<Incoming>> for Session {
         let (handler, activity, parked) = (self.handler.clone(), self.activity.clone(), Arc::clone(&self.parked));
         let (version, placeholder) = (request.version(), placeholder(&request));
         Box::pin(async move {
-            let open = activity.open(version);
+            let open = activity.open_request(version);
             match handler.start(request, &activity).await {
                 Progress::Done(response) => Ok(prepare_response(response, version, &activity, open)),
                 Progress::Waiting(response) => {

@@ -1,4 +1,4 @@
-//! Limits and validation of keys, ranges, headers and JSON bodies.
+//! Limits and validation of the keys, ranges, headers and JSON bodies of K2V requests ([`crate::store::items`]).
 
 use std::borrow::Cow;
 use std::fmt;
@@ -18,7 +18,7 @@ use crate::store::items::{ITEM_KEY_MAX_BYTES, KeyRange};
 pub(super) const TOKEN_MAX_BYTES: usize = 64 << 10;
 const POLL_TIMEOUT_DEFAULT_S: u64 = 300;
 const POLL_TIMEOUT_MAX_S: u64 = 600;
-/// A parser's message quotes the input, which can be long.
+/// The maximum length of the JSON parser's message in an error. The message quotes the input, which can be long.
 const PARSER_MESSAGE_MAX_CHARACTERS: usize = 300;
 
 pub(super) fn invalid(message: impl Into<Cow<'static, str>>) -> S3Error {

@@ -1,4 +1,4 @@
-//! The operations on one item, and the negotiation of its format.
+//! The operations on one K2V item ([`crate::store::items`]), and the negotiation of its format.
 
 use std::sync::Arc;
 
@@ -6,12 +6,11 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName};
 
-use super::Backend;
-use super::Outcome;
 use super::authorization::{Permission, authorize, read_body};
 use super::input::{self, check_key, check_read_mode, check_token, invalid};
 use super::json::{self, JSON, Values};
 use super::shutdown::Shutdown;
+use super::{Backend, Outcome};
 use crate::bucket::BucketInfo;
 use crate::http::error::{Code, S3Error};
 use crate::http::headers;
@@ -33,7 +32,7 @@ enum Format {
 
 pub(super) async fn read(server: &Backend, request: S3Request) -> Result<Outcome, S3Error> {
     let bucket = authorize(server, &request, Permission::Read).await?;
-    let (key, format) = (key(&request)?, Format::accepted(&request.headers)?);
+    let (key, format) = (item_key(&request)?, Format::accepted(&request.headers)?);
     check_read_mode(&request.headers)?;
     let item = server.items.read_item(&bucket, &key).await?.ok_or(Code::NoSuchKey)?;
     Ok(Outcome::Response(format.response(&item)))
@@ -41,7 +40,7 @@ pub(super) async fn read(server: &Backend, request: S3Request) -> Result<Outcome
 
 pub(super) async fn poll(server: &Arc<Backend>, request: S3Request, shutdown: Shutdown) -> Result<Outcome, S3Error> {
     let bucket = authorize(server, &request, Permission::Read).await?;
-    let (key, format) = (key(&request)?, Format::accepted(&request.headers)?);
+    let (key, format) = (item_key(&request)?, Format::accepted(&request.headers)?);
     check_read_mode(&request.headers)?;
     let timeout = input::poll_timeout(input::parameter(
         &request.query,
@@ -64,7 +63,7 @@ pub(super) async fn insert(server: &Backend, mut request: S3Request) -> Result<O
     let bucket = authorize(server, &request, Permission::Insert).await?;
     let mut write = tombstone(&request)?;
     let body = read_body(request.take_body(), &request, ITEM_VALUE_MAX_BYTES).await?;
-    // The store gets a copy, so that it cannot keep the body charged beyond this request.
+    // The store gets a copy, so that the body stops counting against the memory limit when this request ends.
     write.value = Some(Bytes::copy_from_slice(&body));
     write_all(server, &bucket, vec![write]).await
 }
@@ -83,7 +82,7 @@ pub(super) async fn write_all(
     Ok(Outcome::Response(S3Response::empty(StatusCode::NO_CONTENT)))
 }
 
-fn key(request: &S3Request) -> Result<ItemKey, S3Error> {
+fn item_key(request: &S3Request) -> Result<ItemKey, S3Error> {
     let missing = || invalid("The query parameter sort_key is required.");
     let sort = request.query.get("sort_key").ok_or_else(missing)?;
     check_key("sort key", sort)?;
@@ -93,12 +92,12 @@ fn key(request: &S3Request) -> Result<ItemKey, S3Error> {
     })
 }
 
-/// The write of a request, without a value.
+/// The write that a request describes, without a value, which makes it a delete.
 fn tombstone(request: &S3Request) -> Result<ItemWrite, S3Error> {
     let token = headers::text(&request.headers, TOKEN_HEADER)?;
     check_token(token)?;
     Ok(ItemWrite {
-        key: key(request)?,
+        key: item_key(request)?,
         token: token.map(str::to_owned),
         value: None,
     })

@@ -1,4 +1,5 @@
-//! JSON responses: items, errors, and documents that are sent while they are still being read from the store.
+//! The JSON responses of K2V: items, errors, and documents that are sent while they are still being read from the
+//! store.
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -12,13 +13,14 @@ use crate::http::response::{Content, ResponseContext, S3Response};
 use crate::store::items::Item;
 
 pub(super) const JSON: &str = "application/json";
-/// A document is buffered up to this size before it is sent. A shorter one has a `Content-Length`, and its failure a status.
+/// A document is buffered up to this size before it is sent. A shorter document gets a `Content-Length`, and an error
+/// status if it fails.
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// The values of an item in Base64, with `null` for a tombstone.
 pub(super) struct Values<'i>(pub(super) &'i Item);
 
-/// An item in a range.
+/// An item in a range: its sort key, its causality token and its values.
 #[derive(Serialize)]
 pub(super) struct RangeItem<'i> {
     sk: &'i str,
@@ -26,9 +28,9 @@ pub(super) struct RangeItem<'i> {
     v: Values<'i>,
 }
 
-/// A response that is produced piece by piece.
+/// A response that is produced incrementally.
 pub(super) trait Document: Send + 'static {
-    /// Appends the next piece. Returns whether the document is complete.
+    /// Appends the next fragment to `out`. Returns whether the document is complete.
     fn write_next(&mut self, out: &mut Vec<u8>) -> impl Future<Output = Result<bool, StoreError>> + Send;
 }
 
@@ -145,10 +147,10 @@ pub(super) fn error(error: &S3Error, response_context: &ResponseContext, region:
 mod tests {
     use super::*;
 
-    /// Fails after this many full chunks.
-    struct Failing(usize);
+    /// A document that fails after this many full chunks.
+    struct FailingDocument(usize);
 
-    impl Document for Failing {
+    impl Document for FailingDocument {
         async fn write_next(&mut self, out: &mut Vec<u8>) -> Result<bool, StoreError> {
             self.0 = self.0.checked_sub(1).ok_or(StoreError::SlowDown)?;
             out.resize(CHUNK_BYTES, b' ');
@@ -158,8 +160,8 @@ mod tests {
 
     #[tokio::test]
     async fn failure_is_a_status_before_the_first_chunk_and_aborts_the_body_after_it() {
-        assert_eq!(stream(Failing(0)).await.err(), Some(Code::SlowDown.into()));
-        let Content::Chunked(body) = stream(Failing(2)).await.unwrap().content else {
+        assert_eq!(stream(FailingDocument(0)).await.err(), Some(Code::SlowDown.into()));
+        let Content::Chunked(body) = stream(FailingDocument(2)).await.unwrap().content else {
             panic!("the response is not streamed");
         };
         let lengths: Vec<_> = body.map(|chunk| chunk.map(|chunk| chunk.len())).collect().await;

@@ -1,7 +1,9 @@
-//! The K2V API, which shares access keys, permissions, rate limits, CORS, the access log and metrics with S3.
+//! The K2V key-value API ([`crate::store::items`]), which shares access keys, permissions, rate limits, CORS, the
+//! access log and metrics with S3.
 //!
-//! [`route`] selects the operation, [`input`] validates its parameters and body, and [`authorization`] authorises it. [`item`], [`range`]
-//! and [`batch`] call the store, and [`json`] formats the results. [`connection`] keeps waiting polls small.
+//! [`route`] selects the operation, [`input`] validates its parameters and body, and [`authorization`] authorises it.
+//! [`item`], [`range`] and [`batch`] call the store, and [`json`] formats the results. [`connection`] minimises the
+//! memory of waiting polls.
 
 mod authorization;
 mod batch;
@@ -102,18 +104,18 @@ struct Exchange {
     response_context: ResponseContext,
     raw_body: RawBody,
     started: Instant,
-    is_health: bool,
-    entry: Option<Box<LogEntry>>,
+    is_health_check: bool,
+    log_entry: Option<Box<LogEntry>>,
     metered: Option<Metered>,
     cors_headers: Option<HeaderMap>,
 }
 
 impl<S: ItemStore> S3Server<S> {
-    /// Serves the K2V API on the ports until `shutdown` ends, as [`S3Server::serve`] does. When the server stops, waiting polls
-    /// end within a second.
+    /// Serves the K2V API on the ports until `shutdown` ends, as [`S3Server::serve`] does. When the server stops,
+    /// waiting polls end within a second.
     pub async fn serve_k2v(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
         let k2v = K2v::new(self, "");
-        k2v.serve_in(Arc::new(k2v.clone()), ports, shutdown).await;
+        k2v.serve_with_handler(Arc::new(k2v.clone()), ports, shutdown).await;
     }
 }
 
@@ -133,9 +135,9 @@ impl K2v {
         }))
     }
 
-    /// Serves a site that includes this API, and ends the polls when the site stops accepting connections. If they ended during
-    /// the shutdown delay, their clients would reconnect in a tight loop.
-    pub(super) async fn serve_in(
+    /// Serves the ports with a handler that includes this API, and ends the polls when the ports stop accepting
+    /// connections. If they ended during the shutdown delay, their clients would reconnect in a tight loop.
+    pub(super) async fn serve_with_handler(
         &self,
         handler: Arc<dyn RequestHandler>,
         ports: Vec<Port>,
@@ -154,10 +156,11 @@ impl K2v {
     async fn start(&self, request: Request<Incoming>, activity: &Activity) -> Progress {
         let (parts, incoming) = request.into_parts();
         let (server, version) = (&self.0.server, parts.version);
-        let mut exchange = self.exchange(&parts, incoming);
+        let mut exchange = self.begin_exchange(&parts, incoming);
         let path = parts.uri.path();
         let target = route::target(path.strip_prefix(self.0.prefix).unwrap_or(path));
-        let cors_request = CorsRequest::of(&parts.method, &parts.headers).filter(|_| parts.method != Method::OPTIONS);
+        let cors_request =
+            CorsRequest::from_request(&parts.method, &parts.headers).filter(|_| parts.method != Method::OPTIONS);
         let (outcome, cors_headers) = {
             let outcome = pin!(self.run(parts, &target, &mut exchange));
             let cors_headers = pin!(async { server.cors_headers(cors_request.as_ref()?, target.as_ref().ok()?).await });
@@ -182,11 +185,11 @@ impl K2v {
         Progress::Done(response)
     }
 
-    fn exchange(&self, parts: &Parts, incoming: Incoming) -> Exchange {
+    fn begin_exchange(&self, parts: &Parts, incoming: Incoming) -> Exchange {
         let (config, path) = (self.config(), parts.uri.path());
         let raw_body = RawBody::new(incoming, &parts.headers);
-        let is_health = path == HEALTH_PATH && Probe::of(parts).is_some();
-        let log = config.log_request.clone().filter(|_| !is_health);
+        let is_health_check = path == HEALTH_PATH && Probe::from_request(parts).is_some();
+        let log = config.log_request.clone().filter(|_| !is_health_check);
         let logged_path = path.strip_prefix(self.0.prefix).unwrap_or(path);
         Exchange {
             response_context: ResponseContext {
@@ -195,7 +198,7 @@ impl K2v {
                 request_id: self.0.server.request_id(),
                 details: raw_body.details.clone(),
             },
-            entry: log.map(|log| {
+            log_entry: log.map(|log| {
                 Box::new(LogEntry::begin(
                     parts,
                     logged_path,
@@ -206,7 +209,7 @@ impl K2v {
             }),
             raw_body,
             started: now(),
-            is_health,
+            is_health_check,
             metered: None,
             cors_headers: None,
         }
@@ -220,7 +223,7 @@ impl K2v {
         exchange: &mut Exchange,
     ) -> Result<Outcome, S3Error> {
         let (server, config, raw_body) = (&self.0.server, self.config(), &exchange.raw_body);
-        if exchange.is_health {
+        if exchange.is_health_check {
             return Ok(Outcome::Response(server.probe_response(Probe::Readiness).await));
         }
         if parts.method == Method::OPTIONS {
@@ -230,12 +233,12 @@ impl K2v {
         let target = target.clone()?;
         let record_caller = |caller: &Caller| {
             if config.log_request.is_some() {
-                raw_body.details.request(&target, caller);
+                raw_body.details.record_request(&target, caller);
             }
         };
         record_caller(&Caller::Anonymous);
         let now = (config.clock)();
-        let find = async |key: AccessKey| server.store.credential(&key).await.map_err(S3Error::from);
+        let find_credential = async |key: AccessKey| server.store.credential(&key).await.map_err(S3Error::from);
         let identity = auth::authenticate(
             &parts,
             &query,
@@ -243,7 +246,7 @@ impl K2v {
             Service::K2v,
             &config.region,
             now,
-            find,
+            find_credential,
         )
         .await?;
         if identity.caller == Caller::Anonymous {
@@ -253,13 +256,13 @@ impl K2v {
         record_caller(&identity.caller);
         let credential = identity.credential.as_ref();
         let parent = server.rate_limit_parent(&identity.caller, credential).await?;
-        let charged = parent.as_ref().unwrap_or(&identity.caller);
+        let rate_limited_caller = parent.as_ref().unwrap_or(&identity.caller);
         exchange.metered = config
             .rates
-            .admit(charged, credential, &parts.headers, raw_body)
+            .admit(rate_limited_caller, credential, &parts.headers, raw_body)
             .await?;
-        let route = Route::of(&parts.method, &target, &query)?;
-        raw_body.details.operation(route.operation().name);
+        let route = Route::from_request(&parts.method, &target, &query)?;
+        raw_body.details.record_operation(route.operation().name);
         let request = S3Request {
             context: RequestContext::new(route.operation(), parts.extensions.get(), now),
             target,
@@ -270,10 +273,10 @@ impl K2v {
             body: UnreadBody {
                 raw_body: raw_body.clone(),
                 payload: identity.payload,
-                idle: Duration::from_millis(config.body_idle_timeout_ms),
+                idle_timeout: Duration::from_millis(config.body_idle_timeout_ms),
             },
         };
-        perform(server, route, request, &self.0.stopping).await
+        dispatch(server, route, request, &self.0.stopping).await
     }
 
     async fn wait(
@@ -285,8 +288,8 @@ impl K2v {
     }
 }
 
-/// Selects the handler of an operation. Each is boxed, so that a request has the size of its own handler.
-fn perform<'a>(
+/// Starts the handler of an operation. Each is boxed, so that a request takes only the memory of its own handler.
+fn dispatch<'a>(
     server: &'a Arc<Backend>,
     route: Route,
     request: S3Request,
@@ -311,18 +314,18 @@ impl Exchange {
             Some(metered) => metered.pace(response),
             None => response,
         });
-        let describe =
+        let format_error =
             |error, response_context: &ResponseContext| json::error(&error, response_context, &config.region);
-        let mut response = respond_with(result, self.response_context, describe);
+        let mut response = respond_with(result, self.response_context, format_error);
         if self.raw_body.details.has_cors() == Some(true) {
             cors::vary_by_origin(response.headers_mut());
         }
         response.headers_mut().extend(self.cors_headers.into_iter().flatten());
-        if !self.is_health {
-            (config.served)(RequestMetrics::of(&self.raw_body, &response, self.started));
+        if !self.is_health_check {
+            (config.served)(RequestMetrics::new(&self.raw_body, &response, self.started));
         }
-        match self.entry {
-            Some(entry) => entry.attach_to(response),
+        match self.log_entry {
+            Some(log_entry) => log_entry.attach_to(response),
             None => response,
         }
     }

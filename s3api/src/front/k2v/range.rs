@@ -1,16 +1,16 @@
-//! Paging through ranges, and the operations on one range: ReadIndex and PollRange.
+//! Paging through ranges of K2V keys ([`crate::store::items`]), and the operations on one range: ReadIndex and
+//! PollRange.
 
 use std::sync::Arc;
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 
-use super::Backend;
-use super::Outcome;
 use super::authorization::{Permission, authorize, read_body};
 use super::input::{self, check_length, check_read_mode, key_range, parameter};
 use super::json::{self, Document, RangeItem};
 use super::shutdown::Shutdown;
+use super::{Backend, Outcome};
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
 use crate::http::error::S3Error;
@@ -54,7 +54,7 @@ impl Cursor {
     ) -> bool {
         for (key, entry) in &page.entries {
             if Some(self.written) == self.limit {
-                close(out, Some(key));
+                close_range(out, Some(key));
                 return true;
             }
             out.extend((self.written > 0).then_some(b','));
@@ -62,7 +62,7 @@ impl Cursor {
             self.written += 1;
         }
         if page.next.is_none() {
-            close(out, None);
+            close_range(out, None);
             return true;
         }
         self.range.start = page.next;
@@ -72,7 +72,7 @@ impl Cursor {
     }
 }
 
-fn close(out: &mut Vec<u8>, next_start: Option<&str>) {
+fn close_range(out: &mut Vec<u8>, next_start: Option<&str>) {
     out.extend_from_slice(b"],\"more\":");
     json::write(out, &next_start.is_some());
     out.extend_from_slice(b",\"nextStart\":");
@@ -99,10 +99,10 @@ struct IndexEntry<'k> {
 }
 
 /// The response to ReadIndex.
-struct Index {
+struct ReadIndexResponse {
     server: Arc<Backend>,
     bucket: BucketInfo,
-    /// Taken when the response starts, which repeats it.
+    /// The query, which the response repeats at its start. It is `None` once it has been written.
     query: Option<IndexQuery>,
     cursor: Cursor,
 }
@@ -118,7 +118,7 @@ pub(super) async fn read_index(server: &Arc<Backend>, request: S3Request) -> Res
         limit: parameter(&request.query, "limit", "a non-negative integer")?,
         reverse: parameter(&request.query, "reverse", "true or false")?.unwrap_or(false),
     };
-    let index = Index {
+    let index = ReadIndexResponse {
         server: Arc::clone(server),
         bucket,
         cursor: Cursor::new(key_range(prefix, start, end, query.reverse)?, query.limit),
@@ -127,7 +127,7 @@ pub(super) async fn read_index(server: &Arc<Backend>, request: S3Request) -> Res
     json::stream(index).await.map(Outcome::Response)
 }
 
-impl Document for Index {
+impl Document for ReadIndexResponse {
     async fn write_next(&mut self, out: &mut Vec<u8>) -> Result<bool, StoreError> {
         if let Some(query) = self.query.take() {
             json::open_array_field(out, &query, "partitionKeys");

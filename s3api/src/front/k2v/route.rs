@@ -1,4 +1,4 @@
-//! The operations of K2V, and how a request selects one.
+//! The operations of K2V ([`crate::store::items`]), and how a request selects one.
 
 use std::collections::BTreeSet;
 
@@ -24,8 +24,8 @@ pub(super) enum Route {
     DeleteBatch,
 }
 
-/// Parses `/BUCKET` or `/BUCKET/PARTITION_KEY`. The partition key takes the place of an object key. As in Garage, unencoded
-/// slashes at its start are not part of it.
+/// Parses `/BUCKET` or `/BUCKET/PARTITION_KEY`. The partition key takes the place of an object key. As in Garage,
+/// unencoded slashes at its start are not part of it.
 pub(super) fn target(path: &str) -> Result<Target, S3Error> {
     let path = path.trim_start_matches('/');
     let (bucket, partition) = path.split_once('/').unwrap_or((path, ""));
@@ -46,7 +46,7 @@ pub(super) fn partition_resource(partition: &str) -> Result<ObjectKey, S3Error> 
 }
 
 impl Route {
-    pub(super) fn of(method: &Method, target: &Target, query: &Query) -> Result<Route, S3Error> {
+    pub(super) fn from_request(method: &Method, target: &Target, query: &Query) -> Result<Route, S3Error> {
         let mut names = BTreeSet::new();
         if let Some((name, _)) = query.iter().find(|(name, _)| !names.insert(*name)) {
             return Err(invalid(format!("The query parameter {name:?} must not be repeated.")));
@@ -91,7 +91,8 @@ impl Route {
     }
 }
 
-/// K2V acts on no header of S3, so none can satisfy a policy condition. `parameters` are those that a condition can test.
+/// Describes a K2V operation. K2V acts on no header of S3, so no header can satisfy a policy condition. `parameters`
+/// are the query parameters that a condition can test.
 const fn operation(
     name: &'static str,
     method: &'static str,
@@ -103,7 +104,7 @@ const fn operation(
         method,
         scope,
         selectors: &[],
-        // The S3 handlers do not serve it.
+        // The S3 handlers do not serve K2V operations.
         support: Support::Refused,
         parameters,
         headers: &[],

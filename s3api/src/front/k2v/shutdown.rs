@@ -1,4 +1,4 @@
-//! Ends waiting polls when the server stops.
+//! Ends the waiting long polls of K2V when the server stops.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use super::input::poll_timeout;
 pub(super) struct Shutdown(pub(super) watch::Receiver<bool>);
 
 impl Shutdown {
-    /// Runs a poll. At a shutdown, it starts again with the shortest timeout, because only a poll that has timed out shows that
-    /// nothing has changed.
+    /// Runs a poll. At a shutdown, it starts again with the shortest timeout, because only a poll that has timed out
+    /// shows that nothing has changed.
     pub(super) async fn poll<F: Future>(mut self, timeout: Duration, poll: impl Fn(Duration) -> F) -> F::Output {
         tokio::select! {
             biased;

@@ -2,12 +2,12 @@
 
 use crate::http::uri;
 
-/// The scheme, host and port that a visitor used.
+/// The scheme, host and port that the client used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Origin<'r> {
     pub(super) secure: bool,
     pub(super) host: &'r str,
-    /// `None` for the default port of the scheme.
+    /// The port, or `None` for the default port of the scheme.
     port: Option<u16>,
 }
 
@@ -78,7 +78,7 @@ impl<'r> PageUrl<'r> {
     }
 
     /// Whether a redirect to `location` leads back to this page.
-    pub(super) fn is_at(&self, location: &str) -> bool {
+    pub(super) fn is_target_of(&self, location: &str) -> bool {
         let next = self.follow(location);
         next.is_some_and(|next| next.origin.secure == self.origin.secure && next.key == self.key)
     }

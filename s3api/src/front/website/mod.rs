@@ -51,7 +51,7 @@ use crate::routing::headers::LOCK;
 use crate::routing::operation::Operation;
 use crate::s3::caching::Route;
 use crate::s3::config::{RequestMetrics, S3ServerConfig};
-use crate::s3::consistency::{self, ModalRead};
+use crate::s3::consistency::{self, ReadWithMode};
 use crate::s3::context::{FORWARDED_SCHEME, RequestContext};
 use crate::s3::ops;
 use crate::s3::request::S3Request;
@@ -89,7 +89,7 @@ struct WebsiteServer {
     domain: Option<String>,
     /// The parsed website configuration of each recently used bucket.
     cache: Mutex<HashMap<BucketId, CachedWebsite>>,
-    /// Makes the request IDs of this process differ from those of other processes.
+    /// A random offset that makes the request IDs of this process differ from those of other processes.
     seed: u64,
     requests: AtomicU64,
 }
@@ -97,9 +97,9 @@ struct WebsiteServer {
 /// A website configuration, and the settings that it was parsed from.
 type CachedWebsite = (Arc<Settings>, Arc<Website>);
 
-/// A request for a page.
+/// One attempt to fetch a page for a visitor's request.
 #[derive(Clone, Copy)]
-struct Visit<'r> {
+struct Fetch<'r> {
     parts: &'r Parts,
     raw_body: &'r RawBody,
     bucket: &'r BucketInfo,
@@ -152,14 +152,14 @@ impl WebsiteServer {
         let is_tls = parts.extensions.get::<Peer>().is_some_and(|peer| peer.secure);
         let origin = Origin::new(is_tls || is_proxied_tls, host(parts));
         let bucket = self.bucket(origin.host).await?;
-        raw_body.details.website_request(&bucket.name, parts.uri.path());
+        raw_body.details.record_website_request(&bucket.name, parts.uri.path());
         let rules = self.server.cors_rules(&bucket).await?;
         if rules.is_some() {
             cors::vary_by_origin(cors_headers);
         }
         let website = self.website(&bucket).await?;
-        let page = CorsRequest::of(&parts.method, &parts.headers);
-        let granted = page.zip(rules).and_then(|(page, rules)| rules.allow(&page));
+        let cors_request = CorsRequest::from_request(&parts.method, &parts.headers);
+        let granted = cors_request.zip(rules).and_then(|(cors, rules)| rules.allow(&cors));
         let is_granted = granted.is_some();
         cors_headers.extend(granted.into_iter().flatten());
         if parts.method == Method::OPTIONS {
@@ -175,7 +175,7 @@ impl WebsiteServer {
             query: parts.uri.query(),
             key: uri::decode(path.strip_prefix('/').ok_or(Code::InvalidURI)?)?,
         };
-        let mut visit = Visit {
+        let mut fetch = Fetch {
             parts,
             raw_body,
             bucket: &bucket,
@@ -184,57 +184,57 @@ impl WebsiteServer {
         };
         let pages = match &*website {
             Website::Serve(pages) => pages,
-            Website::RedirectAll(place) => {
+            Website::RedirectAll(target) => {
                 let text = "RedirectAllRequestsTo points to this website itself.";
-                let redirect = place
+                let redirect = target
                     .redirect(&url)
                     .ok_or_else(|| S3Error::with(Code::InvalidRequest, text))?;
-                return Ok(self.execute(&visit, redirect).await?);
+                return Ok(self.execute(&fetch, redirect).await?);
             }
         };
-        let response = self.serve_page(&visit, pages, &url).await?;
+        let response = self.serve_page(&fetch, pages, &url).await?;
         if let Some(location) = redirect_location(&response)
-            && Box::pin(self.is_loop(&visit, pages, &url, location)).await
+            && Box::pin(self.is_loop(&fetch, pages, &url, location)).await
         {
-            visit.redirects = Redirects::Ignored;
-            return Box::pin(self.serve_page(&visit, pages, &url)).await;
+            fetch.redirects = Redirects::Ignored;
+            return Box::pin(self.serve_page(&fetch, pages, &url)).await;
         }
         Ok(response)
     }
 
     /// Whether a browser that follows `location` would enter a redirect loop within this website.
-    async fn is_loop(&self, visit: &Visit<'_>, pages: &Pages, url: &PageUrl<'_>, mut location: String) -> bool {
-        let probe = Visit {
+    async fn is_loop(&self, fetch: &Fetch<'_>, pages: &Pages, url: &PageUrl<'_>, mut location: String) -> bool {
+        let probe = Fetch {
             is_probe: true,
-            ..*visit
+            ..*fetch
         };
-        let mut from = url.clone();
+        let mut current = url.clone();
         for _ in 0..REDIRECTS_MAX {
-            let Some(next) = from.follow(&location) else {
+            let Some(next) = current.follow(&location) else {
                 return false;
             };
             let (secure, response) = (next.origin.secure, self.serve_page(&probe, pages, &next).await);
-            let Some(further) = response.ok().as_ref().and_then(redirect_location) else {
+            let Some(next_location) = response.ok().as_ref().and_then(redirect_location) else {
                 return false;
             };
-            (from.origin.secure, location) = (secure, further);
+            (current.origin.secure, location) = (secure, next_location);
         }
         true
     }
 
     /// The bucket names that a host may stand for, in order of precedence.
-    fn names(&self, host: &str) -> Vec<BucketName> {
-        let short = uri::bucket_in_host(host, self.domain.as_deref());
-        let names = short.into_iter().chain([host.to_ascii_lowercase()]);
+    fn bucket_names(&self, host: &str) -> Vec<BucketName> {
+        let in_domain = uri::bucket_in_host(host, self.domain.as_deref());
+        let names = in_domain.into_iter().chain([host.to_ascii_lowercase()]);
         names.filter_map(|name| BucketName::parse(&name).ok()).collect()
     }
 
     /// The bucket with one of the names that the host may stand for.
     async fn bucket(&self, host: &str) -> Result<BucketInfo, S3Error> {
-        for name in self.names(host) {
+        for name in self.bucket_names(host) {
             match self.server.store.bucket(&name).await {
                 Err(StoreError::NoSuchBucket) => {}
-                found => return Ok(found?),
+                result => return Ok(result?),
             }
         }
         Err(S3Error::new(Code::NoSuchBucket).field("BucketName", host))
@@ -244,13 +244,13 @@ impl WebsiteServer {
     async fn website(&self, bucket: &BucketInfo) -> Result<Arc<Website>, S3Error> {
         let settings = self.server.store.settings(bucket).await?;
         let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((from, website)) = cache().get(&bucket.id)
-            && Arc::ptr_eq(from, &settings)
+        if let Some((cached_settings, website)) = cache().get(&bucket.id)
+            && Arc::ptr_eq(cached_settings, &settings)
         {
             return Ok(Arc::clone(website));
         }
-        let none = || S3Error::new(Code::NoSuchWebsiteConfiguration).field("BucketName", bucket.name.as_str());
-        let website = Arc::new(Website::read(settings.get(Setting::Website).ok_or_else(none)?)?);
+        let missing = || S3Error::new(Code::NoSuchWebsiteConfiguration).field("BucketName", bucket.name.as_str());
+        let website = Arc::new(Website::read(settings.get(Setting::Website).ok_or_else(missing)?)?);
         let mut cache = cache();
         if cache.len() >= CACHED_WEBSITES_MAX {
             cache.clear();
@@ -259,66 +259,66 @@ impl WebsiteServer {
         Ok(website)
     }
 
-    async fn serve_page(&self, visit: &Visit<'_>, pages: &Pages, url: &PageUrl<'_>) -> Result<S3Response, Failure> {
-        let error = match self.execute(visit, pages.route(url, visit.redirects)).await {
+    async fn serve_page(&self, fetch: &Fetch<'_>, pages: &Pages, url: &PageUrl<'_>) -> Result<S3Response, Failure> {
+        let error = match self.execute(fetch, pages.route(url, fetch.redirects)).await {
             Ok(response) => return Ok(response),
             Err(error) => error,
         };
-        // A policy for `docs/*` does not cover `docs`.
+        // A directory without its slash can be denied rather than missing: a policy for `docs/*` does not cover `docs`.
         if [Code::NoSuchKey, Code::AccessDenied].contains(&error.code)
-            && visit.redirects == Redirects::Allowed
+            && fetch.redirects == Redirects::Allowed
             && let Some((page, redirect)) = pages.directory_redirect(url)
-            && self.is_readable(visit, page).await?
+            && self.is_readable(fetch, page).await?
         {
-            return Ok(self.execute(visit, redirect).await?);
+            return Ok(self.execute(fetch, redirect).await?);
         }
         // These errors result from the client's conditional or range headers, so routing rules and the error document
         // do not apply.
         let is_about_page = ![Code::PreconditionFailed, Code::InvalidRange].contains(&error.code);
         let fallback = pages
-            .route_error(url, error.code.status(), visit.redirects)
+            .route_error(url, error.code.status(), fetch.redirects)
             .filter(|_| is_about_page);
         let Some(fallback) = fallback else {
             return Err(error.into());
         };
-        self.execute(visit, fallback).await.map_err(|document| Failure {
+        self.execute(fetch, fallback).await.map_err(|document| Failure {
             error,
             document: Some(document),
         })
     }
 
-    async fn is_readable(&self, visit: &Visit<'_>, key: String) -> Result<bool, S3Error> {
+    async fn is_readable(&self, fetch: &Fetch<'_>, key: String) -> Result<bool, S3Error> {
         let Ok(key) = ObjectKey::parse(key) else {
             return Ok(false);
         };
-        match self.authorize(visit, &key).await {
+        match self.authorize(fetch, &key).await {
             Err(error) if error.code == Code::AccessDenied => return Ok(false),
             authorized => authorized?,
         }
         let store = &self.server.store;
-        let modal = ModalRead::of(&HeaderMap::new(), &*store.settings(visit.bucket).await?, false)?;
-        let guarantee = modal.map_or(Guarantee::Linearizable, |modal| modal.guarantee);
-        match store.head_object_with(visit.bucket, &key, None, guarantee).await.result {
+        let mode = ReadWithMode::from_request(&HeaderMap::new(), &*store.settings(fetch.bucket).await?, false)?;
+        let guarantee = mode.map_or(Guarantee::Linearizable, |mode| mode.guarantee);
+        match store.head_object_with(fetch.bucket, &key, None, guarantee).await.result {
             Ok(_) => Ok(true),
             Err(StoreError::NoSuchKey | StoreError::DeleteMarker { .. }) => Ok(false),
             Err(error) => Err(error.into()),
         }
     }
 
-    async fn execute(&self, visit: &Visit<'_>, step: Step) -> Result<S3Response, S3Error> {
+    async fn execute(&self, fetch: &Fetch<'_>, step: Step) -> Result<S3Response, S3Error> {
         match step {
             Step::Redirect { location, status } => Ok(S3Response::empty(status).header(LOCATION, location)),
             Step::Serve { key, status } if status == StatusCode::OK => {
                 let forwarded = FORWARDED_HEADERS
                     .into_iter()
-                    .filter(|_| !visit.is_probe)
+                    .filter(|_| !fetch.is_probe)
                     .filter_map(|name| {
-                        let value = visit.parts.headers.get(&name)?.clone();
+                        let value = fetch.parts.headers.get(&name)?.clone();
                         Some((name, value))
                     });
-                let response = self.read(visit, key, forwarded.collect()).await?;
+                let response = self.read(fetch, key, forwarded.collect()).await?;
                 let location = response.headers.get(REDIRECT_HEADER);
-                Ok(match location.filter(|_| visit.redirects == Redirects::Allowed) {
+                Ok(match location.filter(|_| fetch.redirects == Redirects::Allowed) {
                     None => response,
                     Some(location) => {
                         let location = HeaderMap::from_iter([(LOCATION, location.clone())]);
@@ -331,17 +331,17 @@ impl WebsiteServer {
             }
             Step::Serve { key, status } => Ok(S3Response {
                 status,
-                ..self.read(visit, key, HeaderMap::new()).await?
+                ..self.read(fetch, key, HeaderMap::new()).await?
             }),
         }
     }
 
-    /// Authorises a visitor as an anonymous user. Unless the policy grants anonymous reads, the website itself grants them for the
-    /// whole bucket.
-    async fn authorize(&self, visit: &Visit<'_>, key: &ObjectKey) -> Result<(), S3Error> {
-        let (_, mut request) = self.object_request(visit, key, visit.parts.headers.clone(), Caller::Anonymous)?;
+    /// Authorises a visitor as an anonymous user. Unless the policy grants anonymous reads, the website itself grants
+    /// them for the whole bucket.
+    async fn authorize(&self, fetch: &Fetch<'_>, key: &ObjectKey) -> Result<(), S3Error> {
+        let (_, mut request) = self.object_request(fetch, key, fetch.parts.headers.clone(), Caller::Anonymous)?;
         // Visitors do not choose a read mode.
-        consistency::remove_choice(&mut request.headers);
+        consistency::remove_mode_headers(&mut request.headers);
         let mut authorizer = request.authorizer(&self.server).await?;
         if !authorizer.rules().policy_grants_anonymous_reads() {
             authorizer.bucket.grants.push(Grant {
@@ -355,17 +355,17 @@ impl WebsiteServer {
     }
 
     /// Authorises the visitor, and then reads the object on behalf of the bucket owner.
-    async fn read(&self, visit: &Visit<'_>, key: String, mut headers: HeaderMap) -> Result<S3Response, S3Error> {
+    async fn read(&self, fetch: &Fetch<'_>, key: String, mut headers: HeaderMap) -> Result<S3Response, S3Error> {
         let key = ObjectKey::parse(key).map_err(|_| Code::KeyTooLongError)?;
-        self.authorize(visit, &key).await?;
+        self.authorize(fetch, &key).await?;
         // A `Deny` with conditions on these headers is aimed at visitors but also applies to the owner, so the read
         // must have them.
         for name in [REFERER, USER_AGENT] {
-            headers.extend(visit.parts.headers.get(&name).map(|value| (name, value.clone())));
+            headers.extend(fetch.parts.headers.get(&name).map(|value| (name, value.clone())));
         }
         let (operation, mut request) =
-            self.object_request(visit, &key, headers, Caller::Key(visit.bucket.owner.clone()))?;
-        let is_requested = uri::decode(visit.parts.uri.path())?.strip_prefix('/') == Some(key.as_str());
+            self.object_request(fetch, &key, headers, Caller::Key(fetch.bucket.owner.clone()))?;
+        let is_requested = uri::decode(fetch.parts.uri.path())?.strip_prefix('/') == Some(key.as_str());
         request.context.route = match is_requested {
             true => Route::Website,
             false => Route::WebsiteSubstitute,
@@ -381,30 +381,30 @@ impl WebsiteServer {
     /// Builds the GetObject or HeadObject request that `caller` would send.
     fn object_request(
         &self,
-        visit: &Visit<'_>,
+        fetch: &Fetch<'_>,
         key: &ObjectKey,
         headers: HeaderMap,
         caller: Caller,
     ) -> Result<(&'static Operation, S3Request), S3Error> {
-        let (target, query) = (Target::Object(visit.bucket.name.clone(), key.clone()), Query::default());
-        let method = if visit.is_probe {
+        let (target, query) = (Target::Object(fetch.bucket.name.clone(), key.clone()), Query::default());
+        let method = if fetch.is_probe {
             &Method::HEAD
         } else {
-            &visit.parts.method
+            &fetch.parts.method
         };
-        let operation = Operation::of(method, &target, &query, &headers)?;
+        let operation = Operation::from_request(method, &target, &query, &headers)?;
         let now = (self.server.config.clock)();
         let request = S3Request {
-            context: RequestContext::new(operation, visit.parts.extensions.get(), now),
+            context: RequestContext::new(operation, fetch.parts.extensions.get(), now),
             target,
             query,
             headers,
             caller,
             credential: None,
             body: UnreadBody {
-                raw_body: visit.raw_body.clone(),
+                raw_body: fetch.raw_body.clone(),
                 payload: Payload::Unsigned,
-                idle: Duration::from_millis(self.server.config.body_idle_timeout_ms),
+                idle_timeout: Duration::from_millis(self.server.config.body_idle_timeout_ms),
             },
         };
         Ok((operation, request))
@@ -431,7 +431,7 @@ impl WebsiteServer {
         let (parts, incoming) = request.into_parts();
         let (started, server) = (now(), &self.server);
         let raw_body = RawBody::new(incoming, &parts.headers);
-        raw_body.details.operation(OPERATION);
+        raw_body.details.record_operation(OPERATION);
         let response_context = ResponseContext {
             method: parts.method.clone(),
             resource: parts.uri.path().to_owned(),
@@ -441,13 +441,13 @@ impl WebsiteServer {
         let log = server.config.log_request.clone();
         let now = (server.config.clock)();
         let path = uri::full_path(parts.uri.path(), host(&parts), self.domain.as_deref());
-        let entry = log.map(|log| LogEntry::begin(&parts, &path, now, raw_body.clone(), log));
+        let log_entry = log.map(|log| LogEntry::begin(&parts, &path, now, raw_body.clone(), log));
         let mut cors_headers = HeaderMap::new();
-        let names = self.names(Origin::new(false, host(&parts)).host);
+        let names = self.bucket_names(Origin::new(false, host(&parts)).host);
         let response = match offline::scope(names, self.build_response(&parts, &raw_body, &mut cors_headers)).await {
             Ok(response) => response,
             Err(Failure { error, document }) => {
-                let page = page::of(&error, document.as_ref(), &response_context.request_id);
+                let page = page::error_page(&error, document.as_ref(), &response_context.request_id);
                 response_context.report(&Err(error));
                 page
             }
@@ -460,15 +460,15 @@ impl WebsiteServer {
         let keep_alive = raw_body.discard_remainder(parts.version).await;
         let mut response = respond(Ok(response), response_context);
         response.headers_mut().extend(cors_headers);
-        (self.config().served)(RequestMetrics::of(&raw_body, &response, started));
+        (self.config().served)(RequestMetrics::new(&raw_body, &response, started));
         if keep_alive == KeepAlive::Close {
             activity.mark_body_unread();
             response
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        match entry {
-            Some(entry) => entry.attach_to(response),
+        match log_entry {
+            Some(log_entry) => log_entry.attach_to(response),
             None => response,
         }
     }

@@ -22,17 +22,17 @@ impl<T: Into<S3Error>> From<T> for Failure {
 }
 
 /// Builds an error page. `document` is the error from reading the website's custom error document, if that failed too.
-pub(super) fn of(error: &S3Error, document: Option<&S3Error>, request_id: &str) -> S3Response {
+pub(super) fn error_page(error: &S3Error, document: Option<&S3Error>, request_id: &str) -> S3Response {
     let status = error.code.status();
     let title = format!("{} {}", status.as_u16(), status.canonical_reason().unwrap_or("Error"));
-    let second = document.map(|document| {
-        let items = items(document, None);
+    let document_section = document.map(|document| {
+        let items = details_list(document, None);
         format!("<h3>An Error Occurred While Attempting to Retrieve a Custom Error Document</h3>\n{items}")
     });
     let page = format!(
         "<!DOCTYPE html>\n<html>\n<head><title>{title}</title></head>\n<body>\n<h1>{title}</h1>\n{}{}<hr>\n</body>\n</html>\n",
-        items(error, Some(request_id)),
-        second.unwrap_or_default()
+        details_list(error, Some(request_id)),
+        document_section.unwrap_or_default()
     );
     let mut response = S3Response::empty(status)
         .header(CONTENT_TYPE, "text/html; charset=utf-8")
@@ -46,7 +46,7 @@ pub(super) fn of(error: &S3Error, document: Option<&S3Error>, request_id: &str) 
 }
 
 /// The details of an error as an HTML list. They are escaped, because some come from the client.
-fn items(error: &S3Error, request_id: Option<&str>) -> String {
+fn details_list(error: &S3Error, request_id: Option<&str>) -> String {
     let first = [("Code", error.code.name()), ("Message", error.message.as_ref())];
     let fields = error.fields.iter().map(|(name, value)| (*name, value.as_str()));
     let last = request_id.map(|id| ("RequestId", id));

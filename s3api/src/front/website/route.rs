@@ -11,7 +11,7 @@ use crate::http::uri;
 use crate::settings::website::{NewKey, Pages, RedirectTarget, Rule};
 
 /// The characters of a path that need no percent-encoding.
-const PATH: &[u8] = b"/!$&'()*+,;=:@";
+const PATH_CHARACTERS: &[u8] = b"/!$&'()*+,;=:@";
 
 /// Whether the response may be a redirect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl RedirectTarget {
     pub(super) fn redirect(&self, url: &PageUrl<'_>) -> Option<Step> {
         let location = self.location(url, url.path.to_owned());
         let status = StatusCode::MOVED_PERMANENTLY;
-        (!url.is_at(&location)).then_some(Step::Redirect { location, status })
+        (!url.is_target_of(&location)).then_some(Step::Redirect { location, status })
     }
 
     fn location(&self, url: &PageUrl<'_>, path: String) -> String {
@@ -56,10 +56,11 @@ impl RedirectTarget {
 impl Pages {
     /// Routes a request before any object has been looked up.
     pub(super) fn route(&self, url: &PageUrl<'_>, redirects: Redirects) -> Step {
-        self.by_rule(url, None, redirects).unwrap_or_else(|| Step::Serve {
-            key: self.with_index(url.key.clone()),
-            status: StatusCode::OK,
-        })
+        self.apply_first_rule(url, None, redirects)
+            .unwrap_or_else(|| Step::Serve {
+                key: self.with_index(url.key.clone()),
+                status: StatusCode::OK,
+            })
     }
 
     /// The key of the index document that makes the path a directory, and the redirect to that directory.
@@ -75,17 +76,26 @@ impl Pages {
     }
 
     /// The routing rule or the error document that replaces an error with this status.
-    pub(super) fn route_error(&self, url: &PageUrl<'_>, failure: StatusCode, redirects: Redirects) -> Option<Step> {
-        let page = || {
-            let key = self.error.clone().filter(|_| failure.is_client_error())?;
-            Some(Step::Serve { key, status: failure })
+    pub(super) fn route_error(
+        &self,
+        url: &PageUrl<'_>,
+        error_status: StatusCode,
+        redirects: Redirects,
+    ) -> Option<Step> {
+        let error_document = || {
+            let key = self.error.clone().filter(|_| error_status.is_client_error())?;
+            Some(Step::Serve {
+                key,
+                status: error_status,
+            })
         };
-        self.by_rule(url, Some(failure.as_u16()), redirects).or_else(page)
+        self.apply_first_rule(url, Some(error_status.as_u16()), redirects)
+            .or_else(error_document)
     }
 
     /// Applies the first rule that matches the requested path and has not been satisfied already.
-    fn by_rule(&self, url: &PageUrl<'_>, failure: Option<u16>, redirects: Redirects) -> Option<Step> {
-        let mut rules = self.rules.iter().filter(|rule| rule.failure == failure);
+    fn apply_first_rule(&self, url: &PageUrl<'_>, error_status: Option<u16>, redirects: Redirects) -> Option<Step> {
+        let mut rules = self.rules.iter().filter(|rule| rule.error_status == error_status);
         rules.find_map(|rule| {
             let rest = url.key.strip_prefix(rule.prefix.as_deref().unwrap_or_default())?;
             let step = self.apply_rule(rule, url, rest);
@@ -102,8 +112,8 @@ impl Pages {
         if !status.is_redirection() {
             let key = match &rule.key {
                 NewKey::Same => url.key.clone(),
-                NewKey::Whole(key) => relative(key).to_owned(),
-                NewKey::Prefix(prefix) => format!("{}{rest}", relative(prefix)),
+                NewKey::Whole(key) => without_leading_slash(key).to_owned(),
+                NewKey::Prefix(prefix) => format!("{}{rest}", without_leading_slash(prefix)),
             };
             let key = self.with_index(key);
             return Step::Serve { key, status };
@@ -114,11 +124,11 @@ impl Pages {
             NewKey::Prefix(prefix) => format!(
                 "/{}{}",
                 encode_configured_key(prefix),
-                uri::encode(rest.as_bytes(), PATH)
+                uri::encode(rest.as_bytes(), PATH_CHARACTERS)
             ),
         };
         Step::Redirect {
-            location: rule.place.location(url, path),
+            location: rule.target.location(url, path),
             status,
         }
     }
@@ -134,29 +144,30 @@ impl Pages {
 
 /// Whether the request is already where the rule leads. A rule from `docs/` to `docs/v2/` matches its own results.
 fn is_satisfied(rule: &Rule, url: &PageUrl<'_>, location: &str) -> bool {
-    let stays = || {
+    let is_same_origin = || {
         url.follow(location)
             .is_some_and(|next| next.origin.secure == url.origin.secure)
     };
     let is_rewritten = match &rule.key {
-        NewKey::Prefix(new) => {
-            let old = rule.prefix.as_deref().unwrap_or_default();
-            relative(new).starts_with(old) && url.key.starts_with(relative(new))
+        NewKey::Prefix(new_prefix) => {
+            let old_prefix = rule.prefix.as_deref().unwrap_or_default();
+            without_leading_slash(new_prefix).starts_with(old_prefix)
+                && url.key.starts_with(without_leading_slash(new_prefix))
         }
         NewKey::Same | NewKey::Whole(_) => false,
     };
-    url.is_at(location) || (is_rewritten && stays())
+    url.is_target_of(location) || (is_rewritten && is_same_origin())
 }
 
 /// Removes the leading slash that users often write in keys.
-fn relative(key: &str) -> &str {
+fn without_leading_slash(key: &str) -> &str {
     key.strip_prefix('/').unwrap_or(key)
 }
 
 /// Encodes a configured key for a URL, preserving any query, fragment (`#!/`) and percent-escapes in it.
 fn encode_configured_key(key: &str) -> String {
     let unescaped: Vec<u8> = (b'!'..=b'~').filter(|byte| !b"\"<>\\^`{|}".contains(byte)).collect();
-    uri::encode(relative(key).as_bytes(), &unescaped)
+    uri::encode(without_leading_slash(key).as_bytes(), &unescaped)
 }
 
 #[cfg(test)]
@@ -229,10 +240,10 @@ mod tests {
             "302 -> /.//evil.example/"
         );
         assert_eq!((directory_redirect("/"), directory_redirect("/a/")), (None, None));
-        let after = |status| pages.route_error(&url("/a"), status, Allowed).map(describe);
-        assert_eq!(after(StatusCode::NOT_FOUND), Some("404 oops.html".to_owned()));
-        assert_eq!(after(StatusCode::FORBIDDEN), Some("403 oops.html".to_owned()));
-        assert_eq!(after(StatusCode::SERVICE_UNAVAILABLE), None);
+        let route_error = |status| pages.route_error(&url("/a"), status, Allowed).map(describe);
+        assert_eq!(route_error(StatusCode::NOT_FOUND), Some("404 oops.html".to_owned()));
+        assert_eq!(route_error(StatusCode::FORBIDDEN), Some("403 oops.html".to_owned()));
+        assert_eq!(route_error(StatusCode::SERVICE_UNAVAILABLE), None);
     }
 
     #[test]
@@ -271,33 +282,42 @@ mod tests {
 
     #[test]
     fn rules_for_failures_come_before_the_error_document() {
-        let failure = "<HttpErrorCodeReturnedEquals>404</HttpErrorCodeReturnedEquals>";
-        let under = format!("{failure}<KeyPrefixEquals>shop/</KeyPrefixEquals>");
+        let on_404 = "<HttpErrorCodeReturnedEquals>404</HttpErrorCodeReturnedEquals>";
+        let in_shop = format!("{on_404}<KeyPrefixEquals>shop/</KeyPrefixEquals>");
         let pages = pages(&[
-            (&under, "<ReplaceKeyPrefixWith>#!/</ReplaceKeyPrefixWith>"),
+            (&in_shop, "<ReplaceKeyPrefixWith>#!/</ReplaceKeyPrefixWith>"),
             (
-                failure,
+                on_404,
                 "<ReplaceKeyWith>index.html</ReplaceKeyWith><HttpRedirectCode>200</HttpRedirectCode>",
             ),
         ]);
         assert_eq!(describe(pages.route(&url("/shop/1"), Allowed)), "200 shop/1");
-        let after = |path, status| pages.route_error(&url(path), status, Allowed).map(describe);
-        assert_eq!(after("/shop/1?x=1", StatusCode::NOT_FOUND).unwrap(), "301 -> /#!/1");
-        assert_eq!(after("/users/1", StatusCode::NOT_FOUND).unwrap(), "200 index.html");
-        assert_eq!(after("/users/1", StatusCode::FORBIDDEN).unwrap(), "403 oops.html");
+        let route_error = |path, status| pages.route_error(&url(path), status, Allowed).map(describe);
+        assert_eq!(
+            route_error("/shop/1?x=1", StatusCode::NOT_FOUND).unwrap(),
+            "301 -> /#!/1"
+        );
+        assert_eq!(
+            route_error("/users/1", StatusCode::NOT_FOUND).unwrap(),
+            "200 index.html"
+        );
+        assert_eq!(route_error("/users/1", StatusCode::FORBIDDEN).unwrap(), "403 oops.html");
     }
 
     #[test]
     fn redirect_of_all_requests_keeps_path_and_query() {
-        let place = |host: &str, protocol: Option<&str>| RedirectTarget {
+        let target = |host: &str, protocol: Option<&str>| RedirectTarget {
             host: Some(host.to_owned()),
             protocol: protocol.map(str::to_owned),
         };
         let request = url("/a%20b/?x=1");
-        let to = |place: RedirectTarget| describe(place.redirect(&request).unwrap());
-        assert_eq!(to(place("example.org", None)), "301 -> //example.org/a%20b/?x=1");
+        let redirect_to = |target: RedirectTarget| describe(target.redirect(&request).unwrap());
         assert_eq!(
-            to(place("example.org", Some("https"))),
+            redirect_to(target("example.org", None)),
+            "301 -> //example.org/a%20b/?x=1"
+        );
+        assert_eq!(
+            redirect_to(target("example.org", Some("https"))),
             "301 -> https://example.org/a%20b/?x=1"
         );
     }

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use super::now;
-use super::yielding::note_small_request;
+use super::yielding::record_small_request;
 
 /// How long a connection may transfer nothing in either direction while a request is in progress. The limit is generous
 /// because a client may pause a download to process the data, and a stalled connection is evicted anyway when its slot
@@ -65,7 +65,7 @@ struct State {
     /// Whether a write is waiting for the client to read.
     blocked: bool,
     /// Whether the client may still be sending a body that no operation reads.
-    unread: bool,
+    has_unread_body: bool,
     /// Whether the connection was evicted to free its slot.
     evicted: bool,
     /// Whether the connection closes after the next response.
@@ -102,19 +102,19 @@ impl Activity {
     }
 
     /// Records that bytes were received.
-    pub(crate) fn received(&self) {
-        self.state().received(now());
+    pub(crate) fn record_received(&self) {
+        self.state().record_received(now());
     }
 
     /// Records that bytes were sent.
-    pub(crate) fn sent(&self) {
+    pub(crate) fn record_sent(&self) {
         let mut state = self.state();
         state.last_transfer = now();
         state.blocked = false;
     }
 
     /// Records that a write could not proceed.
-    pub(crate) fn blocked(&self) {
+    pub(crate) fn record_blocked(&self) {
         self.state().blocked = true;
     }
 
@@ -124,14 +124,14 @@ impl Activity {
     }
 
     /// Records the start of a request.
-    pub(crate) fn open(&self, version: Version) -> OpenRequest {
+    pub(crate) fn open_request(&self, version: Version) -> OpenRequest {
         self.state().open(version);
         OpenRequest(self.clone())
     }
 
     /// Records that a response was sent before its request was completely received.
     pub(crate) fn mark_body_unread(&self) {
-        self.state().unread = true;
+        self.state().has_unread_body = true;
     }
 
     /// Whether the client may still be sending when the connection ends.
@@ -179,8 +179,8 @@ impl Activity {
     }
 
     /// Whether the client is known to use HTTP/2.
-    pub(crate) fn has_streams(&self) -> bool {
-        self.state().has_streams()
+    pub(crate) fn is_http2(&self) -> bool {
+        self.state().is_http2()
     }
 
     /// Whether the connection is only sending a large response body.
@@ -202,16 +202,16 @@ impl State {
             headers_since: None,
             last_transfer: now,
             blocked: false,
-            unread: false,
+            has_unread_body: false,
             evicted: false,
             closing: false,
             downloading: false,
         }
     }
 
-    fn received(&mut self, now: Instant) {
+    fn record_received(&mut self, now: Instant) {
         self.last_transfer = now;
-        if self.requests == 0 && !self.has_streams() {
+        if self.requests == 0 && !self.is_http2() {
             self.headers_since.get_or_insert(now);
         }
     }
@@ -228,7 +228,7 @@ impl State {
         self.idle_since = now;
     }
 
-    fn has_streams(&self) -> bool {
+    fn is_http2(&self) -> bool {
         self.version >= Some(Version::HTTP_2)
     }
 
@@ -250,13 +250,13 @@ impl State {
 
     fn eviction_priority(&self, now: Instant) -> Option<EvictionPriority> {
         let min_silence_ms = if self.is_busy() { STALLED_MIN_MS } else { IDLE_MIN_MS };
-        let silent = now - self.last_transfer;
-        let is_evictable = !self.evicted && silent >= Duration::from_millis(min_silence_ms);
-        is_evictable.then_some((!self.is_busy(), silent))
+        let silence = now - self.last_transfer;
+        let is_evictable = !self.evicted && silence >= Duration::from_millis(min_silence_ms);
+        is_evictable.then_some((!self.is_busy(), silence))
     }
 
     fn may_be_sending(&self) -> bool {
-        self.unread || self.headers_since.is_some() || self.has_streams()
+        self.has_unread_body || self.headers_since.is_some() || self.is_http2()
     }
 }
 
@@ -266,9 +266,9 @@ impl OpenRequest {
         let length = response.headers().get(CONTENT_LENGTH);
         if length.and_then(|length| length.to_str().ok()?.parse().ok()) > Some(DOWNLOAD_BYTES) {
             let mut state = self.0.state();
-            state.downloading = !state.has_streams();
+            state.downloading = !state.is_http2();
         } else {
-            note_small_request();
+            record_small_request();
         }
         response.map(|body| OpenBody { body, _request: self })
     }
@@ -316,7 +316,7 @@ mod tests {
     fn first_request_must_arrive_within_the_header_timeout() {
         let (mut state, at) = connection();
         assert_eq!(state.deadline(LIMITS), at(30));
-        state.received(at(29));
+        state.record_received(at(29));
         assert_eq!(
             state.deadline(LIMITS),
             at(30),
@@ -327,13 +327,13 @@ mod tests {
     #[test]
     fn header_timeout_of_a_later_request_starts_at_its_first_byte() {
         let (mut state, at) = connection();
-        state.received(at(1));
+        state.record_received(at(1));
         state.open(Version::HTTP_11);
-        state.received(at(2));
+        state.record_received(at(2));
         state.close(at(10));
         assert_eq!(state.deadline(LIMITS), at(190));
-        state.received(at(100));
-        state.received(at(120));
+        state.record_received(at(100));
+        state.record_received(at(120));
         assert_eq!(state.deadline(LIMITS), at(130));
     }
 
@@ -342,7 +342,7 @@ mod tests {
         let (mut state, at) = connection();
         state.open(Version::HTTP_2);
         state.close(at(10));
-        state.received(at(100));
+        state.record_received(at(100));
         assert_eq!(state.deadline(LIMITS), at(190));
     }
 
@@ -363,7 +363,7 @@ mod tests {
         let (fresh, at) = connection();
         let (mut idle, mut busy, mut evicted) = (State::new(at(0)), State::new(at(0)), State::new(at(0)));
         assert_eq!(fresh.eviction_priority(at(0)), None);
-        idle.received(at(50));
+        idle.record_received(at(50));
         busy.open(Version::HTTP_11);
         assert!(fresh.eviction_priority(at(59)) > idle.eviction_priority(at(59)));
         assert_eq!(busy.eviction_priority(at(59)), None);

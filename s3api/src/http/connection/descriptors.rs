@@ -1,7 +1,7 @@
 //! Keeps client connections from using the last file descriptors of the process, which storage and peers need.
 //!
-//! The kernel always assigns the lowest free descriptor. The highest numbers therefore stay available as long as no connection
-//! keeps one, however many ports there are.
+//! The kernel always assigns the lowest free descriptor. The highest numbers therefore stay available as long as no
+//! connection keeps one, however many ports there are.
 
 use std::os::fd::{AsFd as _, AsRawFd};
 
@@ -11,8 +11,9 @@ use tokio::net::TcpStream;
 /// An eighth of the descriptors is reserved, but at most this many.
 const RESERVE_MAX: u64 = 1024;
 
-/// Returns the connection with a descriptor outside the reserve or, as the error, unchanged if none is free.
-pub(crate) fn outside_reserve(stream: TcpStream) -> Result<TcpStream, TcpStream> {
+/// Moves the connection to a descriptor outside the reserve. If none is free, returns the unchanged connection as the
+/// error.
+pub(crate) fn move_outside_reserve(stream: TcpStream) -> Result<TcpStream, TcpStream> {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     move_below(stream, limit - (limit / 8).min(RESERVE_MAX))
 }

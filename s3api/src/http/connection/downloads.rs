@@ -19,12 +19,12 @@ pub(crate) async fn run(mut connection: Connection, activity: Activity, download
     };
     while let Some(sending) = run_until(connection, || activity.is_downloading()).await {
         // Dropping a `JoinSet` aborts its task.
-        let (mut moved, activity) = (JoinSet::new(), activity.clone());
-        moved.spawn_on(run_until(sending, move || !activity.is_downloading()), &downloads);
-        let Some(Ok(Some(back))) = moved.join_next().await else {
+        let (mut tasks, activity) = (JoinSet::new(), activity.clone());
+        tasks.spawn_on(run_until(sending, move || !activity.is_downloading()), &downloads);
+        let Some(Ok(Some(returned))) = tasks.join_next().await else {
             return;
         };
-        connection = back;
+        connection = returned;
     }
 }
 
@@ -52,15 +52,15 @@ mod tests {
     #[test]
     fn connection_changes_runtime_only_for_downloads_and_ends_with_its_caller() {
         let downloads = Builder::new_multi_thread().build().unwrap();
-        let (activity, home) = (Activity::new(1, 1), thread::current().id());
+        let (activity, home_thread) = (Activity::new(1, 1), thread::current().id());
         let ((sender, receiver), (alive, ended)) = (oneshot::channel(), oneshot::channel::<()>());
-        let watched = activity.clone();
+        let connection_activity = activity.clone();
         let connection = Box::pin(async move {
             let response = |version, length: u64| {
                 let response = Response::builder().header("content-length", length).body(());
-                watched.open(version).attach_to(response.unwrap())
+                connection_activity.open_request(version).attach_to(response.unwrap())
             };
-            let (_alive, mut moved) = (alive, Vec::new());
+            let (_alive, mut has_moved) = (alive, Vec::new());
             for (version, length) in [
                 (Version::HTTP_11, 1 << 30),
                 (Version::HTTP_11, 1),
@@ -68,17 +68,17 @@ mod tests {
             ] {
                 let _open = response(version, length);
                 yield_now().await;
-                moved.push(thread::current().id() != home);
+                has_moved.push(thread::current().id() != home_thread);
             }
             let _open = response(Version::HTTP_11, 1 << 30);
             yield_now().await;
-            sender.send(moved).unwrap();
+            sender.send(has_moved).unwrap();
             std::future::pending().await
         });
         Builder::new_current_thread().build().unwrap().block_on(async {
             tokio::select! {
                 () = run(connection, activity, Some(downloads.handle().clone())) => panic!("the connection must not end"),
-                moved = receiver => assert_eq!(moved.unwrap(), [true, false, false]),
+                has_moved = receiver => assert_eq!(has_moved.unwrap(), [true, false, false]),
             }
             ended.await.unwrap_err();
         });

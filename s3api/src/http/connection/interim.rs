@@ -36,13 +36,13 @@ impl Interim {
         let is_needed = request.method() == Method::PUT
             && request.version() == Version::HTTP_11
             && header(EXPECT).is_some_and(|expect| expect.eq_ignore_ascii_case("100-continue"))
-            && header(USER_AGENT).is_some_and(|agent| USER_AGENTS.iter().any(|known| agent.contains(known)));
+            && header(USER_AGENT).is_some_and(|agent| USER_AGENTS.iter().any(|name| agent.contains(name)));
         is_needed.then(|| self.clone())
     }
 
     /// Sends interim responses until `response` is ready. It must run in the task of the connection, where the HTTP
     /// library flushes the socket after each poll.
-    pub(crate) async fn until<T>(self, response: impl Future<Output = T>) -> T {
+    pub(crate) async fn send_until<T>(self, response: impl Future<Output = T>) -> T {
         let mut response = pin!(response);
         loop {
             let result = timeout(INTERVAL, &mut response).await;
@@ -145,7 +145,7 @@ mod tests {
             async move {
                 let storing = tokio::time::sleep(Duration::from_secs(70));
                 match interim {
-                    Some(interim) => interim.until(storing).await,
+                    Some(interim) => interim.send_until(storing).await,
                     None => storing.await,
                 }
                 Ok::<_, Infallible>(Response::new(String::new()))

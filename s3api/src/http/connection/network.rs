@@ -40,7 +40,8 @@ impl FromStr for Network {
     type Err = InvalidNetwork;
 
     fn from_str(text: &str) -> Result<Network, InvalidNetwork> {
-        // The standard library reads the address: unlike `IpNet`, it rejects the leading zeros that other tools read as octal.
+        // The standard library reads the address: unlike `IpNet`, it rejects the leading zeros that other tools read as
+        // octal.
         let (address, bits) = text
             .split_once('/')
             .map_or((text, None), |(address, bits)| (address, Some(bits)));
@@ -89,7 +90,7 @@ mod tests {
             assert!(network.contains(inside.parse().unwrap()) && !network.contains(outside.parse().unwrap()));
         }
         assert_eq!("::1".parse::<Network>().unwrap().to_string(), "::1/128");
-        for wrong in [
+        for invalid in [
             "",
             "10.0.0.0/",
             "10.0.0.0/33",
@@ -98,7 +99,7 @@ mod tests {
             "10.0.0.0/8/8",
             "::/129",
         ] {
-            assert_eq!(wrong.parse::<Network>(), Err(InvalidNetwork), "{wrong}");
+            assert_eq!(invalid.parse::<Network>(), Err(InvalidNetwork), "{invalid}");
         }
     }
 }

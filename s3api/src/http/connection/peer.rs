@@ -18,15 +18,15 @@ pub(crate) struct Peer {
 
 impl Peer {
     /// The client that opened this connection.
-    pub(crate) fn of(stream: &TcpStream) -> Peer {
+    pub(crate) fn from_stream(stream: &TcpStream) -> Peer {
         let address = stream.peer_addr().ok();
-        Peer::at(address.map(|address| address.ip()))
+        Peer::from_address(address.map(|address| address.ip()))
     }
 
     /// The same client after a TLS handshake.
     pub(crate) fn with_tls(self, version: Option<ProtocolVersion>) -> Peer {
         let names = [(ProtocolVersion::TLSv1_2, "1.2"), (ProtocolVersion::TLSv1_3, "1.3")];
-        let found = names.into_iter().find(|(known, _)| Some(*known) == version);
+        let found = names.into_iter().find(|(candidate, _)| Some(*candidate) == version);
         Peer {
             secure: true,
             tls_version: found.map(|(_, name)| name),
@@ -35,7 +35,7 @@ impl Peer {
     }
 
     /// Converts an IPv4-mapped address to IPv4, so that a client has the same address on IPv4 and IPv6 listeners.
-    fn at(address: Option<IpAddr>) -> Peer {
+    fn from_address(address: Option<IpAddr>) -> Peer {
         Peer {
             address: address.map(|address| address.to_canonical()),
             secure: false,
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn ipv4_mapped_address_equals_its_ipv4_address() {
-        let [plain, mapped] = ["192.0.2.1", "::ffff:192.0.2.1"].map(|text| Peer::at(text.parse().ok()));
+        let [plain, mapped] = ["192.0.2.1", "::ffff:192.0.2.1"].map(|text| Peer::from_address(text.parse().ok()));
         assert_eq!(plain, mapped);
     }
 }

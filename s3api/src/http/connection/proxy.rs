@@ -47,15 +47,15 @@ struct Hop {
 impl Proxies {
     /// The original client of a request that arrived on a connection from `peer`.
     pub(crate) fn client(&self, peer: Peer, headers: &HeaderMap) -> Peer {
-        if !self.trust(peer.address) {
+        if !self.is_trusted(peer.address) {
             return peer;
         }
         let mut hops = match self.header {
-            ProxyHeader::XForwardedFor => forwarded_for(headers, peer),
-            ProxyHeader::Forwarded => forwarded(headers),
+            ProxyHeader::XForwardedFor => parse_forwarded_for(headers, peer),
+            ProxyHeader::Forwarded => parse_forwarded(headers),
         };
         let mut client = peer;
-        while let Some(hop) = hops.pop().filter(|_| self.trust(client.address)) {
+        while let Some(hop) = hops.pop().filter(|_| self.is_trusted(client.address)) {
             client = Peer {
                 address: hop.address,
                 secure: hop.secure.unwrap_or(client.secure),
@@ -65,13 +65,13 @@ impl Proxies {
         client
     }
 
-    fn trust(&self, address: Option<IpAddr>) -> bool {
+    fn is_trusted(&self, address: Option<IpAddr>) -> bool {
         address.is_some_and(|address| self.trusted.iter().any(|network| network.contains(address)))
     }
 }
 
 /// The comma-separated values of a header, across all its lines.
-fn parts<'h>(headers: &'h HeaderMap, name: &str) -> Vec<&'h str> {
+fn header_values<'h>(headers: &'h HeaderMap, name: &str) -> Vec<&'h str> {
     let lines = headers
         .get_all(name)
         .iter()
@@ -79,15 +79,15 @@ fn parts<'h>(headers: &'h HeaderMap, name: &str) -> Vec<&'h str> {
     lines.flat_map(|line| line.split(',')).map(str::trim).collect()
 }
 
-fn forwarded_for(headers: &HeaderMap, proxy: Peer) -> Vec<Hop> {
-    let schemes = parts(headers, FORWARDED_PROTO);
+fn parse_forwarded_for(headers: &HeaderMap, proxy: Peer) -> Vec<Hop> {
+    let schemes = header_values(headers, FORWARDED_PROTO);
     // Proxies normally replace this header. If it has several values, the request is secure only if all are `https`.
     let secure = (!schemes.is_empty()).then(|| schemes.iter().all(|scheme| is_https(scheme)));
     let hop = |text: &&str| Hop {
-        address: address(text),
+        address: parse_address(text),
         secure,
     };
-    let hops: Vec<Hop> = parts(headers, FORWARDED_FOR).iter().map(hop).collect();
+    let hops: Vec<Hop> = header_values(headers, FORWARDED_FOR).iter().map(hop).collect();
     match hops.is_empty() {
         // The proxy reported at most the scheme.
         true => vec![Hop {
@@ -98,20 +98,20 @@ fn forwarded_for(headers: &HeaderMap, proxy: Peer) -> Vec<Hop> {
     }
 }
 
-fn forwarded(headers: &HeaderMap) -> Vec<Hop> {
+fn parse_forwarded(headers: &HeaderMap) -> Vec<Hop> {
     let hop = |text: &&str| {
         let mut hop = Hop::default();
         for (name, value) in text.split(';').filter_map(|pair| pair.split_once('=')) {
             let value = value.trim().trim_matches('"');
             match name.trim().to_ascii_lowercase().as_str() {
-                "for" => hop.address = address(value),
+                "for" => hop.address = parse_address(value),
                 "proto" => hop.secure = Some(is_https(value)),
                 _ => {}
             }
         }
         hop
     };
-    parts(headers, FORWARDED).iter().map(hop).collect()
+    header_values(headers, FORWARDED).iter().map(hop).collect()
 }
 
 fn is_https(scheme: &str) -> bool {
@@ -119,7 +119,7 @@ fn is_https(scheme: &str) -> bool {
 }
 
 /// Parses an IP address with an optional port.
-fn address(text: &str) -> Option<IpAddr> {
+fn parse_address(text: &str) -> Option<IpAddr> {
     let bare = text
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'))
@@ -131,8 +131,9 @@ fn address(text: &str) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use hyper::header::{HeaderName, HeaderValue};
+
+    use super::*;
 
     /// The client of a request from 10.0.0.1, where 10.0.0.0/8 and ::1 are trusted.
     fn client(header: ProxyHeader, headers: &[(&'static str, &'static str)]) -> (String, bool) {
@@ -156,25 +157,25 @@ mod tests {
 
     #[test]
     fn client_is_the_last_hop_that_is_not_a_trusted_proxy() {
-        let of = |lines: &[(&'static str, &'static str)]| client(ProxyHeader::XForwardedFor, lines);
+        let client_for = |lines: &[(&'static str, &'static str)]| client(ProxyHeader::XForwardedFor, lines);
         let plain = |address: &str| (address.to_owned(), false);
-        assert_eq!(of(&[]), plain("10.0.0.1"));
-        assert_eq!(of(&[("x-forwarded-for", "192.0.2.1")]), plain("192.0.2.1"));
+        assert_eq!(client_for(&[]), plain("10.0.0.1"));
+        assert_eq!(client_for(&[("x-forwarded-for", "192.0.2.1")]), plain("192.0.2.1"));
         // The client forged the first entry.
         assert_eq!(
-            of(&[("x-forwarded-for", "10.0.0.9, 192.0.2.1, 10.0.0.2")]),
+            client_for(&[("x-forwarded-for", "10.0.0.9, 192.0.2.1, 10.0.0.2")]),
             plain("192.0.2.1")
         );
         let lines = [
             ("x-forwarded-for", "192.0.2.7"),
             ("x-forwarded-for", "[2001:db8::1]:443, ::1"),
         ];
-        assert_eq!(of(&lines), plain("2001:db8::1"));
-        assert_eq!(of(&[("x-forwarded-for", "192.0.2.1, unknown")]), plain("?"));
-        assert_eq!(of(&[("x-forwarded-for", "10.0.0.3:80")]), plain("10.0.0.3"));
+        assert_eq!(client_for(&lines), plain("2001:db8::1"));
+        assert_eq!(client_for(&[("x-forwarded-for", "192.0.2.1, unknown")]), plain("?"));
+        assert_eq!(client_for(&[("x-forwarded-for", "10.0.0.3:80")]), plain("10.0.0.3"));
         let secure = [("x-forwarded-for", "192.0.2.1"), ("x-forwarded-proto", "https")];
-        assert_eq!(of(&secure), ("192.0.2.1".to_owned(), true));
-        assert_eq!(of(&secure[1..]), ("10.0.0.1".to_owned(), true));
+        assert_eq!(client_for(&secure), ("192.0.2.1".to_owned(), true));
+        assert_eq!(client_for(&secure[1..]), ("10.0.0.1".to_owned(), true));
     }
 
     #[test]
@@ -197,7 +198,7 @@ mod tests {
     #[test]
     fn forwarding_headers_from_untrusted_peers_are_ignored() {
         let lines = [("x-forwarded-for", "10.0.0.5"), ("x-forwarded-proto", "https")];
-        let stranger = client_from("192.0.2.66", ProxyHeader::XForwardedFor, &lines);
-        assert_eq!(stranger, ("192.0.2.66".to_owned(), false));
+        let untrusted = client_from("192.0.2.66", ProxyHeader::XForwardedFor, &lines);
+        assert_eq!(untrusted, ("192.0.2.66".to_owned(), false));
     }
 }

@@ -35,8 +35,8 @@ pub(crate) struct Socket<C> {
 
 /// The state of a lingering close: the write side is shut down, but the client may still be sending.
 struct Linger {
-    end: Pin<Box<Sleep>>,
-    bytes: usize,
+    deadline: Pin<Box<Sleep>>,
+    discarded_bytes: usize,
 }
 
 impl<C> Socket<C> {
@@ -55,8 +55,8 @@ impl<C> Socket<C> {
 
     fn record_write(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         match written {
-            Poll::Pending => self.activity.blocked(),
-            Poll::Ready(_) => self.activity.sent(),
+            Poll::Pending => self.activity.record_blocked(),
+            Poll::Ready(_) => self.activity.record_sent(),
         }
         if let Poll::Ready(Ok(bytes)) = written {
             self.bytes_since_yield += bytes;
@@ -76,7 +76,7 @@ impl<C: AsyncRead + Unpin> AsyncRead for Socket<C> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.connection).poll_read(cx, buffer))?;
         if buffer.filled().len() > before {
-            self.activity.received();
+            self.activity.record_received();
         }
         Poll::Ready(Ok(()))
     }
@@ -121,21 +121,21 @@ impl<C: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<C> {
 impl Linger {
     fn new() -> Linger {
         Linger {
-            end: Box::pin(sleep(Duration::from_millis(LINGER_MAX_MS))),
-            bytes: 0,
+            deadline: Box::pin(sleep(Duration::from_millis(LINGER_MAX_MS))),
+            discarded_bytes: 0,
         }
     }
 
     /// Discards input until the client closes the connection or a limit is reached.
     fn poll(&mut self, connection: &mut (impl AsyncRead + Unpin), cx: &mut Context<'_>) -> Poll<()> {
         let mut scratch = [MaybeUninit::uninit(); DISCARD_BUFFER_BYTES];
-        while self.bytes < LINGER_MAX_BYTES && self.end.as_mut().poll(cx).is_pending() {
+        while self.discarded_bytes < LINGER_MAX_BYTES && self.deadline.as_mut().poll(cx).is_pending() {
             let mut buffer = ReadBuf::uninit(&mut scratch);
             let read = ready!(Pin::new(&mut *connection).poll_read(cx, &mut buffer));
             if read.is_err() || buffer.filled().is_empty() {
                 break;
             }
-            self.bytes += buffer.filled().len();
+            self.discarded_bytes += buffer.filled().len();
         }
         Poll::Ready(())
     }

@@ -23,7 +23,7 @@ struct LastRequest(Mutex<Option<Instant>>);
 
 /// Makes all downloads of the process yield the CPU regularly for one second. The S3 server calls this for small client
 /// requests, and a store for small requests from its peers.
-pub fn note_small_request() {
+pub fn record_small_request() {
     SMALL_REQUEST.record(now());
 }
 

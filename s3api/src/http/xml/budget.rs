@@ -1,8 +1,8 @@
 //! The limit on the total memory of documents in all requests.
 //!
-//! Memory is charged as bytes arrive, so announcing a large document costs nothing. No request waits for memory. When it
-//! runs out, the transfer with the largest product of size and age is evicted and fails with `SlowDown`. A slow client
-//! therefore keeps its memory only until a faster one needs it.
+//! Memory is charged as bytes arrive, so announcing a large document costs nothing. No request waits for memory. When
+//! it runs out, the transfer with the largest product of size and age is evicted and fails with `SlowDown`. A slow
+//! client therefore keeps its memory only until a faster one needs it.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,24 +15,25 @@ use crate::body::ByteStream;
 use crate::error::StoreError;
 use crate::http::error::{Code, S3Error};
 
-/// Documents up to this size may use the eighth of the budget that larger ones may not.
+/// Documents up to this size may also use the last eighth of the budget, which larger ones may not.
 pub(crate) const SMALL_MAX_BYTES: usize = 64 << 10;
-/// Charged for every document. It stands for the state of the request.
+/// The fixed charge for every document, which accounts for the state of its request.
 const OVERHEAD_BYTES: usize = 16 << 10;
 /// Short elements take several times their size once parsed; 1,000 keys of DeleteObjects take about this much.
 const PARSED_ELEMENTS_BYTES: usize = 192 << 10;
 
-/// Shared by all listeners, because the memory limit of the operating system applies to the whole process.
+/// The budget of the process. All listeners share it, because the memory limit of the operating system applies to the
+/// whole process.
 pub(crate) static BUDGET: Budget = Budget::new(128 << 20);
 
-/// Memory for documents.
+/// A memory limit for documents.
 pub(crate) struct Budget {
     total_bytes: usize,
     state: Mutex<State>,
 }
 
 struct State {
-    /// For the transfers, and for the complete documents that operations still use.
+    /// The total charge of the transfers, and of the complete documents that operations still use.
     charged_bytes: usize,
     next_id: u64,
     /// Documents that are being received or sent. They are stored here so that eviction frees them immediately.
@@ -53,7 +54,7 @@ pub(crate) struct Buffer {
 }
 
 /// A complete document, which cannot be evicted.
-struct Complete {
+struct CompleteDocument {
     budget: &'static Budget,
     transfer: Transfer,
 }
@@ -140,8 +141,8 @@ impl Buffer {
         let (size, mut capacity) = (transfer.bytes.len() + chunk.len(), transfer.bytes.capacity());
         if size > capacity {
             capacity = (2 * capacity).min(self.size_max).max(size);
-            let before = std::mem::replace(&mut transfer.charge_bytes, charge_bytes(capacity));
-            state.charged_bytes = state.charged_bytes - before + charge_bytes(capacity);
+            let previous_charge = std::mem::replace(&mut transfer.charge_bytes, charge_bytes(capacity));
+            state.charged_bytes = state.charged_bytes - previous_charge + charge_bytes(capacity);
             state.evict(self.budget.ceiling_bytes(capacity), self.id, now);
         }
         let bytes = &mut state.transfers.get_mut(&self.id).ok_or_else(exhausted)?.bytes;
@@ -155,7 +156,7 @@ impl Buffer {
     pub(crate) fn into_bytes(self) -> Result<Bytes, S3Error> {
         let transfer = self.budget.lock().transfers.remove(&self.id).ok_or_else(exhausted)?;
         let budget = self.budget;
-        Ok(Bytes::from_owner(Complete { budget, transfer }))
+        Ok(Bytes::from_owner(CompleteDocument { budget, transfer }))
     }
 
     /// Returns the document as a response body, which ends with an error if the transfer is evicted.
@@ -180,13 +181,13 @@ impl Drop for Buffer {
     }
 }
 
-impl AsRef<[u8]> for Complete {
+impl AsRef<[u8]> for CompleteDocument {
     fn as_ref(&self) -> &[u8] {
         &self.transfer.bytes
     }
 }
 
-impl Drop for Complete {
+impl Drop for CompleteDocument {
     fn drop(&mut self) {
         self.budget.lock().charged_bytes -= self.transfer.charge_bytes;
     }
@@ -203,12 +204,12 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    /// A budget with room for three documents of 1 MiB.
+    /// A budget that fits three documents of 1 MiB.
     fn budget() -> &'static Budget {
         Box::leak(Box::new(Budget::new(8 * MIB)))
     }
 
-    fn filled(budget: &'static Budget, size: usize, now: Instant) -> Result<Buffer, Code> {
+    fn filled_buffer(budget: &'static Budget, size: usize, now: Instant) -> Result<Buffer, Code> {
         let buffer = budget.buffer(size, now);
         buffer.append(&vec![b'x'; size], now).map_err(|error| error.code)?;
         Ok(buffer)
@@ -241,8 +242,8 @@ mod tests {
         let (budget, start) = (budget(), now());
         let at = |seconds| start + Duration::from_secs(seconds);
         let silent: Vec<Buffer> = (0..1000).map(|_| budget.buffer(MIB, start)).collect();
-        let [oldest, second, third] = [0, 1, 2].map(|seconds| filled(budget, MIB, at(seconds)).unwrap());
-        assert!(filled(budget, MIB, at(3)).unwrap().into_bytes().is_ok());
+        let [oldest, second, third] = [0, 1, 2].map(|seconds| filled_buffer(budget, MIB, at(seconds)).unwrap());
+        assert!(filled_buffer(budget, MIB, at(3)).unwrap().into_bytes().is_ok());
         assert_eq!(oldest.append(b"x", at(3)).unwrap_err().code, Code::SlowDown);
         assert_eq!(oldest.into_bytes().unwrap_err().code, Code::SlowDown);
         assert!(second.into_bytes().is_ok() && third.into_bytes().is_ok());
@@ -250,9 +251,9 @@ mod tests {
     }
 
     #[test]
-    fn documents_in_use_stay_charged_and_leave_room_for_small_ones() {
+    fn documents_in_use_stay_charged_and_leave_memory_for_small_ones() {
         let (budget, now) = (budget(), now());
-        let receive = |size| filled(budget, size, now).map(|buffer| buffer.into_bytes().unwrap());
+        let receive = |size| filled_buffer(budget, size, now).map(|buffer| buffer.into_bytes().unwrap());
         let in_use: Vec<Bytes> = (0..100).map_while(|_| receive(2 * SMALL_MAX_BYTES).ok()).collect();
         assert_eq!(receive(2 * SMALL_MAX_BYTES).err(), Some(Code::SlowDown));
         assert!(receive(SMALL_MAX_BYTES).is_ok());
@@ -266,16 +267,16 @@ mod tests {
     #[tokio::test]
     async fn response_is_sent_completely_unless_its_reader_stalls() {
         let (budget, start) = (budget(), now());
-        let chunks: Vec<Bytes> = filled(budget, MIB + 1, start)
+        let chunks: Vec<Bytes> = filled_buffer(budget, MIB + 1, start)
             .unwrap()
             .into_stream()
             .try_collect()
             .await
             .unwrap();
         assert!(chunks.concat() == vec![b'x'; MIB + 1]);
-        let mut stalled = filled(budget, 3 * MIB, start).unwrap().into_stream();
+        let mut stalled = filled_buffer(budget, 3 * MIB, start).unwrap().into_stream();
         assert!(stalled.next().await.unwrap().is_ok());
-        assert!(filled(budget, MIB, start + Duration::from_secs(1)).is_ok());
+        assert!(filled_buffer(budget, MIB, start + Duration::from_secs(1)).is_ok());
         assert_eq!(stalled.next().await, Some(Err(StoreError::SlowDown)));
     }
 }

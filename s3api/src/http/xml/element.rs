@@ -27,21 +27,25 @@ pub(super) enum Value {
 impl Element {
     /// The children with this name, in document order.
     pub(crate) fn children(&self, name: &'static str) -> impl Iterator<Item = &Element> {
-        debug_assert!(self.declared(name).is_some(), "{name} is not in {}", self.schema.name);
-        let all = match &self.value {
+        debug_assert!(
+            self.child_schema(name).is_some(),
+            "{name} is not in {}",
+            self.schema.name
+        );
+        let all_children = match &self.value {
             Value::Children(children) => children.as_slice(),
             Value::Text(_) | Value::Integer(_) | Value::Boolean(_) | Value::Time(_) => &[],
         };
-        all.iter().filter(move |child| child.schema.name == name)
+        all_children.iter().filter(move |child| child.schema.name == name)
     }
 
     /// The children with this name, for modification.
     pub(crate) fn children_mut(&mut self, name: &'static str) -> impl Iterator<Item = &mut Element> {
-        let all = match &mut self.value {
+        let all_children = match &mut self.value {
             Value::Children(children) => children.as_mut_slice(),
             Value::Text(_) | Value::Integer(_) | Value::Boolean(_) | Value::Time(_) => &mut [],
         };
-        all.iter_mut().filter(move |child| child.schema.name == name)
+        all_children.iter_mut().filter(move |child| child.schema.name == name)
     }
 
     /// The first child with this name.
@@ -93,7 +97,7 @@ impl Element {
 
     /// Adds or replaces a text child.
     pub(crate) fn set_text(&mut self, name: &'static str, text: String) {
-        if let (Some(schema), Value::Children(children)) = (self.declared(name), &mut self.value) {
+        if let (Some(schema), Value::Children(children)) = (self.child_schema(name), &mut self.value) {
             children.retain(|child| child.schema.name != name);
             let value = Value::Text(text);
             children.push(Element { schema, value });
@@ -121,7 +125,7 @@ impl Element {
         }
     }
 
-    fn declared(&self, name: &str) -> Option<&'static Schema> {
+    fn child_schema(&self, name: &str) -> Option<&'static Schema> {
         self.schema.children().iter().find(|child| child.name == name)
     }
 }
@@ -177,14 +181,14 @@ pub(crate) fn parse_rfc3339(text: &str) -> Option<Timestamp> {
     timestamp(time.seconds() - offset_s, milliseconds)
 }
 
-/// Rounds up, so that a time just after midnight is never taken for midnight.
+/// Parses a fraction of a second. It is rounded up, so that a time just after midnight is never mistaken for midnight.
 fn parse_milliseconds(digits: &str) -> Option<u64> {
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    let (whole, rest) = digits.split_at(digits.len().min(3));
-    let whole: u64 = format!("{whole:0<3}").parse().ok()?;
-    Some(whole + u64::from(rest.bytes().any(|digit| digit != b'0')))
+    let (milliseconds, rest) = digits.split_at(digits.len().min(3));
+    let milliseconds: u64 = format!("{milliseconds:0<3}").parse().ok()?;
+    Some(milliseconds + u64::from(rest.bytes().any(|digit| digit != b'0')))
 }
 
 /// Parses `HH:MM`.

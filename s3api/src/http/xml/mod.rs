@@ -1,8 +1,8 @@
 //! XML request and response documents.
 //!
-//! A request document is validated against a [`Schema`] while it is parsed: a value is parsed whole, and any text, element
-//! or attribute that the schema does not allow is an error. Ignoring such input is not safe: a lifecycle filter that is
-//! misread as empty expires every object in the bucket.
+//! A request document is validated against a [`Schema`] while it is parsed: a value is parsed whole, and any text,
+//! element or attribute that the schema does not allow is an error. Ignoring such input is not safe: a lifecycle filter
+//! that is misread as empty expires every object in the bucket.
 
 pub(crate) mod budget;
 mod element;

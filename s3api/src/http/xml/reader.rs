@@ -11,9 +11,9 @@ use super::malformed;
 use super::schema::{Content, Schema, Type};
 use crate::http::error::S3Error;
 
-/// The most elements in a document. Completing an upload of 10,000 parts takes up to 60,001.
+/// The maximum number of elements in a document. Completing an upload of 10,000 parts takes up to 60,001.
 pub(super) const ELEMENTS_MAX: usize = 100_000;
-/// The most attributes on an element. The check for duplicates takes quadratic time.
+/// The maximum number of attributes on an element. The check for duplicates takes quadratic time.
 pub(super) const ATTRIBUTES_MAX: usize = 16;
 /// The deepest nesting inside an opaque element. Elsewhere the schema limits the depth.
 pub(super) const OPAQUE_DEPTH_MAX: usize = 16;
@@ -120,8 +120,8 @@ impl<'x> Parser<'x> {
         let mut text = Cow::Borrowed("");
         loop {
             match self.next()? {
-                Token::Text(piece) if text.is_empty() => text = piece,
-                Token::Text(piece) => text.to_mut().push_str(&piece),
+                Token::Text(fragment) if text.is_empty() => text = fragment,
+                Token::Text(fragment) => text.to_mut().push_str(&fragment),
                 Token::Start(start) => {
                     return Err(self.error(format!("expected a value, found the element {}", name_of(&start))));
                 }
@@ -150,7 +150,8 @@ impl<'x> Parser<'x> {
         }
     }
 
-    /// Namespace declarations and qualified attributes such as `xsi:type` are ignored. S3 defines no others.
+    /// Rejects unqualified attributes, of which S3 defines none. Namespace declarations and qualified attributes such
+    /// as `xsi:type` are ignored.
     fn check_attributes(&self, start: &BytesStart<'_>) -> Result<(), S3Error> {
         for (index, attribute) in start.attributes().enumerate() {
             if index == ATTRIBUTES_MAX {
@@ -179,10 +180,10 @@ impl<'x> Parser<'x> {
         }
     }
 
-    /// Returns `Eof` only outside the root element.
+    /// Reads the next token. Returns `Eof` only outside the root element.
     fn next(&mut self) -> Result<Token<'x>, S3Error> {
         loop {
-            let event = self.events.read_event().map_err(|error| self.syntax(error))?;
+            let event = self.events.read_event().map_err(|error| self.syntax_error(error))?;
             return match event {
                 Event::Start(start) | Event::Empty(start) => {
                     self.elements += 1;
@@ -193,10 +194,10 @@ impl<'x> Parser<'x> {
                 }
                 Event::End(_) => Ok(Token::End),
                 // Line ends are not normalised: a key that contains a carriage return must not select another object.
-                Event::Text(text) => text.decode().map(Token::Text).map_err(|error| self.syntax(error)),
-                Event::CData(text) => text.decode().map(Token::Text).map_err(|error| self.syntax(error)),
+                Event::Text(text) => text.decode().map(Token::Text).map_err(|error| self.syntax_error(error)),
+                Event::CData(text) => text.decode().map(Token::Text).map_err(|error| self.syntax_error(error)),
                 Event::GeneralRef(reference) => {
-                    let name = reference.decode().map_err(|error| self.syntax(error))?;
+                    let name = reference.decode().map_err(|error| self.syntax_error(error))?;
                     let unknown = || self.error(format!("unknown entity &{};", excerpt(&name)));
                     resolve(&name).map(Token::Text).ok_or_else(unknown)
                 }
@@ -220,7 +221,7 @@ impl<'x> Parser<'x> {
         ))
     }
 
-    fn syntax(&self, error: impl Display) -> S3Error {
+    fn syntax_error(&self, error: impl Display) -> S3Error {
         let cause: String = error.to_string().chars().take(3 * EXCERPT_MAX_CHARS).collect();
         self.error(cause)
     }

@@ -114,11 +114,11 @@ pub(crate) fn escape(text: &str) -> String {
     escaped
 }
 
-/// Like S3, writes control characters as references: they are not allowed literally, and a parser would turn a
-/// carriage return into a line feed.
+/// Appends escaped text. Like S3, it writes control characters as references: they are not allowed literally, and a
+/// parser would turn a carriage return into a line feed.
 fn push_escaped(document: &mut String, text: &str, apostrophe: &str) {
     let mut written = 0;
-    for (at, byte) in text.bytes().enumerate() {
+    for (offset, byte) in text.bytes().enumerate() {
         let entity = match byte {
             b'&' => Some("&amp;"),
             b'<' => Some("&lt;"),
@@ -128,8 +128,8 @@ fn push_escaped(document: &mut String, text: &str, apostrophe: &str) {
             0..=8 | 0xb..=0x1f => None,
             _ => continue,
         };
-        document.push_str(&text[written..at]);
-        written = at + 1;
+        document.push_str(&text[written..offset]);
+        written = offset + 1;
         match entity {
             Some(entity) => document.push_str(entity),
             // Writing to a string cannot fail.

@@ -52,7 +52,7 @@ impl Authorizer<'_> {
 
     /// Logs the reason for a denial, and returns an `AccessDenied` error that does not reveal it.
     pub(crate) fn deny(&self, action: &'static str, key: Option<&ObjectKey>, verdict: &Verdict) -> S3Error {
-        let action = self.version.as_ref().map_or(action, |_| actions::of_version(action));
+        let action = self.version.as_ref().map_or(action, |_| actions::for_version(action));
         let rule = match verdict {
             Verdict::Denied(reason) => reason.to_string(),
             Verdict::Allowed | Verdict::NeedsObject => "the decision depends on an object that was not read".to_owned(),

@@ -1,5 +1,9 @@
 //! Authorisation of requests: gathers the facts that [`access`](crate::access) needs, and turns its verdicts into S3
 //! errors.
+//!
+//! A *grant* is the permission that an access key has in a bucket without any policy or ACL ([`crate::bucket::Grant`]).
+//!
+//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 mod errors;
 
@@ -8,7 +12,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use super::address::Address;
-use super::consistency::ModalRead;
+use super::consistency::ReadWithMode;
 use super::facts::{Entry, RequestFacts};
 use super::request::S3Request;
 use super::server::ServerState;
@@ -73,12 +77,12 @@ impl<'c> Authorizer<'c> {
                 .body
                 .raw_body
                 .details
-                .cors(settings.get(Setting::Cors).is_some());
+                .record_cors(settings.get(Setting::Cors).is_some());
             request
                 .body
                 .raw_body
                 .details
-                .local_reads(settings.consistency().allows_local_reads());
+                .record_local_reads(settings.consistency().allows_local_reads());
             let _ = request.context.settings.set(Arc::clone(&settings));
         }
         let expected = headers::text(&request.headers, owner_header)?;
@@ -90,7 +94,8 @@ impl<'c> Authorizer<'c> {
             let message = "The access key was created for another bucket and can use only that bucket.";
             return Err(S3Error::with(Code::AccessDenied, message));
         }
-        // Released versions ignore an empty ID. With versioning, that would address the wrong version.
+        // Without versioning, an empty ID is ignored, as in earlier releases. With versioning, that would address the
+        // wrong version.
         if request.query.get("versionId") == Some("") && settings.versioning() != Versioning::Unversioned {
             return Err(S3Error::argument("versionId", "", "The version ID must not be empty."));
         }
@@ -106,7 +111,7 @@ impl<'c> Authorizer<'c> {
             .rules()
             .policy_needs(None, |needs| needs.caller_name || needs.upload)
         {
-            // Boxed because it is rarely needed, so that it does not enlarge the future of every request.
+            // The future is boxed because it is rarely needed, so that it does not enlarge the future of every request.
             Box::pin(authorizer.fetch_facts(server, is_target)).await?;
         }
         Ok(authorizer)
@@ -137,8 +142,8 @@ impl<'c> Authorizer<'c> {
                 .upload_metadata(&self.bucket, key, &UploadId(id.to_owned()))
                 .await
             {
-                Ok(metadata) => _ = context.upload.set(UploadContext::of(&metadata)),
-                // The operation reports it, if the caller is authorised without the upload.
+                Ok(metadata) => _ = context.upload.set(UploadContext::from_metadata(&metadata)),
+                // The operation reports the missing upload, if the caller is authorised without it.
                 Err(StoreError::NoSuchUpload) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -172,9 +177,9 @@ impl<'c> Authorizer<'c> {
     }
 
     /// The read mode of a GET or HEAD; `None` if the read is linearizable and has no session.
-    pub(crate) fn modal_read(&self, is_head: bool) -> Result<Option<ModalRead>, S3Error> {
-        let modal = ModalRead::of(&self.request.headers, &self.settings, is_head)?;
-        Ok(modal.filter(|_| self.version.is_none()))
+    pub(crate) fn read_with_mode(&self, is_head: bool) -> Result<Option<ReadWithMode>, S3Error> {
+        let mode = ReadWithMode::from_request(&self.request.headers, &self.settings, is_head)?;
+        Ok(mode.filter(|_| self.version.is_none()))
     }
 
     fn permission<'p>(&'p self, action: &'static str, grant: Action, key: Option<&'p ObjectKey>) -> Permission<'p> {
@@ -190,7 +195,7 @@ impl<'c> Authorizer<'c> {
     /// Rejects the request unless the caller may perform every action that its operation requires. `grant` is the
     /// permission that a key's grant must include.
     pub(crate) async fn authorize(&self, server: &ServerState, grant: Action) -> Result<(), S3Error> {
-        let action = actions::of_operation(self.request.context.operation.name);
+        let action = actions::for_operation(self.request.context.operation.name);
         let key = self.request.target.key();
         self.require(server, action, grant, key).await?;
         if action == "GetObjectAttributes" {
@@ -216,7 +221,7 @@ impl<'c> Authorizer<'c> {
         access(caller, &self.bucket).allows(Action::Write)
             || rules.acl_allows_write(caller)
             || rules
-                .known_policy()
+                .parsed_policy()
                 .is_some_and(|policy| policy.may_allow(caller, "PutObject"))
             || self.evaluate(
                 self.permission("CreateBucket", Action::Write, None),
@@ -243,7 +248,8 @@ impl<'c> Authorizer<'c> {
         }
     }
 
-    /// Whether the caller may override the governance retention of a version. Of the grants, only full access includes that.
+    /// Whether the caller may override the governance retention of a version. Of the grants, only full access includes
+    /// that.
     pub(crate) async fn may_bypass(&self, server: &ServerState, object: Address<'_>) -> Result<bool, S3Error> {
         let mut permission = self.permission("BypassGovernanceRetention", Action::Administer, Some(object.key));
         permission.version = object.version;
@@ -268,9 +274,9 @@ impl<'c> Authorizer<'c> {
                 .await?;
         }
         // A caller that may write an object through the bucket's ACL may also set the ACL of that new object.
-        let is_new = action == "PutObjectAcl" && self.request.context.operation.name != action;
+        let is_for_new_object = action == "PutObjectAcl" && self.request.context.operation.name != action;
         if verdict == Verdict::Denied(DenialReason::NoRule)
-            && is_new
+            && is_for_new_object
             && self.rules().acl_allows_write(&self.request.caller)
         {
             verdict = Verdict::Allowed;
@@ -322,22 +328,22 @@ impl<'c> Authorizer<'c> {
         let Some(key) = key else {
             return Ok(evaluate(Subject::None, None));
         };
-        let early = evaluate(Subject::Unknown, None);
-        if early != Verdict::NeedsObject {
-            return Ok(early);
+        let early_verdict = evaluate(Subject::Unknown, None);
+        if early_verdict != Verdict::NeedsObject {
+            return Ok(early_verdict);
         }
         let address = Address {
             version: permission.version,
             ..self.address(key)
         };
-        // Only the website authorises a read apart from the read itself.
+        // A read is authorised here only for websites. The lookup must use the same read mode as the read itself.
         let is_read = matches!(self.request.context.operation.name, "GetObject" | "HeadObject");
-        let found = match is_read.then(|| self.modal_read(false)).transpose()?.flatten() {
-            Some(modal) => address.head_in_mode(&server.store, None, Some(&modal)).await,
+        let lookup = match is_read.then(|| self.read_with_mode(false)).transpose()?.flatten() {
+            Some(mode) => address.head_in_mode(&server.store, None, Some(&mode)).await,
             None => address.head(&server.store).await,
         };
-        match found {
-            Ok(info) => Ok(evaluate(subject(&info), Some(&info))),
+        match lookup {
+            Ok(info) => Ok(evaluate(object_subject(&info), Some(&info))),
             Err(error) if is_missing(&error) || error == StoreError::InvalidVersionId => {
                 match evaluate(Subject::None, None) {
                     Verdict::Denied(_) if grant == Action::Read && self.may_list(key) => {
@@ -353,33 +359,33 @@ impl<'c> Authorizer<'c> {
     /// Whether the caller may also perform `action` on an object that the request has read.
     pub(crate) fn may_read(&self, action: &'static str, key: &ObjectKey, info: &ObjectInfo) -> bool {
         let permission = self.permission(action, Action::Read, Some(key));
-        self.evaluate(permission, subject(info), Some(info)) == Verdict::Allowed
+        self.evaluate(permission, object_subject(info), Some(info)) == Verdict::Allowed
     }
 
-    /// Authorises a read and returns the result of `find`. A caller that may neither read nor list does not learn
+    /// Authorises a read and returns the result of `lookup`. A caller that may neither read nor list does not learn
     /// whether the object exists.
     ///
-    /// The caller pins `find`, because each move would copy several kilobytes.
+    /// `lookup` is passed pinned, because each move would copy several kilobytes.
     pub(crate) async fn read<T>(
         &self,
         key: &ObjectKey,
-        find: Pin<&mut impl Future<Output = Result<T, StoreError>>>,
+        lookup: Pin<&mut impl Future<Output = Result<T, StoreError>>>,
         info: impl FnOnce(&T) -> &ObjectInfo,
     ) -> Result<T, S3Error> {
         let permission = self.permission("GetObject", Action::Read, Some(key));
         let evaluate = |subject: Subject<'_>, object: Option<&ObjectInfo>| self.evaluate(permission, subject, object);
-        let early = evaluate(Subject::Unknown, None);
-        if matches!(early, Verdict::Denied(_)) && !self.may_list(key) {
-            return Err(self.deny("GetObject", Some(key), &early));
+        let early_verdict = evaluate(Subject::Unknown, None);
+        if matches!(early_verdict, Verdict::Denied(_)) && !self.may_list(key) {
+            return Err(self.deny("GetObject", Some(key), &early_verdict));
         }
-        let found = find.await.map_err(|error| self.object_error(error, key))?;
-        if early == Verdict::Allowed {
-            return Ok(found);
+        let object = lookup.await.map_err(|error| self.object_error(error, key))?;
+        if early_verdict == Verdict::Allowed {
+            return Ok(object);
         }
-        let info = info(&found);
-        let verdict = evaluate(subject(info), Some(info));
+        let info = info(&object);
+        let verdict = evaluate(object_subject(info), Some(info));
         match verdict {
-            Verdict::Allowed => Ok(found),
+            Verdict::Allowed => Ok(object),
             Verdict::Denied(_) | Verdict::NeedsObject => Err(self.deny("GetObject", Some(key), &verdict)),
         }
     }
@@ -394,9 +400,9 @@ impl<'c> Authorizer<'c> {
     /// Evaluates an action together with its equivalents: the version action, and MinIO's action for the operation.
     fn evaluate(&self, permission: Permission<'_>, subject: Subject<'_>, object: Option<&ObjectInfo>) -> Verdict {
         let evaluate = |action| self.evaluate_action(Permission { action, ..permission }, subject, object);
-        let of_version = permission.version.map(|_| actions::of_version(permission.action));
-        let of_version = of_version.filter(|action| *action != permission.action);
-        if let Some(action) = of_version.filter(|_| self.rules().is_versioned) {
+        let version_action = permission.version.map(|_| actions::for_version(permission.action));
+        let version_action = version_action.filter(|action| *action != permission.action);
+        if let Some(action) = version_action.filter(|_| self.rules().is_versioned) {
             return evaluate(action);
         }
         let verdict = evaluate(permission.action);
@@ -407,14 +413,14 @@ impl<'c> Authorizer<'c> {
             return verdict;
         }
         // Without versioning, the only version is the object itself, so a denial of either action applies to both.
-        if let Some(action) = of_version {
+        if let Some(action) = version_action {
             return evaluate(action);
         }
-        let (operation, policy) = (self.request.context.operation.name, self.rules().known_policy());
+        let (operation, policy) = (self.request.context.operation.name, self.rules().parsed_policy());
         if policy.is_some_and(|policy| actions::is_minio_action(operation) && policy.covers(operation)) {
-            let of_minio = evaluate(operation);
-            if of_minio != Verdict::Denied(DenialReason::NoRule) {
-                return of_minio;
+            let minio_verdict = evaluate(operation);
+            if minio_verdict != Verdict::Denied(DenialReason::NoRule) {
+                return minio_verdict;
             }
         }
         verdict
@@ -468,6 +474,6 @@ fn is_missing(error: &StoreError) -> bool {
     )
 }
 
-fn subject(info: &ObjectInfo) -> Subject<'_> {
+fn object_subject(info: &ObjectInfo) -> Subject<'_> {
     Subject::Object(info.metadata.beside.get(ACL).map(String::as_str))
 }

@@ -7,7 +7,7 @@ use hyper::header::HeaderMap;
 
 use super::read::object_error;
 use super::response::with_version;
-use super::{action, identity_xml};
+use super::{identity_xml, required_grant};
 use crate::access::acl::{ACL, Acl, AclGrant, Grantee, Permission};
 use crate::access::{Ownership, Rules};
 use crate::bucket::{AccessKey, Action, BucketInfo, Caller};
@@ -16,7 +16,7 @@ use crate::http::headers;
 use crate::http::response::S3Response;
 use crate::http::xml::schema::{self, choice, token};
 use crate::http::xml::{self, Element, Schema, document, escape};
-use crate::object::{BesideChange, Metadata};
+use crate::object::{InternalMetadataChange, Metadata};
 use crate::routing::headers::{FULL_CONTROL, READ, READ_ACP, WRITE, WRITE_ACP};
 use crate::routing::operation::Operation;
 use crate::s3::address::Address;
@@ -75,8 +75,7 @@ const GRANT: Schema = schema::group(
     ],
 );
 
-/// The entry of [`Metadata::beside`](crate::object::Metadata::beside) that stores the ACL in these headers, if one is
-/// needed.
+/// The entry of the internal metadata ([`Metadata::beside`]) that stores the ACL in these headers, if one is needed.
 pub(crate) fn metadata_entry(headers: &HeaderMap) -> Result<BTreeMap<String, String>, S3Error> {
     let text = parse_headers(headers)?.as_ref().and_then(stored_text);
     Ok(text.into_iter().map(|text| (ACL.to_owned(), text)).collect())
@@ -158,14 +157,14 @@ pub(super) fn parse_headers(headers: &HeaderMap) -> Result<Option<Acl>, S3Error>
     }
     check_grant_count(grants.len())?;
     match canned {
-        None => Ok((!grants.is_empty()).then(|| Acl::of(grants))),
+        None => Ok((!grants.is_empty()).then(|| Acl::from_grants(grants))),
         Some(_) if !grants.is_empty() => {
             let text = "Specifying both Canned ACLs and Header Grants is not allowed";
             Err(S3Error::with(Code::InvalidRequest, text))
         }
         Some(name) => {
-            let unknown = || S3Error::argument(ACL, name, "The specified canned ACL is not valid.");
-            Acl::canned(name).map(Some).ok_or_else(unknown)
+            let invalid = || S3Error::argument(ACL, name, "The specified canned ACL is not valid.");
+            Acl::canned(name).map(Some).ok_or_else(invalid)
         }
     }
 }
@@ -191,9 +190,9 @@ fn parse_grantee(header: &str, text: &str) -> Result<Grantee, S3Error> {
 }
 
 fn parse_group(uri: &str) -> Result<Grantee, S3Error> {
-    let found = GROUPS.iter().find(|(known, _)| *known == uri);
-    let unknown = || S3Error::argument("Grantee/URI", uri, "Invalid group uri");
-    found.map(|(_, grantee)| grantee.clone()).ok_or_else(unknown)
+    let found = GROUPS.iter().find(|(group_uri, _)| *group_uri == uri);
+    let invalid = || S3Error::argument("Grantee/URI", uri, "Invalid group uri");
+    found.map(|(_, grantee)| grantee.clone()).ok_or_else(invalid)
 }
 
 /// The stored form of an ACL; `None` for the default ACL, which is not stored.
@@ -206,7 +205,7 @@ pub(crate) async fn handle(
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
-    let bucket = request.authorize(server, action(operation)).await?;
+    let bucket = request.authorize(server, required_grant(operation)).await?;
     let settings = server.store.settings(&bucket).await?;
     let rules = settings.rules(&bucket);
     let (key, version) = (request.target.key().cloned(), request.version()?);
@@ -260,8 +259,8 @@ pub(crate) async fn handle(
     if text != stored {
         match address {
             Some(address) => {
-                let change = BesideChange::from([(ACL.to_owned(), text)]);
-                address.change_beside(&server.store, &origin, change).await?;
+                let change = InternalMetadataChange::from([(ACL.to_owned(), text)]);
+                address.change_internal_metadata(&server.store, &origin, change).await?;
             }
             None => {
                 let change = SettingsChange::from([(Setting::Acl, text)]);
@@ -298,7 +297,7 @@ fn parse_document(document: &[u8], resource_owner: &AccessKey) -> Result<Acl, S3
         };
         Ok(AclGrant { grantee, permission })
     });
-    grants.collect::<Result<_, S3Error>>().map(Acl::of)
+    grants.collect::<Result<_, S3Error>>().map(Acl::from_grants)
 }
 
 /// Formats an ACL for a response. In a public bucket, anyone can read every object regardless of its ACL, so

@@ -1,5 +1,7 @@
 //! PutObjectAnnotation, GetObjectAnnotation, ListObjectAnnotations, DeleteObjectAnnotation, and the handling of
 //! annotations in CopyObject.
+//!
+//! Annotations are named texts that are attached to an object; see [`crate::store::annotations`].
 
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, ETAG, HeaderName, LAST_MODIFIED};
@@ -7,7 +9,7 @@ use hyper::header::{CONTENT_TYPE, ETAG, HeaderName, LAST_MODIFIED};
 use super::read::object_error;
 use super::response::with_checksum;
 use super::settings::encryption::with_encryption;
-use super::{action, list, lock};
+use super::{list, lock, required_grant};
 use crate::body::Body;
 use crate::bucket::{Action, BucketInfo};
 use crate::error::BodyError;
@@ -40,12 +42,12 @@ pub(crate) async fn handle(
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
-    let bucket = request.authorize(server, action(operation)).await?;
+    let bucket = request.authorize(server, required_grant(operation)).await?;
     let (key, mut version) = (request.object_key()?, request.version()?);
     if version.is_none() && Authorizer::for_authorized(&request, &bucket).rules().is_versioned {
         // The response names the version, so the operation must apply to exactly that one.
         let current = server.store.head_object(&bucket, &key).await;
-        version = VersionId::of(
+        version = VersionId::from_metadata(
             &current
                 .map_err(|error| object_error(error, &request, &bucket))?
                 .metadata,
@@ -80,8 +82,8 @@ async fn put(server: &ServerState, mut request: S3Request, object: Address<'_>) 
         object,
     )
     .await?;
-    let put = object.put_annotation(&server.store, &origin, put, text, bypass).await;
-    let info = put.map_err(|error| object_error(error, &request, object.bucket))?;
+    let result = object.put_annotation(&server.store, &origin, put, text, bypass).await;
+    let info = result.map_err(|error| object_error(error, &request, object.bucket))?;
     let content = format!(
         "<Key>{}</Key><AnnotationName>{name}</AnnotationName>",
         escape(object.key.as_str())
@@ -96,11 +98,11 @@ async fn read_payload(request: &mut S3Request) -> Result<Body, S3Error> {
         let limit = TEXT_MAX_BYTES.to_string();
         S3Error::new(Code::EntityTooLarge).field("MaxSizeAllowed", limit)
     };
-    let body = request.take_body().sized(&request.headers)?;
-    if let Some(size) = body.announced_size().filter(|size| *size > TEXT_MAX_BYTES) {
+    let body = request.take_body().into_sized_body(&request.headers)?;
+    if let Some(size) = body.declared_size().filter(|size| *size > TEXT_MAX_BYTES) {
         return Err(too_large().field("ProposedSize", size.to_string()));
     }
-    let algorithm = body.announced_algorithm();
+    let algorithm = body.declared_algorithm();
     let text = match body.collect(TEXT_MAX_BYTES).await {
         Ok((text, _)) => text,
         Err(BodyError::TooLarge) => return Err(too_large()),
@@ -111,17 +113,17 @@ async fn read_payload(request: &mut S3Request) -> Result<Body, S3Error> {
         return Err(S3Error::with(Code::InvalidRequest, message));
     }
     match std::str::from_utf8(&text) {
-        Ok(_) => Ok(Body::from_bytes(text).asking_for(algorithm)),
+        Ok(_) => Ok(Body::from_bytes(text).with_checksum_algorithm(algorithm)),
         Err(_) => Err(Code::UnsupportedMediaType.into()),
     }
 }
 
 async fn get(server: &ServerState, request: &S3Request, object: Address<'_>) -> Result<S3Response, S3Error> {
     let name = parse_name(request)?;
-    let found = object.get_annotation(&server.store, &name).await;
-    let mut text = found.map_err(|error| object_error(error, request, object.bucket))?;
-    annotations::unlock(&server.store, &mut text).await?;
-    let info = text.info();
+    let result = object.get_annotation(&server.store, &name).await;
+    let mut reader = result.map_err(|error| object_error(error, request, object.bucket))?;
+    annotations::unlock(&server.store, &mut reader).await?;
+    let info = reader.info();
     let mut response = S3Response::empty(StatusCode::OK)
         .header(CONTENT_TYPE, "text/plain; charset=utf-8")
         .header(ETAG, info.etag.to_string())
@@ -132,7 +134,7 @@ async fn get(server: &ServerState, request: &S3Request, object: Address<'_>) -> 
         response = with_checksum(response, info);
     }
     let size = info.size;
-    let content = Content::Stream(text.read(0..size), size);
+    let content = Content::Stream(reader.read(0..size), size);
     Ok(S3Response { content, ..response })
 }
 
@@ -235,7 +237,7 @@ pub(super) async fn copy_directive(
     server: &ServerState,
     request: &S3Request,
     source: Address<'_>,
-    to: &BucketInfo,
+    destination: &BucketInfo,
 ) -> Result<AnnotationDirective, S3Error> {
     match headers::text(&request.headers, DIRECTIVE)? {
         None | Some("COPY") => {}
@@ -250,7 +252,7 @@ pub(super) async fn copy_directive(
             "x-amz-source-expected-bucket-owner",
         )
         .await?,
-        Authorizer::for_authorized(request, to),
+        Authorizer::for_authorized(request, destination),
     );
     source_authorizer.version = source.version.cloned();
     let (read, write) = ("GetObjectAnnotation", "PutObjectAnnotation");

@@ -33,13 +33,13 @@ enum Attribute {
 pub(crate) async fn get(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let requested = parse_attributes(&request.headers)?;
     let page = Page {
-        after: number(&request.headers, MARKER)?.unwrap_or(0),
-        limit: number(&request.headers, MAX_PARTS)?.map_or(PARTS_MAX, |limit| PARTS_MAX.min(limit as usize)),
+        after: integer_header(&request.headers, MARKER)?.unwrap_or(0),
+        limit: integer_header(&request.headers, MAX_PARTS)?.map_or(PARTS_MAX, |limit| PARTS_MAX.min(limit as usize)),
     };
     let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
     authorizer.authorize(server, Action::Read).await?;
-    let found = encryption::head(server, &request, authorizer.address(&key)).await;
-    let info = found.map_err(|error| authorizer.object_error(error, &key))?;
+    let result = encryption::head(server, &request, authorizer.address(&key)).await;
+    let info = result.map_err(|error| authorizer.object_error(error, &key))?;
     encryption::verify_customer_key(server, &request, &info).await?;
     let modified = clock::http(info.modified);
     let response = S3Response::xml(document(&info, &requested, page)).header(LAST_MODIFIED, modified);
@@ -76,7 +76,7 @@ fn parse_attributes(headers: &HeaderMap) -> Result<Vec<Attribute>, S3Error> {
     Ok(requested)
 }
 
-fn number(headers: &HeaderMap, name: &str) -> Result<Option<u32>, S3Error> {
+fn integer_header(headers: &HeaderMap, name: &str) -> Result<Option<u32>, S3Error> {
     let Some(text) = headers::text(headers, name)? else {
         return Ok(None);
     };
@@ -102,7 +102,7 @@ fn document(info: &ObjectInfo, requested: &[Attribute], page: Page) -> String {
     let is_requested = |attribute| requested.contains(&attribute);
     let mut writer = Writer::new("GetObjectAttributesResponse");
     if is_requested(Attribute::Etag) {
-        // Without quotes, as on S3.
+        // The ETag has no quotes here, as on S3.
         writer.text("ETag", info.etag.as_str());
     }
     if let Some(checksum) = info.checksum.filter(|_| is_requested(Attribute::Checksum)) {
@@ -135,12 +135,12 @@ fn write_parts(writer: &mut Writer, parts: &[ObjectPart], Page { after, limit }:
         return;
     }
     // Parts are numbered by position, as in GetObject, regardless of the numbers that they were uploaded with.
-    let mut following = (1_u32..).zip(parts).filter(|(position, _)| *position > after);
-    let listed: Vec<(u32, &ObjectPart)> = following.by_ref().take(limit).collect();
+    let mut remaining = (1_u32..).zip(parts).filter(|(position, _)| *position > after);
+    let listed: Vec<(u32, &ObjectPart)> = remaining.by_ref().take(limit).collect();
     writer
         .value("PartNumberMarker", after)
         .value("MaxParts", limit)
-        .value("IsTruncated", following.next().is_some());
+        .value("IsTruncated", remaining.next().is_some());
     if let Some((last, _)) = listed.last() {
         writer.value("NextPartNumberMarker", last);
     }

@@ -31,7 +31,7 @@ use crate::tags::{TAG, Tags};
 /// The maximum number of buckets on a page.
 const BUCKETS_MAX: u32 = 10_000;
 /// The region where creating a bucket twice succeeds, for historical reasons.
-const FIRST_REGION: &str = "us-east-1";
+const LEGACY_REGION: &str = "us-east-1";
 
 /// The body of CreateBucket. `Bucket` and `Location` describe a directory bucket.
 pub(crate) const CONFIGURATION: Schema = group(
@@ -58,13 +58,16 @@ pub(crate) async fn list(server: &ServerState, request: S3Request) -> Result<S3R
         after: token.map(str::to_owned),
         limit: limit as usize,
     };
-    let found = match is_this_region {
+    let listing = match is_this_region {
         true => server.store.list_buckets_page(caller, &scan).await?,
         false => scan.page_of(Vec::new()),
     };
-    let page: Vec<&BucketInfo> = found.buckets.iter().collect();
-    let more = found.rest == Rest::More;
-    let next = page.last().filter(|_| more).map(|last| last.name.as_str().to_owned());
+    let page: Vec<&BucketInfo> = listing.buckets.iter().collect();
+    let has_more = listing.rest == Rest::More;
+    let next = page
+        .last()
+        .filter(|_| has_more)
+        .map(|last| last.name.as_str().to_owned());
     let mut writer = Writer::new("ListAllMyBucketsResult");
     writer.group("Buckets", |writer| {
         for bucket in page {
@@ -84,17 +87,17 @@ pub(crate) async fn list(server: &ServerState, request: S3Request) -> Result<S3R
 
 pub(crate) async fn create(server: &ServerState, mut request: S3Request) -> Result<S3Response, S3Error> {
     let origin = request.origin()?;
-    let allowed = request
+    let may_create = request
         .credential
         .as_ref()
         .is_some_and(|key| key.bucket_creation == BucketCreation::Allowed);
-    if !allowed {
+    if !may_create {
         return Err(creation_error(server, &request).await);
     }
     let name = request.target.bucket().ok_or(Code::InvalidURI)?.clone();
     let mut settings = parse_access_settings(server, &request.headers, &origin.caller).await?;
-    settings.append(&mut versioning::of_new_bucket(server, &request.headers)?);
-    let addressing = content_addressing::of_new_bucket(&request.headers)?;
+    settings.append(&mut versioning::for_new_bucket(server, &request.headers)?);
+    let addressing = content_addressing::for_new_bucket(&request.headers)?;
     if let Some(initial) = addressing.map(|addressing| addressing.settings()) {
         initial.check_transition(&initial.changed(&settings).ok_or(StoreError::EntityTooLarge)?)?;
     }
@@ -106,7 +109,7 @@ pub(crate) async fn create(server: &ServerState, mut request: S3Request) -> Resu
         let configuration = xml::read(&document, &CONFIGURATION)?;
         check_location(&configuration, &server.config.region)?;
         let tags = configuration.child("Tags").map(Tags::from_xml).unwrap_or_default();
-        let tags = tagging::checked(tags, Scope::Bucket)?;
+        let tags = tagging::validate(tags, Scope::Bucket)?;
         if !tags.is_empty() {
             settings.insert(Setting::Tagging, Some(tags.encode()));
         }
@@ -121,7 +124,7 @@ pub(crate) async fn create(server: &ServerState, mut request: S3Request) -> Resu
         None => server.store.create_bucket(&origin, &name).await,
     };
     let bucket = match created {
-        Err(StoreError::BucketAlreadyOwnedByYou) if server.config.region == FIRST_REGION => {
+        Err(StoreError::BucketAlreadyOwnedByYou) if server.config.region == LEGACY_REGION => {
             Ok(recreate(server, &request, addressing, &mut settings).await?)
         }
         created => created,
@@ -134,8 +137,8 @@ pub(crate) async fn create(server: &ServerState, mut request: S3Request) -> Resu
     Ok(content_addressing::with_header(response, addressing))
 }
 
-/// The error for a key that may not create buckets. Clients such as rclone create a bucket before they write to it, and continue
-/// only if it is theirs.
+/// The error for a key that may not create buckets. Clients such as rclone create a bucket before they write to it, and
+/// continue only if it is theirs.
 async fn creation_error(server: &ServerState, request: &S3Request) -> S3Error {
     if request.credential.is_none() {
         return Code::AccessDenied.into();
@@ -164,7 +167,7 @@ async fn recreate(
         return Err(S3Error::with(Code::BucketAlreadyOwnedByYou, message));
     }
     if authorizer.settings.object_lock().is_some() {
-        // Keeps the default retention.
+        // Leave the existing Object Lock configuration unchanged, so that its default retention is kept.
         settings.retain(|setting, _| ![Setting::Versioning, Setting::ObjectLock].contains(setting));
     }
     for (setting, action) in [
@@ -261,7 +264,7 @@ pub(crate) async fn delete(server: &ServerState, request: S3Request) -> Result<S
 pub(crate) async fn location(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     request.authorize(server, Action::Read).await?;
     // S3 reports `us-east-1` as an empty location constraint.
-    let region = if server.config.region == FIRST_REGION {
+    let region = if server.config.region == LEGACY_REGION {
         ""
     } else {
         &server.config.region

@@ -1,6 +1,7 @@
-//! The checks of requests that create or write to a content-addressed bucket.
+//! The checks of requests that create or write to a [content-addressed bucket](crate::settings::content_addressing).
 //!
-//! They establish claim A1: every object in such a bucket has the SHA-256 that its key ends in.
+//! They ensure that every object in such a bucket has the SHA-256 that its key ends in (claim A1 in
+//! `docs/design/claims.md`).
 
 use hyper::header::{HeaderMap, HeaderName};
 
@@ -13,13 +14,14 @@ use crate::settings::Settings;
 use crate::settings::consistency::ContentAddressing;
 use crate::settings::content_addressing::hash_in;
 
-/// Requests content addressing in CreateBucket, and reports it in the responses to CreateBucket and HeadBucket.
+/// The header that requests content addressing in CreateBucket, and reports it in the responses to CreateBucket and
+/// HeadBucket.
 const HEADER: &str = "x-trellis-content-addressed";
 const PERMANENT: &str = "true";
 const DELETABLE: &str = "allow-delete";
 
 /// The configuration that a CreateBucket requests.
-pub(super) fn of_new_bucket(request_headers: &HeaderMap) -> Result<Option<ContentAddressing>, S3Error> {
+pub(super) fn for_new_bucket(request_headers: &HeaderMap) -> Result<Option<ContentAddressing>, S3Error> {
     let Some(value) = headers::text(request_headers, HEADER)? else {
         return Ok(None);
     };
@@ -34,7 +36,8 @@ pub(super) fn of_new_bucket(request_headers: &HeaderMap) -> Result<Option<Conten
     }
 }
 
-/// Adds the header that reports the configuration. Earlier releases ignore the request header, and do not send this one.
+/// Adds the header that reports the configuration. Earlier releases ignore the request header, and do not send this
+/// one.
 pub(super) fn with_header(response: S3Response, addressing: Option<ContentAddressing>) -> S3Response {
     let value = addressing.map(|addressing| if addressing.allow_delete { DELETABLE } else { PERMANENT });
     response.opt_header(HeaderName::from_static(HEADER), value)

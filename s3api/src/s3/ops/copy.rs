@@ -1,4 +1,6 @@
 //! CopyObject and UploadPartCopy.
+//!
+//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use std::future::ready;
 use std::pin::pin;
@@ -12,7 +14,7 @@ use super::settings::encryption;
 use super::settings::lifecycle::with_expiration;
 use super::{acl, annotations, content_addressing, lock, metadata, tagging};
 use crate::body::Body;
-use crate::bucket::{Action, BucketInfo};
+use crate::bucket::{Action, BucketInfo, BucketName};
 use crate::encryption::{BodyKey, Seal};
 use crate::error::StoreError;
 use crate::http::error::{Code, S3Error};
@@ -45,15 +47,15 @@ const MODIFYING_HEADERS: [&str; 7] = [
     "x-amz-website-redirect-location",
 ];
 
-pub(crate) async fn object(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn copy_object(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let opened = open_source(server, &request).await?;
-    let from = Address {
+    let source_address = Address {
         bucket: &opened.bucket,
         key: &opened.key,
         version: opened.version.as_ref(),
     };
     let (source, encryption) = (opened.reader, opened.encryption);
-    let source_version = VersionId::of(&source.info().metadata);
+    let source_version = VersionId::from_metadata(&source.info().metadata);
     let bucket = request.authorize(server, Action::Write).await?;
     let (key, origin) = (request.object_key()?, request.origin()?);
     // The request context has the settings from the lookup of the source, if that bucket had the same name. The bucket
@@ -67,7 +69,7 @@ pub(crate) async fn object(server: &ServerState, request: S3Request) -> Result<S
         return Err(S3Error::with(Code::InvalidRequest, text));
     }
     // Copying a version onto its own key restores it, which is a change.
-    let onto_itself = (from.bucket, from.key, from.version) == (&bucket, &key, None);
+    let onto_itself = (source_address.bucket, source_address.key, source_address.version) == (&bucket, &key, None);
     let mut metadata = tagging::apply_to_copy(
         &request.headers,
         &source.info().metadata,
@@ -80,7 +82,7 @@ pub(crate) async fn object(server: &ServerState, request: S3Request) -> Result<S
         metadata,
         condition: headers::write_condition(&request.headers)?,
         checksum: headers::algorithm(&request.headers, "x-amz-checksum-algorithm")?,
-        annotations: annotations::copy_directive(server, &request, from, &bucket).await?,
+        annotations: annotations::copy_directive(server, &request, source_address, &bucket).await?,
     };
     let info = server.store.copy_object(&origin, source, &bucket, &key, copy).await?;
     let mut writer = Writer::new("CopyObjectResult");
@@ -100,14 +102,14 @@ pub(crate) async fn object(server: &ServerState, request: S3Request) -> Result<S
     Ok(encryption::with_encryption(response, &info.metadata))
 }
 
-pub(crate) async fn part(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn copy_part(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let source = open_source(server, &request).await?.reader;
-    let source_version = VersionId::of(&source.info().metadata);
+    let source_version = VersionId::from_metadata(&source.info().metadata);
     let bucket = request.authorize(server, Action::Write).await?;
     let (origin, target) = (request.origin()?, target(&request)?);
     let size = source.info().size;
     let range = match headers::text(&request.headers, "x-amz-copy-source-range")? {
-        Some(text) => range::of_source(text, size)?,
+        Some(text) => range::resolve_copy_source(text, size)?,
         None => 0..size,
     };
     if range.end - range.start > PUT_MAX_BYTES {
@@ -149,8 +151,8 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
     let mut authorizer = Authorizer::for_bucket(request, server, &bucket, "x-amz-source-expected-bucket-owner").await?;
     // Without versioning, the null version is the object itself, and s3:GetObject suffices.
     authorizer.version = version.filter(|version| authorizer.rules().is_versioned || !version.is_null());
-    let mut found = authorizer.address(&key).get(&server.store).await;
-    let is_missing = match found {
+    let mut lookup = authorizer.address(&key).get(&server.store).await;
+    let is_missing = match lookup {
         Err(StoreError::NoSuchKey | StoreError::NoSuchVersion) => true,
         Err(StoreError::DeleteMarker { .. }) => authorizer.version.is_none(),
         Ok(_) | Err(_) => false,
@@ -158,26 +160,26 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
     // Some clients (Go's `url.QueryEscape`) encode a space as `+`, whereas others send a literal `+` unencoded.
     if is_missing && header.contains('+') {
         (_, key, _) = parse_source(&header.replace('+', "%20"))?;
-        found = authorizer.address(&key).get(&server.store).await;
+        lookup = authorizer.address(&key).get(&server.store).await;
     }
-    let read = authorizer.read(&key, pin!(ready(found)), AnyReader::info).await;
+    let read = authorizer.read(&key, pin!(ready(lookup)), AnyReader::info).await;
     let mut reader = read.map_err(source_error)?;
     let encryption = encryption::unlock(server, request, "x-amz-copy-source-", &mut reader).await?;
     request.context.set_copy_source(&authorizer.bucket, &bucket, &key);
     if request.context.operation.name == "CopyObject" {
         let metadata = &reader.info().metadata;
-        if tagging::are_copied(&request.headers)? && !Tags::of(metadata).is_empty() {
+        if tagging::are_copied(&request.headers)? && !Tags::from_metadata(metadata).is_empty() {
             authorizer
                 .require(server, "GetObjectTagging", Action::Read, Some(&key))
                 .await?;
         }
         let copy = tagging::apply_to_copy(&request.headers, metadata, Metadata::default())?;
-        request.context.set_new_tags(Tags::of(&copy));
+        request.context.set_new_tags(Tags::from_metadata(&copy));
     }
     let verified_hash = authorizer.settings.content_addressing().and_then(|_| hash_in(&key));
     let (bucket, version) = (authorizer.bucket, authorizer.version);
     let condition = headers::read_condition(&request.headers, "x-amz-copy-source-")?;
-    match condition.judge_at(now(server), reader.info()) {
+    match condition.evaluate_at(now(server), reader.info()) {
         ReadVerdict::Send => Ok(Source {
             bucket,
             key,
@@ -190,7 +192,8 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
     }
 }
 
-/// The headers of a delete marker would seem to describe the destination, so they are dropped.
+/// Adapts an error about the source. The headers of a delete marker would seem to describe the destination, so they are
+/// dropped.
 fn source_error(error: S3Error) -> S3Error {
     if error.code == Code::MethodNotAllowed {
         let text = "The source of a copy request may not specifically refer to a delete marker by version id.";
@@ -203,7 +206,7 @@ fn source_error(error: S3Error) -> S3Error {
 }
 
 /// Parses a percent-encoded `[/]bucket/key[?versionId=…]`.
-fn parse_source(text: &str) -> Result<(crate::bucket::BucketName, ObjectKey, Option<VersionId>), S3Error> {
+fn parse_source(text: &str) -> Result<(BucketName, ObjectKey, Option<VersionId>), S3Error> {
     let invalid = || {
         S3Error::argument(
             "x-amz-copy-source",

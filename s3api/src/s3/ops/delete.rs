@@ -47,7 +47,7 @@ const OBJECT: Schema = group(
 pub(crate) async fn delete_object(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
     authorizer.authorize(server, Action::Write).await?;
-    let preconditions = Preconditions::of_headers(&request.headers)?;
+    let preconditions = Preconditions::from_headers(&request.headers)?;
     let deletion = preconditions
         .delete(server, &request, &authorizer, authorizer.address(&key))
         .await?;
@@ -66,7 +66,7 @@ struct Preconditions {
 }
 
 impl Preconditions {
-    fn of_headers(request_headers: &HeaderMap) -> Result<Preconditions, S3Error> {
+    fn from_headers(request_headers: &HeaderMap) -> Result<Preconditions, S3Error> {
         let invalid = |name, value, text| S3Error::argument(name, value, text);
         let size = headers::text(request_headers, IF_SIZE)?.map(|text| {
             let size = text.parse().ok();
@@ -101,18 +101,21 @@ impl Preconditions {
             delete.bypass = lock::bypass(server, request, authorizer, address).await?;
         }
         if self.size.is_some() || self.modified.is_some() {
-            let found = match address.head(&server.store).await {
-                Ok(found) => found,
+            let current = match address.head(&server.store).await {
+                Ok(current) => current,
                 Err(error) => return self.handle_missing(error, address),
             };
-            let is_match = self.size.is_none_or(|size| size == found.size)
-                && self.modified.is_none_or(|seconds| seconds == found.modified.seconds());
+            let is_match = self.size.is_none_or(|size| size == current.size)
+                && self
+                    .modified
+                    .is_none_or(|seconds| seconds == current.modified.seconds());
             if !is_match {
                 return Err(Code::PreconditionFailed.into());
             }
-            self.condition.holds(Some(&found.etag)).map_err(StoreError::from)?;
-            // An object that was written since then stays unless it has the same content, because stores compare only ETags.
-            delete.condition = WriteCondition::replace(found.etag);
+            self.condition.holds(Some(&current.etag)).map_err(StoreError::from)?;
+            // The store compares only ETags, so an object that was written since the lookup is kept unless it has the
+            // same content.
+            delete.condition = WriteCondition::replace(current.etag);
         }
         let origin = request.origin()?;
         match server.store.delete(&origin, address.bucket, address.key, delete).await {
@@ -126,11 +129,11 @@ impl Preconditions {
         }
     }
 
-    /// The result if the store did not find the object. That fails `If-Match`, unless the request has a unique version ID:
-    /// such a version cannot have been replaced, so the request is a retry.
+    /// The result if the store did not find the object. That fails `If-Match`, unless the request has a unique version
+    /// ID: such a version cannot have been replaced, so the request is a retry.
     fn handle_missing(&self, error: StoreError, address: Address<'_>) -> Result<Deletion, S3Error> {
-        let is_done = self.condition.is_none() || address.version.is_some_and(|version| !version.is_null());
-        match (error, is_done) {
+        let counts_as_deleted = self.condition.is_none() || address.version.is_some_and(|version| !version.is_null());
+        match (error, counts_as_deleted) {
             (StoreError::NoSuchKey | StoreError::NoSuchVersion, true) => Ok(Deletion {
                 version: address.version.cloned(),
                 is_delete_marker: false,
@@ -159,7 +162,8 @@ pub(crate) async fn delete_objects(server: &ServerState, mut request: S3Request)
     respond(report)
 }
 
-/// The report repeats the keys of the request, so a large one counts against the memory budget until it is sent.
+/// Builds the response. The report repeats the keys of the request, so a large one counts against the memory budget
+/// until it is sent.
 fn respond(report: String) -> Result<S3Response, S3Error> {
     if report.len() <= SMALL_MAX_BYTES {
         return Ok(S3Response::xml(report));

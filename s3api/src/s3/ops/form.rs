@@ -59,7 +59,7 @@ pub(crate) async fn handle(
         return Err(S3Error::with(Code::InvalidArgument, text));
     }
     let bucket = request.target.bucket().cloned().ok_or(Code::InvalidURI)?;
-    let (raw_body, idle) = (request.body.raw_body.clone(), request.body.idle);
+    let (raw_body, idle_timeout) = (request.body.raw_body.clone(), request.body.idle_timeout);
     let form = request.body.form(&request.headers).await?;
     let mut fields = form.fields;
     // Like S3, leave the variable as it is if the content comes from a plain field and not from a file input.
@@ -76,20 +76,25 @@ pub(crate) async fn handle(
         InvalidKey::Empty => missing("key"),
         InvalidKey::TooLong => Code::KeyTooLongError.into(),
     })?;
-    let find = async |key: AccessKey| server.store.credential(&key).await.map_err(S3Error::from);
-    let signed = authenticate(&fields, &server.config.region, (server.config.clock)(), find).await?;
+    let find_credential = async |key: AccessKey| server.store.credential(&key).await.map_err(S3Error::from);
+    let signed = authenticate(&fields, &server.config.region, (server.config.clock)(), find_credential).await?;
     let parent = server
         .rate_limit_parent(&signed.caller, signed.credential.as_ref())
         .await?;
-    let (rates, charged) = (&server.config.rates, parent.as_ref().unwrap_or(&signed.caller));
+    let (rates, rate_limited_caller) = (&server.config.rates, parent.as_ref().unwrap_or(&signed.caller));
     rates
-        .admit(charged, signed.credential.as_ref(), &request.headers, &raw_body)
+        .admit(
+            rate_limited_caller,
+            signed.credential.as_ref(),
+            &request.headers,
+            &raw_body,
+        )
         .await?;
 
     let length =
         headers::text(&request.headers, CONTENT_LENGTH.as_str())?.and_then(|length| length.parse::<u64>().ok());
     let size_error = Arc::new(OnceLock::new());
-    let file = File {
+    let file = FileStream {
         content: form.file,
         sizes: signed.sizes,
         received: 0,
@@ -103,17 +108,17 @@ pub(crate) async fn handle(
     request.target = Target::Object(bucket.clone(), key.clone());
     request.caller = signed.caller;
     request.credential = signed.credential;
-    raw_body.details.request(&request.target, &request.caller);
+    raw_body.details.record_request(&request.target, &request.caller);
     request.body = UnreadBody {
         raw_body,
         payload: Payload::File(Mutex::new(Box::pin(file))),
-        idle,
+        idle_timeout,
     };
     let put = TABLE
         .iter()
         .find(|row| row.support == Support::Full(Handler::PutObject));
-    let written = Box::pin(super::run(server, put.ok_or(Code::InternalError)?, request)).await;
-    let response = written.map_err(|error| size_error.get().cloned().unwrap_or(error))?;
+    let result = Box::pin(super::run(server, put.ok_or(Code::InternalError)?, request)).await;
+    let response = result.map_err(|error| size_error.get().cloned().unwrap_or(error))?;
     Ok(form_response(response, &fields, &bucket, &key, location))
 }
 
@@ -209,9 +214,9 @@ fn form_response(
         .unwrap_or_default()
         .to_owned();
     let redirect = fields.get("success_action_redirect").or(fields.get("redirect"));
-    if let Some(page) = redirect.and_then(|page| redirect_url(page, bucket, key, &etag)) {
+    if let Some(url) = redirect.and_then(|url| redirect_url(url, bucket, key, &etag)) {
         let status = StatusCode::SEE_OTHER;
-        return S3Response { status, ..put }.header(LOCATION, page);
+        return S3Response { status, ..put }.header(LOCATION, url);
     }
     let response = match fields.get("success_action_status").map(String::as_str) {
         Some("200") => put,
@@ -241,23 +246,22 @@ fn form_response(
 
 /// Appends the bucket, key and ETag to a redirect URL. Returns `None`, so that the field is ignored, unless it is an
 /// absolute HTTP or HTTPS URL.
-fn redirect_url(page: &str, bucket: &BucketName, key: &ObjectKey, etag: &str) -> Option<String> {
-    let address: Uri = page.parse().ok()?;
-    address
-        .host()
-        .filter(|_| ["http", "https"].contains(&address.scheme_str().unwrap_or_default()))?;
+fn redirect_url(url: &str, bucket: &BucketName, key: &ObjectKey, etag: &str) -> Option<String> {
+    let uri: Uri = url.parse().ok()?;
+    uri.host()
+        .filter(|_| ["http", "https"].contains(&uri.scheme_str().unwrap_or_default()))?;
     let encoded = |text: &str| encode(text.as_bytes(), b"");
-    let (page, fragment) = page
+    let (url, fragment) = url
         .split_once('#')
-        .map_or((page, None), |(page, fragment)| (page, Some(fragment)));
-    let separator = if address.query().is_some() { '&' } else { '?' };
+        .map_or((url, None), |(url, fragment)| (url, Some(fragment)));
+    let separator = if uri.query().is_some() { '&' } else { '?' };
     let result = format!("bucket={bucket}&key={}&etag={}", encoded(key.as_str()), encoded(etag));
     let fragment = fragment.map_or_else(String::new, |fragment| format!("#{fragment}"));
-    Some(format!("{page}{separator}{result}{fragment}"))
+    Some(format!("{url}{separator}{result}{fragment}"))
 }
 
 /// The file in a form. The stream fails as soon as its size is known to be outside the range that the policy allows.
-struct File {
+struct FileStream {
     content: ByteSource,
     sizes: RangeInclusive<u64>,
     received: u64,
@@ -267,7 +271,7 @@ struct File {
     size_error: Arc<OnceLock<S3Error>>,
 }
 
-impl File {
+impl FileStream {
     fn reject(&self, code: Code, limit: (&'static str, u64)) -> BodyError {
         let size = self.declared_size.unwrap_or(self.received).to_string();
         let error = S3Error::new(code)
@@ -279,7 +283,7 @@ impl File {
     }
 }
 
-impl Stream for File {
+impl Stream for FileStream {
     type Item = Result<Bytes, BodyError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {

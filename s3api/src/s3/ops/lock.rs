@@ -32,7 +32,7 @@ const RETENTION: Schema = group(
 const HOLD: Schema = group("LegalHold", &[choice("Status", &["ON", "OFF"]).required()]);
 
 pub(super) async fn get_retention(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
-    let retention = read(server, &request).await?.retention;
+    let retention = read_lock(server, &request).await?.retention;
     let Retention { mode, until } = retention.ok_or(Code::NoSuchObjectLockConfiguration)?;
     let mut writer = Writer::new("Retention");
     writer
@@ -42,19 +42,19 @@ pub(super) async fn get_retention(server: &ServerState, request: S3Request) -> R
 }
 
 pub(super) async fn get_legal_hold(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
-    let is_held = read(server, &request).await?.legal_hold;
+    let has_legal_hold = read_lock(server, &request).await?.legal_hold;
     let mut writer = Writer::new("LegalHold");
-    writer.text("Status", hold_status(is_held));
+    writer.text("Status", hold_status(has_legal_hold));
     Ok(S3Response::xml(writer.finish()))
 }
 
-async fn read(server: &ServerState, request: &S3Request) -> Result<Lock, S3Error> {
+async fn read_lock(server: &ServerState, request: &S3Request) -> Result<Lock, S3Error> {
     let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
     authorizer.authorize(server, Action::Read).await?;
     require_object_lock(&authorizer)?;
-    let found = authorizer.address(&key).head(&server.store).await;
-    Ok(Lock::of(
-        &found
+    let result = authorizer.address(&key).head(&server.store).await;
+    Ok(Lock::from_metadata(
+        &result
             .map_err(|error| authorizer.subresource_error(error, &key))?
             .metadata,
     ))
@@ -85,16 +85,17 @@ pub(super) async fn put(server: &ServerState, mut request: S3Request) -> Result<
         *granted = bypass(server, &request, &authorizer, authorizer.address(&key)).await?;
     }
     let origin = request.origin()?;
-    let changed = server
-        .store
-        .change_lock(&origin, &authorizer.bucket, &key, authorizer.version.as_ref(), change);
-    changed
+    let change_result =
+        server
+            .store
+            .change_lock(&origin, &authorizer.bucket, &key, authorizer.version.as_ref(), change);
+    change_result
         .await
         .map_err(|error| authorizer.subresource_error(error, &key))?;
     Ok(S3Response::empty(StatusCode::OK))
 }
 
-/// An empty document removes the retention.
+/// Parses the body of PutObjectRetention. An empty document removes the retention.
 fn parse_retention(document: &[u8], now: Timestamp) -> Result<Option<Retention>, S3Error> {
     let retention = xml::read(document, &RETENTION)?;
     if retention.text("EventHold") == Some("ON") || retention.has("EventHoldDuration") {
@@ -131,12 +132,12 @@ fn as_headers(change: LockChange) -> Vec<(&'static str, String)> {
         LockChange::Retention(Some(Retention { mode, until }), _) => {
             vec![(MODE, mode.name().to_owned()), (RETAIN_UNTIL, clock::iso_ms(until))]
         }
-        LockChange::LegalHold(is_held) => vec![(LEGAL_HOLD, hold_status(is_held).to_owned())],
+        LockChange::LegalHold(has_legal_hold) => vec![(LEGAL_HOLD, hold_status(has_legal_hold).to_owned())],
     }
 }
 
-fn hold_status(is_held: bool) -> &'static str {
-    if is_held { "ON" } else { "OFF" }
+fn hold_status(has_legal_hold: bool) -> &'static str {
+    if has_legal_hold { "ON" } else { "OFF" }
 }
 
 fn require_object_lock(authorizer: &Authorizer<'_>) -> Result<(), S3Error> {
@@ -164,7 +165,7 @@ pub(super) async fn apply_headers(
         (lock.legal_hold, "PutObjectLegalHold"),
     ] {
         if is_requested {
-            // Boxed so that it does not enlarge the future of every write.
+            // The future is boxed, so that it does not enlarge the future of every write.
             Box::pin(authorizer.require(server, action, Action::Write, request.target.key())).await?;
         }
     }
@@ -175,7 +176,7 @@ pub(super) async fn apply_headers(
         ));
     }
     require_object_lock(&authorizer)?;
-    lock.put(metadata);
+    lock.write_to(metadata);
     Ok(())
 }
 
@@ -203,7 +204,7 @@ fn parse_headers(request_headers: &HeaderMap, now: Timestamp) -> Result<Lock, S3
         (Some(_), None) => return Err(unpaired(RETAIN_UNTIL)),
         (None, Some(_)) => return Err(unpaired(MODE)),
         (Some(mode), Some(date)) => {
-            let unknown = || S3Error::argument(MODE, mode, "The mode must be GOVERNANCE or COMPLIANCE.");
+            let invalid_mode = || S3Error::argument(MODE, mode, "The mode must be GOVERNANCE or COMPLIANCE.");
             let malformed = || {
                 S3Error::argument(
                     RETAIN_UNTIL,
@@ -211,7 +212,7 @@ fn parse_headers(request_headers: &HeaderMap, now: Timestamp) -> Result<Lock, S3
                     "The retain until date must be provided in ISO 8601 format",
                 )
             };
-            let mode = Mode::parse(mode).ok_or_else(unknown)?;
+            let mode = Mode::parse(mode).ok_or_else(invalid_mode)?;
             let until = xml::parse_rfc3339(date).ok_or_else(malformed)?;
             Some(future_retention(mode, until, now, RETAIN_UNTIL)?)
         }
@@ -226,7 +227,7 @@ pub(super) fn with_lock(
     key: &ObjectKey,
     info: &ObjectInfo,
 ) -> S3Response {
-    let lock = Lock::of(&info.metadata);
+    let lock = Lock::from_metadata(&info.metadata);
     if let Some(Retention { mode, until }) = lock.retention
         && authorizer.may_read("GetObjectRetention", key, info)
     {
@@ -240,8 +241,8 @@ pub(super) fn with_lock(
     response
 }
 
-/// The retention that a request overrides. Without the permission the header has no effect, so the request fails only if a
-/// retention is in its way.
+/// The retention that a request overrides. Without the permission the header has no effect, so the request fails only
+/// if a retention forbids it.
 pub(super) async fn bypass(
     server: &ServerState,
     request: &S3Request,

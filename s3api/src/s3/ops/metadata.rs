@@ -20,10 +20,11 @@ pub(crate) fn parse(headers: &HeaderMap) -> Result<Metadata, S3Error> {
     let field = |name: &str| text(headers, name).map(|text| text.map(str::to_owned));
     let user = user_metadata(headers)?;
     let redirect = field("x-amz-website-redirect-location")?;
-    if redirect
-        .as_ref()
-        .is_some_and(|to| !["/", "http://", "https://"].iter().any(|start| to.starts_with(start)))
-    {
+    if redirect.as_ref().is_some_and(|location| {
+        !["/", "http://", "https://"]
+            .iter()
+            .any(|prefix| location.starts_with(prefix))
+    }) {
         let text = "The website redirect location must have a prefix of 'http://' or 'https://' or '/'.";
         return Err(S3Error::with(Code::InvalidRequest, text));
     }
@@ -41,7 +42,7 @@ pub(crate) fn parse(headers: &HeaderMap) -> Result<Metadata, S3Error> {
     })
 }
 
-/// The ACL and the tags of a new object, as entries of [`Metadata::beside`].
+/// The ACL and the tags of a new object, as entries of the internal metadata ([`Metadata::beside`]).
 fn parse_acl_and_tags(headers: &HeaderMap) -> Result<BTreeMap<String, String>, S3Error> {
     let mut stored = acl::metadata_entry(headers)?;
     stored.append(&mut tagging::metadata_entry(headers)?);
@@ -74,10 +75,10 @@ fn content_encoding(headers: &HeaderMap) -> Result<Option<String>, S3Error> {
 fn user_metadata(headers: &HeaderMap) -> Result<BTreeMap<String, String>, S3Error> {
     let mut user = BTreeMap::new();
     for name in headers.keys() {
-        let Some(short) = name
+        let Some(user_name) = name
             .as_str()
             .strip_prefix(USER_PREFIX)
-            .filter(|short| !short.is_empty())
+            .filter(|user_name| !user_name.is_empty())
         else {
             continue;
         };
@@ -91,7 +92,7 @@ fn user_metadata(headers: &HeaderMap) -> Result<BTreeMap<String, String>, S3Erro
                 format!("The metadata header {name} is not valid UTF-8."),
             )
         })?;
-        user.insert(short.to_owned(), values.join(","));
+        user.insert(user_name.to_owned(), values.join(","));
     }
     let size: usize = user.iter().map(|(name, value)| name.len() + value.len()).sum();
     if size > USER_METADATA_MAX_BYTES {
@@ -130,45 +131,46 @@ pub(crate) fn to_headers(metadata: &Metadata) -> impl Iterator<Item = (HeaderNam
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::http::headers::tests::headers;
     use hyper::header::HeaderValue;
     use proptest::prelude::{prop_assert_eq, proptest};
+
+    use super::*;
+    use crate::http::headers::tests::headers;
 
     proptest! {
         /// Clients copy an object by sending its response headers in a new PUT. Empty values are excluded, because they
         /// count as absent.
         #[test]
         fn metadata_round_trips_through_response_headers(text in "[\\t\\P{Cc}]{1,20}", name in "[a-z][a-z0-9-]{0,9}") {
-            let some = || Some(text.clone());
+            let field = || Some(text.clone());
             let stored = Metadata {
-                content_type: some(),
-                cache_control: some(),
-                content_disposition: some(),
+                content_type: field(),
+                cache_control: field(),
+                content_disposition: field(),
                 content_encoding: Some("gzip,br".to_owned()),
-                content_language: some(),
-                expires: some(),
+                content_language: field(),
+                expires: field(),
                 website_redirect_location: Some(format!("/{text}")),
                 storage_class: Some("GLACIER_IR".to_owned()),
                 user: [(name, text.clone())].into(),
                 beside: Default::default(),
             };
-            let sent = to_headers(&stored);
-            let sent = sent.map(|(name, value)| (name, HeaderValue::from_bytes(value.as_bytes()).unwrap()));
-            let sent = sent.collect();
-            prop_assert_eq!(parse(&sent).ok(), Some(stored));
+            let sent_headers = to_headers(&stored);
+            let sent_headers = sent_headers.map(|(name, value)| (name, HeaderValue::from_bytes(value.as_bytes()).unwrap()));
+            let sent_headers = sent_headers.collect();
+            prop_assert_eq!(parse(&sent_headers).ok(), Some(stored));
         }
     }
 
     #[test]
     fn metadata_is_parsed_and_its_size_is_limited() {
-        let sent = headers(&[
+        let sent_headers = headers(&[
             ("content-encoding", "aws-chunked,gzip"),
             ("x-amz-meta-a", "gr\u{fc}n"),
             ("x-amz-meta-b", "1"),
             ("x-amz-meta-b", "2"),
         ]);
-        let metadata = parse(&sent).unwrap();
+        let metadata = parse(&sent_headers).unwrap();
         assert_eq!(metadata.content_encoding.as_deref(), Some("gzip"));
         assert_eq!(metadata.user["a"], "gr\u{fc}n");
         assert_eq!(metadata.user["b"], "1,2");
@@ -180,8 +182,8 @@ mod tests {
     #[test]
     fn only_s3_storage_classes_are_accepted() {
         let class = |text| {
-            let sent = parse(&headers(&[("x-amz-storage-class", text)]));
-            sent.map(|sent| sent.storage_class).map_err(|error| error.code)
+            let parsed = parse(&headers(&[("x-amz-storage-class", text)]));
+            parsed.map(|parsed| parsed.storage_class).map_err(|error| error.code)
         };
         assert_eq!(class("STANDARD_IA"), Ok(Some("STANDARD_IA".to_owned())));
         assert_eq!(class("STANDARD"), Ok(None));

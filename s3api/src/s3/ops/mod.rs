@@ -46,10 +46,10 @@ pub(crate) async fn run(
     let should_log = request.caller != Caller::Anonymous || operation.is_form();
     let key_md5 = request.headers.get(CUSTOMER_KEY_MD5).cloned();
     let mut result = match operation.check(&request.query, &request.headers) {
-        Ok(()) if matches!(operation.method, "GET" | "HEAD") => perform(server, operation, request).await,
+        Ok(()) if matches!(operation.method, "GET" | "HEAD") => dispatch(server, operation, request).await,
         Ok(()) => {
             let details = request.body.raw_body.details.clone();
-            consistency::with_token(perform(server, operation, request), details).await
+            consistency::with_token(dispatch(server, operation, request), details).await
         }
         Err(error) => Err(error),
     };
@@ -68,7 +68,7 @@ pub(crate) async fn run(
 /// Selects the handler of an operation.
 ///
 /// Each handler is boxed, because a single future for all of them would be as large as the largest.
-fn perform<'a>(
+fn dispatch<'a>(
     server: &'a ServerState,
     operation: &'static Operation,
     request: S3Request,
@@ -85,19 +85,19 @@ fn perform<'a>(
         Handler::HeadBucket => Box::pin(bucket::head(server, request)),
         Handler::DeleteBucket => Box::pin(bucket::delete(server, request)),
         Handler::GetBucketLocation => Box::pin(bucket::location(server, request)),
-        Handler::ListObjects => Box::pin(list::version_1(server, request)),
-        Handler::ListObjectsV2 => Box::pin(list::version_2(server, request)),
+        Handler::ListObjects => Box::pin(list::list_objects_v1(server, request)),
+        Handler::ListObjectsV2 => Box::pin(list::list_objects_v2(server, request)),
         Handler::ListObjectVersions => Box::pin(list::versions(server, request)),
         Handler::GetObject => Box::pin(read::get(server, request)),
         Handler::HeadObject => Box::pin(read::head(server, request)),
         Handler::GetObjectAttributes => Box::pin(attributes::get(server, request)),
         Handler::PutObject => Box::pin(put::put(server, request)),
-        Handler::CopyObject => Box::pin(copy::object(server, request)),
+        Handler::CopyObject => Box::pin(copy::copy_object(server, request)),
         Handler::DeleteObject => Box::pin(delete::delete_object(server, request)),
         Handler::DeleteObjects => Box::pin(delete::delete_objects(server, request)),
         Handler::CreateMultipartUpload => Box::pin(multipart::create(server, request)),
         Handler::UploadPart => Box::pin(multipart::part(server, request)),
-        Handler::UploadPartCopy => Box::pin(copy::part(server, request)),
+        Handler::UploadPartCopy => Box::pin(copy::copy_part(server, request)),
         Handler::CompleteMultipartUpload => Box::pin(multipart::complete(server, request)),
         Handler::AbortMultipartUpload => Box::pin(multipart::abort(server, request)),
         Handler::ListParts => Box::pin(multipart::uploads::parts(server, request)),
@@ -125,7 +125,7 @@ fn perform<'a>(
 }
 
 /// The permission that an operation on a bucket or object setting requires.
-fn action(operation: &Operation) -> Action {
+fn required_grant(operation: &Operation) -> Action {
     match (operation.method, operation.scope) {
         ("GET", _) => Action::Read,
         (_, Scope::Object) => Action::Write,

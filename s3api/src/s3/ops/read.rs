@@ -23,7 +23,7 @@ use crate::object::condition::{EtagSet, ReadVerdict};
 use crate::object::{Etag, ObjectInfo, ObjectKey, Timestamp};
 use crate::s3::authorizer::Authorizer;
 use crate::s3::caching;
-use crate::s3::consistency::ModalRead;
+use crate::s3::consistency::ReadWithMode;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::store::erased::AnyReader;
@@ -46,20 +46,20 @@ const NOT_MODIFIED_HEADERS: [HeaderName; 5] = [CACHE_CONTROL, ETAG, EXPIRES, LAS
 pub(crate) async fn get(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let authorizer = request.authorizer(server).await?;
     encryption::check_read(&request)?;
-    let (key, modal) = (request.object_key()?, authorizer.modal_read(false)?);
+    let (key, read_with_mode) = (request.object_key()?, authorizer.read_with_mode(false)?);
     let result = async {
-        let found = pin!(async {
-            match &modal {
+        let lookup = pin!(async {
+            match &read_with_mode {
                 None => authorizer.address(&key).get(&server.store).await,
-                Some(modal) => modal.record(
+                Some(read_with_mode) => read_with_mode.record(
                     server
                         .store
-                        .get_object_with(&authorizer.bucket, &key, modal.guarantee)
+                        .get_object_with(&authorizer.bucket, &key, read_with_mode.guarantee)
                         .await,
                 ),
             }
         });
-        let mut reader = authorizer.read(&key, found, AnyReader::info).await?;
+        let mut reader = authorizer.read(&key, lookup, AnyReader::info).await?;
         encryption::unlock(server, &request, "", &mut reader).await?;
         let (response, extent) = response_headers(server, &request, reader.info())?;
         let response = with_bucket_headers(response, &authorizer, &key, reader.info());
@@ -71,21 +71,21 @@ pub(crate) async fn get(server: &ServerState, request: S3Request) -> Result<S3Re
         };
         Ok(S3Response { content, ..response })
     };
-    finish(result.await, &request, &authorizer, modal.as_ref())
+    finish(result.await, &request, &authorizer, read_with_mode.as_ref())
 }
 
 pub(crate) async fn head(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let authorizer = request.authorizer(server).await?;
     encryption::check_read(&request)?;
-    let (key, modal) = (request.object_key()?, authorizer.modal_read(true)?);
+    let (key, read_with_mode) = (request.object_key()?, authorizer.read_with_mode(true)?);
     let result = async {
-        let found = pin!(encryption::head_in_mode(
+        let lookup = pin!(encryption::head_in_mode(
             server,
             &request,
             authorizer.address(&key),
-            modal.as_ref()
+            read_with_mode.as_ref()
         ));
-        let info = authorizer.read(&key, found, |info| info).await?;
+        let info = authorizer.read(&key, lookup, |info| info).await?;
         encryption::verify_customer_key(server, &request, &info).await?;
         let (response, extent) = response_headers(server, &request, &info)?;
         let response = with_bucket_headers(response, &authorizer, &key, &info);
@@ -96,27 +96,24 @@ pub(crate) async fn head(server: &ServerState, request: S3Request) -> Result<S3R
         };
         Ok(S3Response { content, ..response })
     };
-    finish(result.await, &request, &authorizer, modal.as_ref())
+    finish(result.await, &request, &authorizer, read_with_mode.as_ref())
 }
 
-/// Adds the headers of the read mode, and of a content-addressed bucket.
+/// Adds the headers that report the [read mode](crate::reads), and the caching headers of a content-addressed bucket.
 fn finish(
     result: Result<S3Response, S3Error>,
     request: &S3Request,
     authorizer: &Authorizer<'_>,
-    modal: Option<&ModalRead>,
+    read_with_mode: Option<&ReadWithMode>,
 ) -> Result<S3Response, S3Error> {
-    let result = match modal {
-        Some(modal) => modal.report(result),
+    let result = match read_with_mode {
+        Some(read_with_mode) => read_with_mode.report(result),
         None => result,
     };
     match result {
         _ if authorizer.settings.content_addressing().is_none() => result,
         Ok(response) if response.headers.contains_key(CACHE_CONTROL) => Ok(response),
-        Ok(response) => Ok(response.header(
-            CACHE_CONTROL,
-            caching::of_content_addressed(request, authorizer.rules()),
-        )),
+        Ok(response) => Ok(response.header(CACHE_CONTROL, caching::cache_control(request, authorizer.rules()))),
         Err(error) => Err(error.header("cache-control", "no-store")),
     }
 }
@@ -150,7 +147,7 @@ fn response_headers(
     info: &ObjectInfo,
 ) -> Result<(S3Response, Option<Extent>), S3Error> {
     let condition = headers::read_condition(&request.headers, "")?;
-    let verdict = condition.judge_at(now(server), info);
+    let verdict = condition.evaluate_at(now(server), info);
     if verdict == ReadVerdict::Failed {
         return Err(Code::PreconditionFailed.into());
     }
@@ -193,10 +190,12 @@ fn response_headers(
 
 /// Adds the checksum of the returned bytes: the part's if it has one, or the object's if the entire object is returned.
 fn with_checksum_of(response: S3Response, info: &ObjectInfo, part: Option<u32>, extent: &Extent) -> S3Response {
-    let composite = info.checksum.is_some_and(|sum| sum.kind == ChecksumKind::Composite);
-    let index = part.filter(|_| composite).and_then(|number| number.checked_sub(1));
-    let of_part = index.and_then(|index| info.parts.get(index as usize)?.checksum);
-    match (of_part, extent) {
+    let is_composite = info
+        .checksum
+        .is_some_and(|checksum| checksum.kind == ChecksumKind::Composite);
+    let index = part.filter(|_| is_composite).and_then(|number| number.checked_sub(1));
+    let part_checksum = index.and_then(|index| info.parts.get(index as usize)?.checksum);
+    match (part_checksum, extent) {
         (Some(value), _) => checksum_headers(response, value.algorithm(), &value.to_base64(), ChecksumKind::Composite),
         (None, Extent::Part(range)) if *range != (0..info.size) => response,
         (None, Extent::Part(_) | Extent::Whole) => with_checksum(response, info),
@@ -227,8 +226,8 @@ fn extent(request: &S3Request, part: Option<u32>, info: &ObjectInfo) -> Result<E
             Code::InvalidRequest,
             "Cannot specify both Range header and partNumber query parameter",
         )),
-        (Some(number), None) => range::of_part(number, info),
-        (None, Some(range)) if if_range_holds(request, info)? => range::of_header(range, info.size),
+        (Some(number), None) => range::resolve_part(number, info),
+        (None, Some(range)) if if_range_holds(request, info)? => range::resolve_header(range, info.size),
         (None, Some(_) | None) => Ok(Extent::Whole),
     }
 }

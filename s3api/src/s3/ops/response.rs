@@ -1,4 +1,6 @@
 //! Elements and headers that several responses share.
+//!
+//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use hyper::header::HeaderName;
 
@@ -19,7 +21,7 @@ pub(super) fn with_version(response: S3Response, info: &ObjectInfo) -> S3Respons
 
 /// Adds the ID of the version that a request wrote. As on AWS, a new null version is not reported.
 pub(super) fn with_new_version(response: S3Response, info: &ObjectInfo) -> S3Response {
-    match VersionId::of(&info.metadata) {
+    match VersionId::from_metadata(&info.metadata) {
         Some(version) if !version.is_null() => with_version(response, info),
         Some(_) | None => response,
     }

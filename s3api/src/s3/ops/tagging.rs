@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hyper::StatusCode;
 use hyper::header::HeaderMap;
 
-use super::action;
+use super::required_grant;
 use super::response::with_version;
 use crate::auth::source::UnreadBody;
 use crate::http::error::{Code, S3Error};
@@ -13,7 +13,7 @@ use crate::http::headers;
 use crate::http::response::S3Response;
 use crate::http::xml::schema::group;
 use crate::http::xml::{self, Schema, Writer};
-use crate::object::{BesideChange, Metadata};
+use crate::object::{InternalMetadataChange, Metadata};
 use crate::routing::operation::{Operation, Scope};
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
@@ -24,7 +24,7 @@ use crate::tags::{BUCKET_TAGS_MAX, HEADER, InvalidTags, OBJECT_TAGS_MAX, TAG, Ta
 const DIRECTIVE: &str = "x-amz-tagging-directive";
 const TAGGING: Schema = group("Tagging", &[group("TagSet", &[TAG.repeated()]).required()]);
 
-/// The entry of [`Metadata::beside`] that stores the tags in these headers, if there are any.
+/// The entry of the internal metadata ([`Metadata::beside`]) that stores the tags in these headers, if there are any.
 pub(crate) fn metadata_entry(headers: &HeaderMap) -> Result<BTreeMap<String, String>, S3Error> {
     let Some(text) = headers::text(headers, HEADER)? else {
         return Ok(BTreeMap::new());
@@ -54,7 +54,7 @@ pub(crate) fn are_copied(headers: &HeaderMap) -> Result<bool, S3Error> {
 pub(crate) fn apply_to_copy(headers: &HeaderMap, source: &Metadata, mut copy: Metadata) -> Result<Metadata, S3Error> {
     copy.beside.remove(HEADER);
     let mut tags = match are_copied(headers)? {
-        true => to_metadata_entry(&Tags::of(source)),
+        true => to_metadata_entry(&Tags::from_metadata(source)),
         false => metadata_entry(headers)?,
     };
     copy.beside.append(&mut tags);
@@ -63,7 +63,7 @@ pub(crate) fn apply_to_copy(headers: &HeaderMap, source: &Metadata, mut copy: Me
 
 /// The value of `x-amz-tagging-count`; `None` if the object has no tags.
 pub(crate) fn count(metadata: &Metadata) -> Option<String> {
-    let count = Tags::of(metadata).iter().len();
+    let count = Tags::from_metadata(metadata).iter().len();
     (count > 0).then(|| count.to_string())
 }
 
@@ -92,7 +92,7 @@ async fn handle_object(
     let authorizer = request.authorizer(server).await?;
     let needs_tags = operation.method == "PUT" && authorizer.needs_new_tags();
     if !needs_tags {
-        authorizer.authorize(server, action(operation)).await?;
+        authorizer.authorize(server, required_grant(operation)).await?;
     }
     let key = request.object_key()?;
     let object_error = |error| authorizer.subresource_error(error, &key);
@@ -103,7 +103,7 @@ async fn handle_object(
             .await
             .map_err(object_error)?;
         return Ok(with_version(
-            S3Response::xml(document(&Tags::of(&info.metadata))),
+            S3Response::xml(document(&Tags::from_metadata(&info.metadata))),
             &info,
         ));
     }
@@ -111,14 +111,14 @@ async fn handle_object(
     let tags = requested_tags(server, operation, &request.headers, body).await?;
     if needs_tags {
         request.context.set_new_tags(tags.clone());
-        authorizer.authorize(server, action(operation)).await?;
+        authorizer.authorize(server, required_grant(operation)).await?;
     }
-    let change = BesideChange::from([(HEADER.to_owned(), to_metadata_entry(&tags).remove(HEADER))]);
-    let changed = authorizer
+    let change = InternalMetadataChange::from([(HEADER.to_owned(), to_metadata_entry(&tags).remove(HEADER))]);
+    let result = authorizer
         .address(&key)
-        .change_beside(&server.store, &origin, change)
+        .change_internal_metadata(&server.store, &origin, change)
         .await;
-    Ok(with_version(S3Response::empty(status), &changed.map_err(object_error)?))
+    Ok(with_version(S3Response::empty(status), &result.map_err(object_error)?))
 }
 
 async fn handle_bucket(
@@ -126,7 +126,7 @@ async fn handle_bucket(
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
-    let bucket = request.authorize(server, action(operation)).await?;
+    let bucket = request.authorize(server, required_grant(operation)).await?;
     if operation.method == "GET" {
         let settings = server.store.settings(&bucket).await?;
         let text = settings.get(Setting::Tagging).ok_or(Code::NoSuchTagSet)?;
@@ -151,17 +151,17 @@ async fn requested_tags(
         return Ok(Tags::default());
     }
     let document = body.document(headers, server.config.xml_max_bytes).await?;
-    checked(parse_document(&document)?, operation.scope)
+    validate(parse_document(&document)?, operation.scope)
 }
 
-/// Parses a `Tagging` document. The tags are not yet [`checked`].
+/// Parses a `Tagging` document. The caller must still [`validate`] the tags.
 pub(crate) fn parse_document(document: &[u8]) -> Result<Tags, S3Error> {
     let tagging = xml::read(document, &TAGGING)?;
     Ok(tagging.child("TagSet").map(Tags::from_xml).unwrap_or_default())
 }
 
 /// Applies the limits on the tags of an object or a bucket.
-pub(super) fn checked(tags: Tags, scope: Scope) -> Result<Tags, S3Error> {
+pub(super) fn validate(tags: Tags, scope: Scope) -> Result<Tags, S3Error> {
     let limit = match scope {
         Scope::Object => OBJECT_TAGS_MAX,
         Scope::Service | Scope::Bucket => BUCKET_TAGS_MAX,
@@ -194,16 +194,22 @@ fn document(tags: &Tags) -> String {
 
 /// Converts a validation error, using the same codes and messages as S3.
 fn tag_error(invalid: InvalidTags, scope: Scope) -> S3Error {
-    let of_tag = |message: &'static str, key: String| S3Error::with(Code::InvalidTag, message).field("TagKey", key);
+    let invalid_tag =
+        |message: &'static str, key: String| S3Error::with(Code::InvalidTag, message).field("TagKey", key);
     match invalid {
         InvalidTags::TooMany(limit) => {
-            let owner = if scope == Scope::Object { "Object" } else { "Bucket" };
-            S3Error::with(Code::BadRequest, format!("{owner} tags cannot be greater than {limit}"))
+            let resource = if scope == Scope::Object { "Object" } else { "Bucket" };
+            S3Error::with(
+                Code::BadRequest,
+                format!("{resource} tags cannot be greater than {limit}"),
+            )
         }
-        InvalidTags::Key(key) => of_tag("The TagKey you have provided is invalid", key),
-        InvalidTags::Reserved(key) if scope == Scope::Object => of_tag("Your TagKey cannot be prefixed with aws:", key),
-        InvalidTags::Reserved(key) => of_tag("System tags cannot be added/updated by requester", key),
-        InvalidTags::Twice(key) => of_tag("Cannot provide multiple Tags with the same key", key),
+        InvalidTags::Key(key) => invalid_tag("The TagKey you have provided is invalid", key),
+        InvalidTags::Reserved(key) if scope == Scope::Object => {
+            invalid_tag("Your TagKey cannot be prefixed with aws:", key)
+        }
+        InvalidTags::Reserved(key) => invalid_tag("System tags cannot be added/updated by requester", key),
+        InvalidTags::Twice(key) => invalid_tag("Cannot provide multiple Tags with the same key", key),
         InvalidTags::Value(value) => {
             S3Error::with(Code::InvalidTag, "The TagValue you have provided is invalid").field("TagValue", value)
         }

@@ -76,12 +76,12 @@ const EVENTS: [&str; 35] = [
 /// it has no rules. `targets` are the names of the configured webhooks.
 pub(crate) fn accept(document: &[u8], targets: &[String]) -> Result<Option<String>, S3Error> {
     let mut configuration = xml::read(document, &CONFIGURATION)?;
-    let others = [
+    let unsupported = [
         "TopicConfiguration",
         "CloudFunctionConfiguration",
         "EventBridgeConfiguration",
     ];
-    if let Some(other) = others.into_iter().find(|other| configuration.has(other)) {
+    if let Some(other) = unsupported.into_iter().find(|other| configuration.has(other)) {
         let text = format!("{other} is not implemented. Use a QueueConfiguration with the ARN of a webhook.");
         return Err(S3Error::with(Code::NotImplemented, text));
     }
@@ -95,7 +95,7 @@ pub(crate) fn accept(document: &[u8], targets: &[String]) -> Result<Option<Strin
         if queue.text("Id").is_none_or(str::is_empty) {
             queue.set_text("Id", generated_id(position));
         }
-        let rule = rule_of(queue)?;
+        let rule = parse_rule(queue)?;
         if !targets.contains(&rule.target) {
             let text = "No webhook with this name is configured on the server. The ARN must be \
                         arn:minio:sqs::NAME:webhook or arn:trellis:sqs::NAME:webhook";
@@ -122,17 +122,17 @@ pub(super) fn parse(document: &[u8]) -> Result<Notifications, S3Error> {
     let configuration = xml::read(document, &CONFIGURATION)?;
     let rules = configuration
         .children("QueueConfiguration")
-        .filter_map(|queue| rule_of(queue).ok());
+        .filter_map(|queue| parse_rule(queue).ok());
     Ok(Notifications { rules: rules.collect() })
 }
 
-fn rule_of(queue: &Element) -> Result<Rule, S3Error> {
+fn parse_rule(queue: &Element) -> Result<Rule, S3Error> {
     let id = queue.text("Id").unwrap_or_default().to_owned();
     let arn = queue.text("Queue").unwrap_or_default();
     if id.chars().count() > ID_MAX_CHARS {
         return Err(S3Error::argument("Id", &id, "An Id can have at most 255 characters."));
     }
-    let target = target_of(arn).ok_or_else(|| {
+    let target = parse_target(arn).ok_or_else(|| {
         let text = "The ARN must be arn:minio:sqs::NAME:webhook or arn:trellis:sqs::NAME:webhook";
         S3Error::argument("Queue", arn, text)
     })?;
@@ -177,7 +177,7 @@ fn rule_of(queue: &Element) -> Result<Rule, S3Error> {
 }
 
 /// Extracts the webhook name from an ARN. As in MinIO, the region is optional, and it is ignored.
-fn target_of(arn: &str) -> Option<&str> {
+fn parse_target(arn: &str) -> Option<&str> {
     let parts: Vec<&str> = arn.split(':').collect();
     match parts.as_slice() {
         ["arn", "minio" | "trellis", "sqs", _, name, "webhook"] if !name.is_empty() => Some(name),

@@ -1,4 +1,4 @@
-//! The JSON message that a target receives: the AWS event format, with MinIO's additional fields.
+//! The JSON message that a webhook receives: the AWS event format, with MinIO's additional fields.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,12 @@ use crate::http::uri::encode;
 use crate::object::version::VersionId;
 use crate::object::{Metadata, Timestamp};
 
-/// The part of an object's metadata that events carry. Encryption parameters, checksums, tags and ACLs are never included.
+/// The part of an object's metadata that events carry. Encryption parameters, checksums, tags and ACLs are never
+/// included.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectMetadata {
     content_type: Option<String>,
-    /// As in [`Metadata::user`].
+    /// The user metadata, as in [`Metadata::user`].
     user: BTreeMap<String, String>,
 }
 
@@ -29,7 +30,7 @@ impl From<Metadata> for ObjectMetadata {
 }
 
 impl ObjectMetadata {
-    /// The same value as `GetObject` returns.
+    /// The content type, as `GetObject` returns it.
     fn content_type(&self) -> &str {
         self.content_type.as_deref().unwrap_or("binary/octet-stream")
     }
@@ -61,6 +62,7 @@ impl Event {
         metadata: Option<&ObjectMetadata>,
         version: Option<&VersionId>,
     ) -> String {
+        let event_type = self.happened;
         let mut object = json!({ "key": encode_key(&self.key), "sequencer": self.sequencer });
         if let Some(version) = version {
             object["versionId"] = Value::from(version.as_str());
@@ -78,7 +80,7 @@ impl Event {
             "eventSource": "aws:s3",
             "awsRegion": region,
             "eventTime": iso_ms(Timestamp::from_ms(self.time_ms)),
-            "eventName": self.happened.name(),
+            "eventName": event_type.name(),
             "userIdentity": { "principalId": self.cause.caller },
             "requestParameters": { "sourceIPAddress": self.cause.address },
             "responseElements": {
@@ -97,7 +99,7 @@ impl Event {
             },
         });
         json!({
-            "EventName": format!("s3:{}", self.happened.name()),
+            "EventName": format!("s3:{}", event_type.name()),
             "Key": format!("{}/{}", self.bucket, self.key),
             "Records": [record],
         })
@@ -113,7 +115,7 @@ fn encode_key(key: &str) -> String {
 /// A header name with the first letter of each word in upper case.
 fn capitalized(name: &str) -> String {
     let mut name = name.to_owned();
-    let starts: Vec<usize> = name.match_indices('-').map(|(at, _)| at + 1).chain([0]).collect();
+    let starts: Vec<usize> = name.match_indices('-').map(|(index, _)| index + 1).chain([0]).collect();
     for start in starts {
         if let Some(letter) = name.get_mut(start..=start) {
             letter.make_ascii_uppercase();

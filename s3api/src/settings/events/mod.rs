@@ -1,7 +1,7 @@
 //! Event notifications: the rules of a bucket, the event types, and the message format.
 //!
-//! This module sends nothing. A store that changes an object finds the recipients with [`Notifications::targets`], and
-//! keeps the [`Event`] until it has been delivered.
+//! A *target* is a webhook in the node configuration. This module sends nothing. A store that changes an object finds
+//! the recipients with [`Notifications::targets`], and keeps the [`Event`] until it has been delivered.
 
 mod cause;
 mod document;
@@ -99,7 +99,7 @@ pub struct Notifications {
     rules: Vec<Rule>,
 }
 
-/// Sends events of certain types, for certain keys, to one target.
+/// A rule that sends events of certain types, for certain keys, to one target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Rule {
     id: String,
@@ -153,9 +153,9 @@ impl Notifications {
     }
 
     /// The targets to notify of an event for `key`. Each target appears once.
-    pub fn targets(&self, happened: EventType, key: &str) -> Vec<Recipient> {
+    pub fn targets(&self, event_type: EventType, key: &str) -> Vec<Recipient> {
         let mut recipients: Vec<Recipient> = Vec::new();
-        for rule in self.rules.iter().filter(|rule| rule.applies_to(happened, key)) {
+        for rule in self.rules.iter().filter(|rule| rule.applies_to(event_type, key)) {
             if recipients.iter().all(|other| other.target != rule.target) {
                 recipients.push(Recipient {
                     target: rule.target.clone(),
@@ -168,12 +168,12 @@ impl Notifications {
 }
 
 impl Rule {
-    fn applies_to(&self, happened: EventType, key: &str) -> bool {
-        let matches_type = |wanted: &String| {
-            let wanted = wanted.strip_prefix("s3:").unwrap_or(wanted);
-            match wanted.strip_suffix('*') {
-                Some(family) => happened.name().starts_with(family),
-                None => happened.name() == wanted,
+    fn applies_to(&self, event_type: EventType, key: &str) -> bool {
+        let matches_type = |configured: &String| {
+            let configured = configured.strip_prefix("s3:").unwrap_or(configured);
+            match configured.strip_suffix('*') {
+                Some(family) => event_type.name().starts_with(family),
+                None => event_type.name() == configured,
             }
         };
         self.events.iter().any(matches_type)

@@ -4,8 +4,8 @@ use super::*;
 use crate::http::error::Code;
 
 fn configuration(queue: &str) -> Vec<u8> {
-    let head = "<NotificationConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">";
-    format!("{head}{queue}</NotificationConfiguration>").into_bytes()
+    let root_tag = "<NotificationConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">";
+    format!("{root_tag}{queue}</NotificationConfiguration>").into_bytes()
 }
 
 fn queue(arn: &str, event: &str, filters: &[(&str, &str)]) -> String {
@@ -18,7 +18,7 @@ fn queue(arn: &str, event: &str, filters: &[(&str, &str)]) -> String {
     )
 }
 
-fn accepted(document: &[u8]) -> Result<Option<String>, Code> {
+fn accept_document(document: &[u8]) -> Result<Option<String>, Code> {
     accept(document, &["audit".to_owned(), "index".to_owned()]).map_err(|error| error.code)
 }
 
@@ -30,15 +30,15 @@ fn each_target_is_notified_once_of_matching_events() {
         queue("arn:trellis:sqs:us-east-1:audit:webhook", "s3:ObjectCreated:Put", &[]),
         queue("arn:minio:sqs::index:webhook", "s3:ObjectRemoved:Delete", &[]),
     ];
-    let stored = accepted(&configuration(&rules.concat())).unwrap().unwrap();
+    let stored = accept_document(&configuration(&rules.concat())).unwrap().unwrap();
     assert_eq!(
-        accepted(stored.as_bytes()).unwrap().as_ref(),
+        accept_document(stored.as_bytes()).unwrap().as_ref(),
         Some(&stored),
         "a stored document is accepted unchanged"
     );
     let notifications = Notifications::parse(&stored);
-    let recipients = |happened, key| {
-        let recipients = notifications.targets(happened, key).into_iter();
+    let recipients = |event_type, key| {
+        let recipients = notifications.targets(event_type, key).into_iter();
         recipients.map(|recipient| recipient.target).collect::<Vec<_>>()
     };
     assert_eq!(recipients(EventType::Put, "images/cat.jpg"), ["audit"]);
@@ -52,7 +52,7 @@ fn each_target_is_notified_once_of_matching_events() {
 #[test]
 fn unsupported_targets_events_and_filters_are_rejected() {
     let put = "s3:ObjectCreated:Put";
-    assert_eq!(accepted(&configuration("")), Ok(None));
+    assert_eq!(accept_document(&configuration("")), Ok(None));
     for (arn, event, filters) in [
         ("arn:minio:sqs::nobody:webhook", put, &[][..]),
         ("arn:aws:sqs:us-east-1:123456789012:queue", put, &[]),
@@ -60,12 +60,12 @@ fn unsupported_targets_events_and_filters_are_rejected() {
         ("arn:minio:sqs::audit:webhook", put, &[("middle", "x")]),
         ("arn:minio:sqs::audit:webhook", put, &[("prefix", "x"), ("prefix", "y")]),
     ] {
-        let rejected = accepted(&configuration(&queue(arn, event, filters)));
+        let rejected = accept_document(&configuration(&queue(arn, event, filters)));
         assert_eq!(rejected, Err(Code::InvalidArgument), "{arn} {event} {filters:?}");
     }
     let topic = "<TopicConfiguration><Topic>arn:aws:sns:us-east-1:1:t</Topic><Event>s3:ObjectCreated:*</Event>\
                  </TopicConfiguration>";
-    assert_eq!(accepted(&configuration(topic)), Err(Code::NotImplemented));
+    assert_eq!(accept_document(&configuration(topic)), Err(Code::NotImplemented));
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn filters_match_in_the_spellings_of_aws_and_minio() {
         ("prefix", "*cat*", "a/cats", "a/dogs"),
     ] {
         let rule = queue("arn:minio:sqs::audit:webhook", "s3:ObjectCreated:*", &[(name, value)]);
-        let notifications = Notifications::parse(&accepted(&configuration(&rule)).unwrap().unwrap());
+        let notifications = Notifications::parse(&accept_document(&configuration(&rule)).unwrap().unwrap());
         let targets = |key| notifications.targets(EventType::Put, key).len();
         assert_eq!((targets(matching), targets(other)), (1, 0), "{name} {value}");
     }

@@ -23,11 +23,11 @@ pub struct VersionSubject<'s> {
     pub modified: Timestamp,
     /// The size in bytes, the tags and the storage class (`None` for `STANDARD`); `None` for a delete marker.
     pub object: Option<(u64, &'s Tags, Option<&'s str>)>,
-    /// The place of the version in the history of its key.
+    /// The position of the version in the history of its key.
     pub position: Position,
 }
 
-/// The place of a version in the history of its key.
+/// The position of a version in the history of its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Position {
     /// The newest version.
@@ -39,8 +39,8 @@ pub enum Position {
     Noncurrent {
         /// When the next newer version was written.
         since: Timestamp,
-        /// The number of newer noncurrent versions, which excludes the current one. Delete markers are counted only if the
-        /// subject is a delete marker too.
+        /// The number of newer noncurrent versions, which excludes the current one. Delete markers are counted only if
+        /// the subject is a delete marker too.
         newer_noncurrent: usize,
     },
 }
@@ -75,7 +75,8 @@ pub(super) struct NoncurrentAge {
 
 impl Lifecycle {
     /// The action that is due for a version, and its rule. Deletion takes precedence over transitions, and the coldest
-    /// transition over the others. Object Lock is not considered. `day_ms` is [`DAY_MS`](super::DAY_MS) except in tests.
+    /// transition over the others. Object Lock is not considered. `day_ms` is [`DAY_MS`](super::DAY_MS) except in
+    /// tests.
     pub fn action(&self, subject: VersionSubject<'_>, now: Timestamp, day_ms: u64) -> Option<(Action, &Rule)> {
         let no_tags = Tags::default();
         let (size, tags, class) = subject.object.unwrap_or((0, &no_tags, None));
@@ -85,15 +86,15 @@ impl Lifecycle {
             modified: subject.modified,
             tags,
         };
-        let clock = Clock { subject, now, day_ms };
+        let deadlines = DeadlineCheck { subject, now, day_ms };
         let mut transition = None;
         let mut coldest = class.and_then(coldness);
         for (rule, actions) in self.enabled().filter(|(rule, _)| rule.filter.matches(filtered)) {
-            if let Some(deletion) = clock.deletion(rule, actions) {
+            if let Some(deletion) = deadlines.deletion(rule, actions) {
                 return Some((deletion, rule));
             }
             let has_size_filter = rule.filter.larger_than.is_some() || rule.filter.smaller_than.is_some();
-            for target in clock.transitions(actions) {
+            for target in deadlines.transitions(actions) {
                 if coldness(target) > coldest && (has_size_filter || self.minimum_size.admits(size, target)) {
                     coldest = coldness(target);
                     transition = Some((Action::Transition(target), rule));
@@ -108,7 +109,8 @@ impl Lifecycle {
         self.enabled().any(|(rule, _)| !rule.filter.tags.is_empty())
     }
 
-    /// Whether an enabled rule can act on noncurrent versions or delete markers. If not, a scan of current objects suffices.
+    /// Whether an enabled rule can act on noncurrent versions or delete markers. If not, a scan of current objects
+    /// suffices.
     pub fn concerns_versions(&self) -> bool {
         self.enabled().any(|(rule, actions)| {
             actions.removes_expired_markers
@@ -132,17 +134,17 @@ impl Lifecycle {
 
 /// Orders storage classes. Classes that no transition can target are `None`, which is the warmest.
 pub(super) fn coldness(class: &str) -> Option<usize> {
-    TRANSITION_CLASSES.iter().position(|known| *known == class)
+    TRANSITION_CLASSES.iter().position(|candidate| *candidate == class)
 }
 
 /// Evaluates the time limits of rules for one version at one moment.
-struct Clock<'s> {
+struct DeadlineCheck<'s> {
     subject: VersionSubject<'s>,
     now: Timestamp,
     day_ms: u64,
 }
 
-impl Clock<'_> {
+impl DeadlineCheck<'_> {
     fn deletion(&self, rule: &Rule, actions: &VersionActions) -> Option<Action> {
         let has_expired = rule.expiration.is_some_and(|limit| self.has_reached(limit));
         match (self.subject.position, self.subject.object) {

@@ -62,12 +62,12 @@ const AND: Schema = group(
     ],
 );
 
-/// Where a document comes from.
+/// The origin of a document, which determines how strictly it is validated.
 #[derive(Clone, Copy)]
 pub(super) enum Source {
     Request,
-    /// Earlier releases stored actions on versions without validating them. If those of a rule are invalid, they are
-    /// skipped, and the rest of the rule still applies.
+    /// The document was stored. Earlier releases stored actions on versions without validating them. If those of a rule
+    /// are invalid, they are skipped, and the rest of the rule still applies.
     Stored,
 }
 
@@ -88,13 +88,15 @@ pub(super) fn parse(document: &[u8], source: Source) -> Result<(Element, Lifecyc
         }
         let id = rule.text("ID").unwrap_or_default();
         if id.chars().count() > ID_MAX_CHARS {
-            return Err(argument("ID length should not exceed allowed limit of 255"));
+            return Err(invalid_argument("ID length should not exceed allowed limit of 255"));
         }
         if rules.iter().any(|other| other.id == id) {
-            return Err(argument("Rule ID must be unique. Found same ID for more than one rule"));
+            return Err(invalid_argument(
+                "Rule ID must be unique. Found same ID for more than one rule",
+            ));
         }
         let path = format!("LifecycleConfiguration/Rule[{}]", position + 1);
-        let parsed = rule_of(id, rule, &path)?;
+        let parsed = parse_rule(id, rule, &path)?;
         actions.push(match (version_actions::parse(rule, &parsed, &path), source) {
             (Err(_), Source::Stored) => VersionActions::default(),
             (result, _) => result?,
@@ -109,8 +111,8 @@ pub(super) fn parse(document: &[u8], source: Source) -> Result<(Element, Lifecyc
     Ok((configuration, lifecycle))
 }
 
-/// `path` locates the rule in error messages.
-fn rule_of(id: &str, rule: &Element, path: &str) -> Result<Rule, S3Error> {
+/// Parses one rule. `path` locates it in error messages.
+fn parse_rule(id: &str, rule: &Element, path: &str) -> Result<Rule, S3Error> {
     let expiration = rule.child("Expiration");
     let noncurrent_days = days(rule, "NoncurrentVersionExpiration", "NoncurrentDays")?;
     let has_other_action = expiration.is_some()
@@ -120,18 +122,20 @@ fn rule_of(id: &str, rule: &Element, path: &str) -> Result<Rule, S3Error> {
     let rule = Rule {
         id: id.to_owned(),
         enabled: rule.text("Status") == Some("Enabled"),
-        filter: filter_of(rule, path)?,
-        expiration: expiration_of(rule, path)?,
+        filter: parse_filter(rule, path)?,
+        expiration: parse_expiration(rule, path)?,
         upload_days: days(rule, "AbortIncompleteMultipartUpload", "DaysAfterInitiation")?,
     };
     if !has_other_action && rule.upload_days.is_none() {
-        return Err(request("At least one action needs to be specified in a rule"));
+        return Err(invalid_request("At least one action needs to be specified in a rule"));
     }
     if rule.upload_days.is_some() && !rule.filter.tags.is_empty() {
-        return Err(request("AbortIncompleteMultipartUpload cannot be specified with Tags"));
+        return Err(invalid_request(
+            "AbortIncompleteMultipartUpload cannot be specified with Tags",
+        ));
     }
     if rule.upload_days.is_some() && (rule.filter.larger_than.is_some() || rule.filter.smaller_than.is_some()) {
-        return Err(request(
+        return Err(invalid_request(
             "AbortIncompleteMultipartUpload cannot be specified with Object Size",
         ));
     }
@@ -139,35 +143,35 @@ fn rule_of(id: &str, rule: &Element, path: &str) -> Result<Rule, S3Error> {
 }
 
 /// When objects expire. `None` if the rule has no expiration, or only removes delete markers.
-fn expiration_of(rule: &Element, path: &str) -> Result<Option<Expiration>, S3Error> {
+fn parse_expiration(rule: &Element, path: &str) -> Result<Option<Expiration>, S3Error> {
     let Some(expiration) = rule.child("Expiration") else {
         return Ok(None);
     };
-    let given = present(expiration, &["Days", "Date", "ExpiredObjectDeleteMarker"]);
-    if given.len() != 1 {
-        let found = if given.is_empty() {
+    let names = present_children(expiration, &["Days", "Date", "ExpiredObjectDeleteMarker"]);
+    if names.len() != 1 {
+        let found = if names.is_empty() {
             "none".to_owned()
         } else {
-            given.join(" and ")
+            names.join(" and ")
         };
         let cause = format!("expected exactly one of Days, Date and ExpiredObjectDeleteMarker, found {found}");
         return Err(xml::malformed(&format!("{path}/Expiration"), cause));
     }
     match expiration.time("Date") {
-        Some(date) => Ok(Some(Expiration::From(midnight(date)?))),
+        Some(date) => Ok(Some(Expiration::From(check_midnight(date)?))),
         None => Ok(days(rule, "Expiration", "Days")?.map(Expiration::Days)),
     }
 }
 
-pub(super) fn midnight(date: Timestamp) -> Result<Timestamp, S3Error> {
+pub(super) fn check_midnight(date: Timestamp) -> Result<Timestamp, S3Error> {
     match date.ms() % DAY_MS {
         0 => Ok(date),
-        _ => Err(argument("'Date' must be at midnight GMT")),
+        _ => Err(invalid_argument("'Date' must be at midnight GMT")),
     }
 }
 
 /// The objects that a rule applies to, in the deprecated form (`Prefix`) or the current one (`Filter`).
-fn filter_of(rule: &Element, path: &str) -> Result<Filter, S3Error> {
+fn parse_filter(rule: &Element, path: &str) -> Result<Filter, S3Error> {
     let filter = match (rule.text("Prefix"), rule.child("Filter")) {
         (None, Some(filter)) => filter,
         (Some(prefix), None) => {
@@ -190,30 +194,30 @@ fn filter_of(rule: &Element, path: &str) -> Result<Filter, S3Error> {
             ));
         }
     };
-    let given = present(
+    let names = present_children(
         filter,
         &["And", "Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan"],
     );
-    if given.len() > 1 {
+    if names.len() > 1 {
         let cause = format!(
             "found {}; put multiple conditions inside a single And element",
-            given.join(" and ")
+            names.join(" and ")
         );
         return Err(xml::malformed(&format!("{path}/Filter"), cause));
     }
     let conditions = filter.child("And").unwrap_or(filter);
     let size = |name| {
         let bytes = conditions.integer(name).map(u64::try_from).transpose();
-        bytes.map_err(|_| argument(format!("'{name}' cannot be negative")))
+        bytes.map_err(|_| invalid_argument(format!("'{name}' cannot be negative")))
     };
     let (larger_than, smaller_than) = (size("ObjectSizeGreaterThan")?, size("ObjectSizeLessThan")?);
-    if larger_than.zip(smaller_than).is_some_and(|(least, most)| most <= least) {
+    if larger_than.zip(smaller_than).is_some_and(|(min, max)| max <= min) {
         let text = "'ObjectSizeLessThan' has to be a value greater than 'ObjectSizeGreaterThan'";
-        return Err(request(text));
+        return Err(invalid_request(text));
     }
     // A rule that requires more tags than an object can have matches nothing, which is harmless.
     let tags = Tags::from_xml(conditions).checked(usize::MAX);
-    let tags = tags.map_err(|invalid| request(invalid.to_string()))?;
+    let tags = tags.map_err(|invalid| invalid_request(invalid.to_string()))?;
     Ok(Filter {
         prefix: conditions.text("Prefix").unwrap_or_default().to_owned(),
         tags: tags.iter().cloned().collect(),
@@ -222,7 +226,7 @@ fn filter_of(rule: &Element, path: &str) -> Result<Filter, S3Error> {
     })
 }
 
-fn present(parent: &Element, names: &[&'static str]) -> Vec<&'static str> {
+fn present_children(parent: &Element, names: &[&'static str]) -> Vec<&'static str> {
     names.iter().copied().filter(|name| parent.has(name)).collect()
 }
 
@@ -230,7 +234,7 @@ fn present(parent: &Element, names: &[&'static str]) -> Vec<&'static str> {
 fn days(rule: &Element, action: &'static str, name: &'static str) -> Result<Option<u32>, S3Error> {
     let positive = |days: i64| {
         let days = u32::try_from(days).ok().filter(|days| *days > 0);
-        days.ok_or_else(|| argument(format!("'{name}' for {action} action must be a positive integer")))
+        days.ok_or_else(|| invalid_argument(format!("'{name}' for {action} action must be a positive integer")))
     };
     rule.child(action)
         .and_then(|action| action.integer(name))
@@ -238,10 +242,10 @@ fn days(rule: &Element, action: &'static str, name: &'static str) -> Result<Opti
         .transpose()
 }
 
-pub(super) fn argument(text: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {
+pub(super) fn invalid_argument(text: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {
     S3Error::with(Code::InvalidArgument, text)
 }
 
-pub(super) fn request(text: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {
+pub(super) fn invalid_request(text: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {
     S3Error::with(Code::InvalidRequest, text)
 }

@@ -1,7 +1,7 @@
 //! The lifecycle rules of a bucket, and what they mean for one version or upload at one moment.
 //!
-//! Nothing here deletes. A worker calls [`Lifecycle::action`] for each version and [`Lifecycle::due`] for each upload, and
-//! must ensure that it acts on the version that it evaluated, not on one that was written since.
+//! Nothing here deletes. A worker calls [`Lifecycle::action`] for each version and [`Lifecycle::due`] for each upload,
+//! and must ensure that it acts on the version that it evaluated, not on one that was written since.
 
 mod action;
 mod document;
@@ -24,7 +24,7 @@ pub const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Lifecycle {
     rules: Vec<Rule>,
-    /// One entry for each rule.
+    /// The transitions and the actions on versions, with one entry for each rule.
     actions: Vec<action::VersionActions>,
     minimum_size: MinimumSize,
 }
@@ -103,17 +103,22 @@ impl Lifecycle {
 
     /// The rule under which `subject` has expired at the time `now`, if any. `day_ms` is [`DAY_MS`] except in tests.
     pub fn due(&self, subject: Subject<'_>, now: Timestamp, day_ms: u64) -> Option<&Rule> {
-        let (end, rule) = self.end(subject, day_ms)?;
-        (end <= now).then_some(rule)
+        let (expires_at, rule) = self.expiration_time(subject, day_ms)?;
+        (expires_at <= now).then_some(rule)
     }
 
     /// The earliest time at which `subject` expires, and the rule that causes it.
-    pub fn end(&self, subject: Subject<'_>, day_ms: u64) -> Option<(Timestamp, &Rule)> {
-        let ends = self
+    pub fn expiration_time(&self, subject: Subject<'_>, day_ms: u64) -> Option<(Timestamp, &Rule)> {
+        let expirations = self
             .rules
             .iter()
-            .filter_map(|rule| Some((rule.end(subject, day_ms)?, rule)));
-        ends.min_by_key(|(end, _)| *end)
+            .filter_map(|rule| Some((rule.expiration_time(subject, day_ms)?, rule)));
+        expirations.min_by_key(|(expires_at, _)| *expires_at)
+    }
+
+    #[doc(hidden)]
+    pub fn end(&self, subject: Subject<'_>, day_ms: u64) -> Option<(Timestamp, &Rule)> {
+        self.expiration_time(subject, day_ms)
     }
 
     /// The rules, in document order.
@@ -123,7 +128,7 @@ impl Lifecycle {
 }
 
 impl Rule {
-    fn end(&self, subject: Subject<'_>, day_ms: u64) -> Option<Timestamp> {
+    fn expiration_time(&self, subject: Subject<'_>, day_ms: u64) -> Option<Timestamp> {
         if !self.enabled || !self.filter.matches(subject) {
             return None;
         }
@@ -139,7 +144,8 @@ impl Rule {
 }
 
 impl Filter {
-    /// Uploads have no tags or size yet, so a filter on either matches only objects.
+    /// Whether the filter selects the subject. Uploads have no tags or size yet, so a filter on either matches only
+    /// objects.
     fn matches(&self, subject: Subject<'_>) -> bool {
         match subject {
             Subject::Object { key, size, tags, .. } => {
@@ -149,8 +155,8 @@ impl Filter {
                     && self.smaller_than.is_none_or(|limit| size < limit)
             }
             Subject::Upload { key, .. } => {
-                let by_key_alone = self.tags.is_empty() && self.larger_than.is_none() && self.smaller_than.is_none();
-                by_key_alone && key.starts_with(&self.prefix)
+                let has_only_prefix = self.tags.is_empty() && self.larger_than.is_none() && self.smaller_than.is_none();
+                has_only_prefix && key.starts_with(&self.prefix)
             }
         }
     }

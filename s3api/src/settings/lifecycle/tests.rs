@@ -42,20 +42,23 @@ fn object<'o>(key: &'o str, size: u64, tags: &'o Tags) -> Subject<'o> {
 #[test]
 fn expiration_by_days_rounds_up_to_midnight() {
     let rules = lifecycle(&rule("<Prefix/><Expiration><Days>3</Days></Expiration>"));
-    let none = Tags::default();
-    let written = |ms| Subject::Object {
+    let no_tags = Tags::default();
+    let written_at = |ms| Subject::Object {
         key: "key",
         size: 1,
         modified: Timestamp::from_ms(ms),
-        tags: &none,
+        tags: &no_tags,
     };
-    let end = |ms| rules.end(written(ms), DAY_MS).unwrap().0.ms();
-    assert_eq!(end(JANUARY_15 + 10 * HOUR_MS + HOUR_MS / 2), JANUARY_15 + 4 * DAY_MS);
-    assert_eq!(end(JANUARY_15), JANUARY_15 + 4 * DAY_MS);
-    assert_eq!(end(JANUARY_15 - 1), JANUARY_15 + 3 * DAY_MS);
+    let expires_at = |ms| rules.expiration_time(written_at(ms), DAY_MS).unwrap().0.ms();
+    assert_eq!(
+        expires_at(JANUARY_15 + 10 * HOUR_MS + HOUR_MS / 2),
+        JANUARY_15 + 4 * DAY_MS
+    );
+    assert_eq!(expires_at(JANUARY_15), JANUARY_15 + 4 * DAY_MS);
+    assert_eq!(expires_at(JANUARY_15 - 1), JANUARY_15 + 3 * DAY_MS);
     let due = |now| {
         rules
-            .due(written(JANUARY_15), Timestamp::from_ms(now), DAY_MS)
+            .due(written_at(JANUARY_15), Timestamp::from_ms(now), DAY_MS)
             .is_some()
     };
     assert!(!due(JANUARY_15 + 4 * DAY_MS - 1));
@@ -66,10 +69,10 @@ proptest! {
     /// Nothing expires early, or more than one day late.
     #[test]
     fn expiration_is_never_early_and_at_most_a_day_late(written in 0..u64::from(u32::MAX) * 1000, days in 1..100_000_u32, day_ms in 1..DAY_MS) {
-        let end = days_after(Timestamp::from_ms(written), days, day_ms).ms();
+        let expires_at = days_after(Timestamp::from_ms(written), days, day_ms).ms();
         let days_ms = u64::from(days) * day_ms;
-        prop_assert!((written + days_ms..=written + days_ms + day_ms).contains(&end));
-        prop_assert_eq!(end % day_ms, 0);
+        prop_assert!((written + days_ms..=written + days_ms + day_ms).contains(&expires_at));
+        prop_assert_eq!(expires_at % day_ms, 0);
     }
 
     #[test]
@@ -90,10 +93,10 @@ fn enabled_rule_with_the_earliest_expiration_applies() {
         rule("<ID>short</ID><Prefix>logs/</Prefix><Expiration><Days>2</Days></Expiration>"),
         "<Rule><ID>off</ID><Status>Disabled</Status><Prefix/><Expiration><Days>1</Days></Expiration></Rule>",
     ));
-    let none = Tags::default();
+    let no_tags = Tags::default();
     let id = |key| {
         rules
-            .end(object(key, 1, &none), DAY_MS)
+            .expiration_time(object(key, 1, &no_tags), DAY_MS)
             .map(|(_, rule)| rule.id.as_str())
     };
     assert_eq!((id("logs/a"), id("else")), (Some("short"), Some("long")));
@@ -110,9 +113,9 @@ fn expiration_by_date_applies_from_that_midnight_on() {
     ] {
         let rules = lifecycle(&rule(&date(text)));
         let due = |now| {
-            let none = Tags::default();
+            let no_tags = Tags::default();
             rules
-                .due(object("key", 1, &none), Timestamp::from_ms(now), DAY_MS)
+                .due(object("key", 1, &no_tags), Timestamp::from_ms(now), DAY_MS)
                 .is_some()
         };
         assert!(!due(JANUARY_15 + DAY_MS - 1), "{text}");
@@ -151,11 +154,11 @@ fn filters_select_objects_by_prefix_tags_and_size() {
         let rules = lifecycle(&rule(&format!(
             "<Filter>{filter}</Filter><Expiration><Days>1</Days></Expiration>"
         )));
-        let found = objects.map(|(key, size, tags)| {
+        let actual = objects.map(|(key, size, tags)| {
             let tags = Tags::decode(tags).unwrap();
-            rules.end(object(key, size, &tags), DAY_MS).is_some()
+            rules.expiration_time(object(key, size, &tags), DAY_MS).is_some()
         });
-        assert_eq!(found, expected, "{filter}");
+        assert_eq!(actual, expected, "{filter}");
     }
 }
 
@@ -172,8 +175,15 @@ fn uploads_expire_only_by_abort_rules() {
         key,
         initiated: Timestamp::from_ms(JANUARY_15),
     };
-    let end = |key| rules.end(upload(key), DAY_MS).map(|(end, _)| end.ms());
-    assert_eq!((end("a"), end("b")), (Some(JANUARY_15 + 3 * DAY_MS), None));
+    let expires_at = |key| {
+        rules
+            .expiration_time(upload(key), DAY_MS)
+            .map(|(expires_at, _)| expires_at.ms())
+    };
+    assert_eq!(
+        (expires_at("a"), expires_at("b")),
+        (Some(JANUARY_15 + 3 * DAY_MS), None)
+    );
     let tag = "<Filter><Tag><Key>a</Key><Value/></Tag></Filter>";
     assert_eq!(error_code(&rule(&format!("{tag}{abort}"))), Code::InvalidRequest);
 }
@@ -256,7 +266,10 @@ fn version_actions_are_stored_and_expire_no_current_object() {
         assert!(stored.contains(action), "{stored}");
         let rules = Lifecycle::parse(&stored).unwrap();
         assert_eq!(
-            (rules.rules().len(), rules.end(object("a", 1, &Tags::default()), DAY_MS)),
+            (
+                rules.rules().len(),
+                rules.expiration_time(object("a", 1, &Tags::default()), DAY_MS)
+            ),
             (1, None)
         );
     }
@@ -355,8 +368,8 @@ fn transitions_choose_the_coldest_class_and_respect_the_minimum_size() {
         Some(Action::Transition("STANDARD_IA")),
         Some(Action::Transition("GLACIER")),
     );
-    for (days, wanted) in [(30, None), (31, infrequent), (91, glacier), (366, Some(Action::Expire))] {
-        assert_eq!(action(&rules, LARGE, CURRENT, days), wanted, "{days}");
+    for (days, expected) in [(30, None), (31, infrequent), (91, glacier), (366, Some(Action::Expire))] {
+        assert_eq!(action(&rules, LARGE, CURRENT, days), expected, "{days}");
     }
     assert_eq!(action(&rules, LARGE, noncurrent(0), 91), None);
     for class in ["GLACIER", "DEEP_ARCHIVE"] {

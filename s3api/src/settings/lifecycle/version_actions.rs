@@ -1,14 +1,15 @@
 //! Parses and validates the transitions of a rule, and its actions on noncurrent versions and delete markers.
 
 use super::action::{NoncurrentAge, TRANSITION_CLASSES, VersionActions, coldness};
-use super::document::{argument, midnight, request};
+use super::document::{check_midnight, invalid_argument, invalid_request};
 use super::{Expiration, Rule};
 use crate::http::error::S3Error;
 use crate::http::xml::{self, Element};
 
 const RETAINED_VERSIONS_MAX: usize = 100;
 
-/// `rule` is the part of `element` that is already parsed, and `path` locates it in error messages.
+/// Parses these actions from a `Rule` element. `rule` is the part of `element` that is already parsed, and `path`
+/// locates it in error messages.
 pub(super) fn parse(element: &Element, rule: &Rule, path: &str) -> Result<VersionActions, S3Error> {
     let markers = element.child("Expiration");
     let markers = markers.and_then(|expiration| expiration.boolean("ExpiredObjectDeleteMarker"));
@@ -17,7 +18,9 @@ pub(super) fn parse(element: &Element, rule: &Rule, path: &str) -> Result<Versio
         ..VersionActions::default()
     };
     if actions.removes_expired_markers && !rule.filter.tags.is_empty() {
-        return Err(request("ExpiredObjectDeleteMarker cannot be specified with Tags"));
+        return Err(invalid_request(
+            "ExpiredObjectDeleteMarker cannot be specified with Tags",
+        ));
     }
     if let Some(expiration) = element.child("NoncurrentVersionExpiration") {
         let path = format!("{path}/NoncurrentVersionExpiration");
@@ -27,7 +30,7 @@ pub(super) fn parse(element: &Element, rule: &Rule, path: &str) -> Result<Versio
         let path = format!("{path}/Transition");
         let limit = match (days(transition, "Days")?, transition.time("Date")) {
             (Some(days), None) => Expiration::Days(days),
-            (None, Some(date)) => Expiration::From(midnight(date)?),
+            (None, Some(date)) => Expiration::From(check_midnight(date)?),
             _ => return Err(xml::malformed(&path, "expected exactly one of Days and Date")),
         };
         actions.transitions.push((limit, storage_class(transition, &path)?));
@@ -57,7 +60,7 @@ fn check_current_order(actions: &VersionActions, expiration: Option<Expiration>)
     let has_days = limits().any(|limit| matches!(limit, Expiration::Days(_)));
     if has_days && limits().any(|limit| matches!(limit, Expiration::From(_))) {
         let text = "Found mixed 'Date' and 'Days' based Expiration and Transition actions in lifecycle rule";
-        return Err(request(text));
+        return Err(invalid_request(text));
     }
     let number = |limit| match limit {
         Expiration::Days(days) => u64::from(days),
@@ -71,7 +74,7 @@ fn check_current_order(actions: &VersionActions, expiration: Option<Expiration>)
     )
 }
 
-/// Each class must appear once and later than the warmer ones, and the expiration must be last.
+/// Checks that each class appears once and later than the warmer ones, and that the expiration is last.
 fn check_order(
     mut transitions: Vec<(u64, &str)>,
     expiration: Option<u64>,
@@ -80,19 +83,19 @@ fn check_order(
     transitions.sort_by_key(|(_, class)| coldness(class));
     for ((earlier, warmer), (later, colder)) in transitions.iter().zip(transitions.iter().skip(1)) {
         if warmer == colder {
-            return Err(request(format!(
+            return Err(invalid_request(format!(
                 "'StorageClass' must be different for '{action}' actions in same 'Rule'"
             )));
         }
         if later <= earlier {
-            return Err(argument(format!(
+            return Err(invalid_argument(format!(
                 "'{unit}' in the '{action}' action for StorageClass '{colder}' must be greater than '{unit}' in the \
                  '{action}' action for StorageClass '{warmer}'"
             )));
         }
     }
     match expiration.zip(transitions.last()) {
-        Some((expiration, (last, _))) if expiration <= *last => Err(argument(format!(
+        Some((expiration, (last, _))) if expiration <= *last => Err(invalid_argument(format!(
             "'{unit}' in the {expiration_action} action must be greater than '{unit}' in the {action} action"
         ))),
         _ => Ok(()),
@@ -105,7 +108,7 @@ fn noncurrent_age(action: &Element, path: &str) -> Result<NoncurrentAge, S3Error
     let retained = retained
         .filter(|count| *count <= RETAINED_VERSIONS_MAX)
         .ok_or_else(|| {
-            argument(format!(
+            invalid_argument(format!(
                 "'NewerNoncurrentVersions' must be a positive integer of at most {RETAINED_VERSIONS_MAX}"
             ))
         })?;
@@ -114,12 +117,12 @@ fn noncurrent_age(action: &Element, path: &str) -> Result<NoncurrentAge, S3Error
 
 fn days(action: &Element, name: &'static str) -> Result<Option<u32>, S3Error> {
     let days = action.integer(name).map(u32::try_from).transpose();
-    days.map_err(|_| argument(format!("'{name}' in a transition action must be nonnegative")))
+    days.map_err(|_| invalid_argument(format!("'{name}' in a transition action must be nonnegative")))
 }
 
 fn storage_class(action: &Element, path: &str) -> Result<&'static str, S3Error> {
-    let given = action.text("StorageClass");
-    let class = TRANSITION_CLASSES.into_iter().find(|class| Some(*class) == given);
+    let name = action.text("StorageClass");
+    let class = TRANSITION_CLASSES.into_iter().find(|class| Some(*class) == name);
     class.ok_or_else(|| {
         xml::malformed(
             path,

@@ -1,6 +1,8 @@
 //! Annotations: reads, writes, listings, copies and encryption, and their removal with the object.
+//!
+//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
-use super::{CaseResult, Fixture, Suite, fails, key, ok, pattern, read, same, same_bytes};
+use super::{CaseResult, Fixture, Suite, check_bytes, check_eq, check_err, check_ok, key, pattern, read};
 use crate::body::Body;
 use crate::encryption::{DEFAULT_KEY, Method, Seal};
 use crate::error::StoreError;
@@ -31,21 +33,22 @@ impl<S: ObjectStore> Fixture<'_, S> {
     async fn annotate(
         &self,
         object_key: &str,
-        text: &str,
+        annotation_name: &str,
         bytes: impl Into<Vec<u8>>,
     ) -> Result<ObjectInfo, StoreError> {
-        self.annotate_if(object_key, text, bytes, WriteCondition::none()).await
+        self.annotate_if(object_key, annotation_name, bytes, WriteCondition::none())
+            .await
     }
 
     async fn annotate_if(
         &self,
         object_key: &str,
-        text: &str,
+        annotation_name: &str,
         bytes: impl Into<Vec<u8>>,
         object: WriteCondition,
     ) -> Result<ObjectInfo, StoreError> {
         let put = PutAnnotation {
-            name: name(text),
+            name: name(annotation_name),
             object,
         };
         let body = Body::from_bytes(bytes.into());
@@ -55,18 +58,23 @@ impl<S: ObjectStore> Fixture<'_, S> {
             .await
     }
 
-    async fn annotation(&self, object_key: &str, text: &str) -> Result<Vec<u8>, StoreError> {
-        let (store, name) = (self.store, name(text));
+    async fn annotation(&self, object_key: &str, annotation_name: &str) -> Result<Vec<u8>, StoreError> {
+        let (store, name) = (self.store, name(annotation_name));
         let mut text = store.get_annotation(&self.bucket, &key(object_key), &name).await?;
         unlock(store, &mut text).await?;
         let size = text.info().size;
         read(text, 0..size).await
     }
 
-    async fn delete_annotation(&self, object_key: &str, text: &str, object: WriteCondition) -> Result<(), StoreError> {
+    async fn delete_annotation(
+        &self,
+        object_key: &str,
+        annotation_name: &str,
+        object: WriteCondition,
+    ) -> Result<(), StoreError> {
         let (store, origin) = (self.store, &self.origin);
         store
-            .delete_annotation(origin, &self.bucket, &key(object_key), &name(text), object)
+            .delete_annotation(origin, &self.bucket, &key(object_key), &name(annotation_name), object)
             .await
     }
 
@@ -89,7 +97,7 @@ impl<S: ObjectStore> Fixture<'_, S> {
     }
 
     async fn copy_annotated(&self, metadata: Metadata, annotations: AnnotationDirective) -> CaseResult {
-        let source = ok("open", self.store.get_object(&self.bucket, &key("a")).await)?;
+        let source = check_ok("open", self.store.get_object(&self.bucket, &key("a")).await)?;
         let copy = CopyObject {
             metadata,
             condition: WriteCondition::none(),
@@ -97,52 +105,64 @@ impl<S: ObjectStore> Fixture<'_, S> {
             key: None,
             annotations,
         };
-        let (store, origin, to) = (self.store, &self.origin, key("copy"));
-        let copied = store.copy_object(origin, source, &self.bucket, &to, copy);
-        ok("copy", copied.await).map(drop)
+        let (store, origin, destination) = (self.store, &self.origin, key("copy"));
+        let copied = store.copy_object(origin, source, &self.bucket, &destination, copy);
+        check_ok("copy", copied.await).map(drop)
     }
 }
 
 async fn writes_and_deletes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
-    let object = ok("write", fixture.put("a", "hello").await)?;
+    let object = check_ok("write", fixture.put("a", "hello").await)?;
     let size = usize::try_from(TEXT_MAX_BYTES).unwrap_or(usize::MAX);
     for bytes in [pattern(3, 1), pattern(size, 2), pattern(70_000, 3)] {
-        let written = ok("annotate", fixture.annotate("a", "text", bytes.clone()).await)?;
-        same("size", written.size, bytes.len() as u64)?;
-        same_bytes("the text", &ok("read", fixture.annotation("a", "text").await)?, &bytes)?;
+        let written = check_ok("annotate", fixture.annotate("a", "text", bytes.clone()).await)?;
+        check_eq("size", written.size, bytes.len() as u64)?;
+        check_bytes(
+            "the text",
+            &check_ok("read", fixture.annotation("a", "text").await)?,
+            &bytes,
+        )?;
     }
-    let head = ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?;
-    same("the object", &head, &object)?;
-    let other = WriteCondition::replace(Etag::parse("other"));
+    let head = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?;
+    check_eq("the object", &head, &object)?;
+    let mismatching = WriteCondition::replace(Etag::parse("other"));
     let failed = &StoreError::PreconditionFailed;
-    fails(
+    check_err(
         "mismatching ETag",
-        fixture.annotate_if("a", "text", "x", other.clone()).await,
+        fixture.annotate_if("a", "text", "x", mismatching.clone()).await,
         failed,
     )?;
-    fails("delete", fixture.delete_annotation("a", "text", other).await, failed)?;
-    let this = WriteCondition::replace(object.etag);
-    ok(
-        "matching ETag",
-        fixture.annotate_if("a", "text", "x", this.clone()).await,
+    check_err(
+        "delete",
+        fixture.delete_annotation("a", "text", mismatching).await,
+        failed,
     )?;
-    same_bytes("the text", &ok("read", fixture.annotation("a", "text").await)?, b"x")?;
-    ok("delete", fixture.delete_annotation("a", "text", this).await)?;
-    ok(
+    let matching = WriteCondition::replace(object.etag);
+    check_ok(
+        "matching ETag",
+        fixture.annotate_if("a", "text", "x", matching.clone()).await,
+    )?;
+    check_bytes(
+        "the text",
+        &check_ok("read", fixture.annotation("a", "text").await)?,
+        b"x",
+    )?;
+    check_ok("delete", fixture.delete_annotation("a", "text", matching).await)?;
+    check_ok(
         "delete again",
         fixture.delete_annotation("a", "text", WriteCondition::none()).await,
     )?;
-    fails(
+    check_err(
         "read",
         fixture.annotation("a", "text").await,
         &StoreError::NoSuchAnnotation,
     )?;
-    fails(
+    check_err(
         "missing object",
         fixture.annotate("b", "text", "x").await,
         &StoreError::NoSuchKey,
     )?;
-    fails(
+    check_err(
         "missing object",
         fixture.annotation("b", "text").await,
         &StoreError::NoSuchKey,
@@ -152,32 +172,32 @@ async fn writes_and_deletes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResu
 async fn listing<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let names = ["a", "a-", "a.b", "b", "ä"];
     for key in ["key", "key2", "ke"] {
-        ok("write", fixture.put(key, "x").await)?;
-        ok("annotate", fixture.annotate(key, "only", "x").await)?;
+        check_ok("write", fixture.put(key, "x").await)?;
+        check_ok("annotate", fixture.annotate(key, "only", "x").await)?;
     }
-    ok(
+    check_ok(
         "delete",
         fixture.delete_annotation("key", "only", WriteCondition::none()).await,
     )?;
     for name in names {
-        ok("annotate", fixture.annotate("key", name, name).await)?;
+        check_ok("annotate", fixture.annotate("key", name, name).await)?;
     }
     for limit in 1..=names.len() + 1 {
-        let listed = ok("list", fixture.annotations("key", "", limit).await)?;
-        same("all", listed, names.map(str::to_owned).to_vec())?;
-        let listed = ok("list", fixture.annotations("key", "a", limit).await)?;
-        same(
+        let listed = check_ok("list", fixture.annotations("key", "", limit).await)?;
+        check_eq("all", listed, names.map(str::to_owned).to_vec())?;
+        let listed = check_ok("list", fixture.annotations("key", "a", limit).await)?;
+        check_eq(
             "those with a prefix",
             listed,
             names[..3].iter().map(ToString::to_string).collect(),
         )?;
     }
-    same(
+    check_eq(
         "none",
-        ok("list", fixture.annotations("key", "c", 1).await)?,
+        check_ok("list", fixture.annotations("key", "c", 1).await)?,
         Vec::new(),
     )?;
-    fails(
+    check_err(
         "missing object",
         fixture.annotations("k", "", 1).await,
         &StoreError::NoSuchKey,
@@ -185,23 +205,23 @@ async fn listing<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
 }
 
 async fn removed_with_object<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
-    ok("write", fixture.put("a", "x").await)?;
-    ok("annotate", fixture.annotate("a", "text", "old").await)?;
-    ok("write again", fixture.put("a", "x").await)?;
-    same(
+    check_ok("write", fixture.put("a", "x").await)?;
+    check_ok("annotate", fixture.annotate("a", "text", "old").await)?;
+    check_ok("write again", fixture.put("a", "x").await)?;
+    check_eq(
         "after another write",
-        ok("list", fixture.annotations("a", "", 9).await)?,
+        check_ok("list", fixture.annotations("a", "", 9).await)?,
         Vec::new(),
     )?;
-    ok("annotate", fixture.annotate("a", "text", "new").await)?;
-    ok("delete", fixture.delete("a").await)?;
-    fails(
+    check_ok("annotate", fixture.annotate("a", "text", "new").await)?;
+    check_ok("delete", fixture.delete("a").await)?;
+    check_err(
         "after the deletion",
         fixture.annotations("a", "", 9).await,
         &StoreError::NoSuchKey,
     )?;
-    ok("write again", fixture.put("a", "x").await)?;
-    fails(
+    check_ok("write again", fixture.put("a", "x").await)?;
+    check_err(
         "read",
         fixture.annotation("a", "text").await,
         &StoreError::NoSuchAnnotation,
@@ -209,58 +229,62 @@ async fn removed_with_object<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseRes
 }
 
 async fn copies<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
-    ok("write", fixture.put("a", pattern(100_000, 1)).await)?;
+    check_ok("write", fixture.put("a", pattern(100_000, 1)).await)?;
     let long = pattern(80_000, 4);
-    ok("annotate", fixture.annotate("a", "long", long.clone()).await)?;
-    ok("annotate", fixture.annotate("a", "short", "x").await)?;
+    check_ok("annotate", fixture.annotate("a", "long", long.clone()).await)?;
+    check_ok("annotate", fixture.annotate("a", "short", "x").await)?;
     fixture
         .copy_annotated(Metadata::default(), AnnotationDirective::Copy)
         .await?;
-    ok(
+    check_ok(
         "delete from the source",
         fixture.delete_annotation("a", "long", WriteCondition::none()).await,
     )?;
-    same_bytes(
+    check_bytes(
         "the copied text",
-        &ok("read", fixture.annotation("copy", "long").await)?,
+        &check_ok("read", fixture.annotation("copy", "long").await)?,
         &long,
     )?;
-    same("names", ok("list", fixture.annotations("copy", "", 9).await)?.len(), 2)?;
+    check_eq(
+        "names",
+        check_ok("list", fixture.annotations("copy", "", 9).await)?.len(),
+        2,
+    )?;
     fixture
         .copy_annotated(Metadata::default(), AnnotationDirective::Exclude)
         .await?;
-    same(
+    check_eq(
         "excluded",
-        ok("list", fixture.annotations("copy", "", 9).await)?,
+        check_ok("list", fixture.annotations("copy", "", 9).await)?,
         Vec::new(),
     )
 }
 
 async fn encrypted<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let store = fixture.store;
-    let found = ok("the default key", store.cluster_key(DEFAULT_KEY, None).await)?;
-    let wrapping = found.ok_or("every cluster has a default key")?;
+    let cluster_key = check_ok("the default key", store.cluster_key(DEFAULT_KEY, None).await)?;
+    let wrapping_key = cluster_key.ok_or("every cluster has a default key")?;
     let mut put = PutObject::default();
-    let (seal, body_key) = Seal::new(store, Method::Cluster, &wrapping);
-    put.metadata.beside = seal.to_beside();
+    let (seal, body_key) = Seal::new(store, Method::Cluster, &wrapping_key);
+    put.metadata.beside = seal.to_internal_metadata();
     let body = Body::from_bytes("hello").encrypted(Some(&body_key));
-    ok(
+    check_ok(
         "write",
         store
             .put_object(&fixture.origin, &fixture.bucket, &key("a"), put, body)
             .await,
     )?;
     let text = pattern(1000, 5);
-    ok("annotate", fixture.annotate("a", "text", text.clone()).await)?;
-    let stored = ok(
+    check_ok("annotate", fixture.annotate("a", "text", text.clone()).await)?;
+    let stored = check_ok(
         "open",
         store.get_annotation(&fixture.bucket, &key("a"), &name("text")).await,
     )?;
-    let stored = ok("read without the key", read(stored, 0..1000).await)?;
-    same("stored as plaintext", stored == text, false)?;
-    same_bytes(
+    let stored = check_ok("read without the key", read(stored, 0..1000).await)?;
+    check_eq("stored as plaintext", stored == text, false)?;
+    check_bytes(
         "with the key",
-        &ok("read", fixture.annotation("a", "text").await)?,
+        &check_ok("read", fixture.annotation("a", "text").await)?,
         &text,
     )
 }

@@ -1,6 +1,6 @@
 //! Creating, finding and deleting buckets, and changing their settings.
 
-use super::{CaseResult, Fixture, Suite, fails, ok, same};
+use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok};
 use crate::error::StoreError;
 use crate::settings::{Setting, SettingsChange};
 use crate::store::ObjectStore;
@@ -14,50 +14,50 @@ pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
 }
 
 async fn lookup_and_deletion<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
-    let found = ok("look the bucket up", fixture.store.bucket(&fixture.bucket.name).await)?;
-    same("the bucket", &found, &fixture.bucket)?;
-    same("its owner", &found.owner, &fixture.origin.caller)?;
-    let listed = ok(
+    let bucket_info = check_ok("look the bucket up", fixture.store.bucket(&fixture.bucket.name).await)?;
+    check_eq("the bucket", &bucket_info, &fixture.bucket)?;
+    check_eq("its owner", &bucket_info.owner, &fixture.origin.caller)?;
+    let listed = check_ok(
         "list the buckets",
         fixture.store.list_buckets(&fixture.origin.caller).await,
     )?;
-    same(
+    check_eq(
         "it is listed",
-        listed.iter().filter(|bucket| bucket.id == found.id).count(),
+        listed.iter().filter(|bucket| bucket.id == bucket_info.id).count(),
         1,
     )?;
-    same(
+    check_eq(
         "buckets are listed by name",
         listed.is_sorted_by_key(|bucket| &bucket.name),
         true,
     )?;
-    ok(
+    check_ok(
         "delete the bucket",
         fixture.store.delete_bucket(&fixture.origin, &fixture.bucket).await,
     )?;
-    fails(
+    check_err(
         "look it up again",
         fixture.store.bucket(&fixture.bucket.name).await,
         &StoreError::NoSuchBucket,
     )?;
     let put = fixture.put("a", "a").await;
-    fails("write to it", put, &StoreError::NoSuchBucket)?;
+    check_err("write to it", put, &StoreError::NoSuchBucket)?;
     let deleted = fixture.store.delete_bucket(&fixture.origin, &fixture.bucket).await;
-    fails("delete it again", deleted, &StoreError::NoSuchBucket)
+    check_err("delete it again", deleted, &StoreError::NoSuchBucket)
 }
 
 async fn duplicate_creation<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
-    let again = fixture.store.create_bucket(&fixture.origin, &fixture.bucket.name).await;
-    fails("create it again", again, &StoreError::BucketAlreadyOwnedByYou)
+    let recreated = fixture.store.create_bucket(&fixture.origin, &fixture.bucket.name).await;
+    check_err("create it again", recreated, &StoreError::BucketAlreadyOwnedByYou)
 }
 
 async fn nonempty_deletion<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
-    ok("write an object", fixture.put("a", "a").await)?;
+    check_ok("write an object", fixture.put("a", "a").await)?;
     let deleted = fixture.store.delete_bucket(&fixture.origin, &fixture.bucket).await;
-    fails("delete the bucket", deleted, &StoreError::BucketNotEmpty)?;
-    same(
+    check_err("delete the bucket", deleted, &StoreError::BucketNotEmpty)?;
+    check_eq(
         "the object is still there",
-        ok("read it", fixture.get("a").await)?,
+        check_ok("read it", fixture.get("a").await)?,
         b"a".to_vec(),
     )
 }
@@ -70,48 +70,48 @@ async fn settings<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
             .store
             .change_settings(&fixture.origin, &fixture.bucket, change)
             .await;
-        ok("change settings", changed)?;
-        ok("read the settings", fixture.store.settings(&fixture.bucket).await)
+        check_ok("change settings", changed)?;
+        check_ok("read the settings", fixture.store.settings(&fixture.bucket).await)
     };
-    let new = ok("read the settings", fixture.store.settings(&fixture.bucket).await)?;
-    same("nothing is set", new.is_empty(), true)?;
+    let initial = check_ok("read the settings", fixture.store.settings(&fixture.bucket).await)?;
+    check_eq("nothing is set", initial.is_empty(), true)?;
     let long = "x".repeat(100_000);
-    let set = change(&[(Setting::Policy, Some(&long)), (Setting::Cors, Some("\u{fc}"))]).await?;
-    same("a long setting", set.get(Setting::Policy), Some(long.as_str()))?;
-    let set = change(&[(Setting::Policy, None)]).await?;
-    same("removed setting", set.get(Setting::Policy), None)?;
-    same("remaining setting", set.get(Setting::Cors), Some("\u{fc}"))?;
-    ok("write an object", fixture.put("a", "a").await)?;
+    let current = change(&[(Setting::Policy, Some(&long)), (Setting::Cors, Some("\u{fc}"))]).await?;
+    check_eq("a long setting", current.get(Setting::Policy), Some(long.as_str()))?;
+    let current = change(&[(Setting::Policy, None)]).await?;
+    check_eq("removed setting", current.get(Setting::Policy), None)?;
+    check_eq("remaining setting", current.get(Setting::Cors), Some("\u{fc}"))?;
+    check_ok("write an object", fixture.put("a", "a").await)?;
     let deleted = fixture.store.delete_bucket(&fixture.origin, &fixture.bucket).await;
-    fails("delete the bucket", deleted, &StoreError::BucketNotEmpty)?;
-    let left = ok("read the settings", fixture.store.settings(&fixture.bucket).await)?;
-    same(
+    check_err("delete the bucket", deleted, &StoreError::BucketNotEmpty)?;
+    let remaining = check_ok("read the settings", fixture.store.settings(&fixture.bucket).await)?;
+    check_eq(
         "settings after a deletion that failed",
-        left.get(Setting::Cors),
+        remaining.get(Setting::Cors),
         Some("\u{fc}"),
     )?;
-    same("no settings", change(&[(Setting::Cors, None)]).await?.is_empty(), true)
+    check_eq("no settings", change(&[(Setting::Cors, None)]).await?.is_empty(), true)
 }
 
 async fn recreation<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
-    ok("write an object", fixture.put("a", "a").await)?;
-    ok("delete the object", fixture.delete("a").await)?;
-    ok(
+    check_ok("write an object", fixture.put("a", "a").await)?;
+    check_ok("delete the object", fixture.delete("a").await)?;
+    check_ok(
         "delete the bucket",
         fixture.store.delete_bucket(&fixture.origin, &fixture.bucket).await,
     )?;
-    let again = ok(
+    let recreated = check_ok(
         "create it again",
         fixture.store.create_bucket(&fixture.origin, &fixture.bucket.name).await,
     )?;
     let fixture = Fixture {
-        bucket: again,
+        bucket: recreated,
         ..fixture
     };
-    fails("read the old object", fixture.get("a").await, &StoreError::NoSuchKey)?;
-    same(
+    check_err("read the old object", fixture.get("a").await, &StoreError::NoSuchKey)?;
+    check_eq(
         "keys",
-        ok("list the new bucket", fixture.keys("", 10).await)?,
+        check_ok("list the new bucket", fixture.keys("", 10).await)?,
         Vec::new(),
     )?;
     fixture.clear().await

@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 
-use super::{CaseResult, Fixture, Suite, fails, key, ok, same};
+use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok, key};
 use crate::error::StoreError;
 use crate::object::condition::{EtagSet, WriteCondition};
 use crate::object::{Etag, ObjectInfo};
@@ -19,27 +19,27 @@ pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
 }
 
 async fn create<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
-    ok("create", fixture.put_if("a", "1", WriteCondition::create()).await)?;
-    let again = fixture.put_if("a", "2", WriteCondition::create()).await;
-    fails("create again", again, &StoreError::PreconditionFailed)?;
-    same("bytes", ok("read", fixture.get("a").await)?, b"1".to_vec())?;
-    ok("delete", fixture.delete("a").await)?;
-    ok(
+    check_ok("create", fixture.put_if("a", "1", WriteCondition::create()).await)?;
+    let repeated = fixture.put_if("a", "2", WriteCondition::create()).await;
+    check_err("create again", repeated, &StoreError::PreconditionFailed)?;
+    check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"1".to_vec())?;
+    check_ok("delete", fixture.delete("a").await)?;
+    check_ok(
         "create after deleting",
         fixture.put_if("a", "3", WriteCondition::create()).await,
     )?;
-    let etag = ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?.etag;
+    let etag = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?.etag;
     let unless = |etag| WriteCondition {
         if_match: None,
         if_none_match: Some(EtagSet::Of(vec![etag])),
     };
     let same_tag = fixture.put_if("a", "4", unless(etag)).await;
-    fails(
+    check_err(
         "If-None-Match with the same ETag",
         same_tag,
         &StoreError::PreconditionFailed,
     )?;
-    ok(
+    check_ok(
         "If-None-Match with another ETag",
         fixture.put_if("a", "5", unless(Etag::parse("other"))).await,
     )
@@ -51,24 +51,24 @@ async fn replace<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
         if_match: Some(EtagSet::Any),
         if_none_match: None,
     };
-    fails(
+    check_err(
         "replace a missing key",
         fixture.put_if("a", "0", any.clone()).await,
         &StoreError::NoSuchKey,
     )?;
-    let first = ok("write", fixture.put("a", "1").await)?.etag;
-    let second = ok(
+    let first = check_ok("write", fixture.put("a", "1").await)?.etag;
+    let second = check_ok(
         "replace",
         fixture.put_if("a", "2", WriteCondition::replace(first.clone())).await,
     )?
     .etag;
     let stale = fixture.put_if("a", "3", WriteCondition::replace(first)).await;
-    fails("replace with a stale ETag", stale, &StoreError::PreconditionFailed)?;
-    ok("replace with *", fixture.put_if("a", "4", any).await)?;
-    ok("delete", fixture.delete("a").await)?;
-    let gone = fixture.put_if("a", "5", WriteCondition::replace(second)).await;
-    fails("replace a deleted object", gone, &StoreError::NoSuchKey)?;
-    fails("read", fixture.get("a").await, &StoreError::NoSuchKey)
+    check_err("replace with a stale ETag", stale, &StoreError::PreconditionFailed)?;
+    check_ok("replace with *", fixture.put_if("a", "4", any).await)?;
+    check_ok("delete", fixture.delete("a").await)?;
+    let deleted = fixture.put_if("a", "5", WriteCondition::replace(second)).await;
+    check_err("replace a deleted object", deleted, &StoreError::NoSuchKey)?;
+    check_err("read", fixture.get("a").await, &StoreError::NoSuchKey)
 }
 
 async fn delete<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
@@ -77,31 +77,31 @@ async fn delete<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
         if_match: Some(EtagSet::Any),
         if_none_match: None,
     };
-    let other = || WriteCondition::replace(Etag::parse("other"));
-    fails(
+    let mismatching = || WriteCondition::replace(Etag::parse("other"));
+    check_err(
         "delete a missing key by ETag",
-        delete(other()).await,
+        delete(mismatching()).await,
         &StoreError::NoSuchKey,
     )?;
-    fails(
+    check_err(
         "delete a missing key with *",
         delete(any.clone()).await,
         &StoreError::NoSuchKey,
     )?;
-    ok("delete a missing key", delete(WriteCondition::none()).await)?;
-    let etag = ok("write", fixture.put("a", "1").await)?.etag;
-    fails(
+    check_ok("delete a missing key", delete(WriteCondition::none()).await)?;
+    let etag = check_ok("write", fixture.put("a", "1").await)?.etag;
+    check_err(
         "delete another version",
-        delete(other()).await,
+        delete(mismatching()).await,
         &StoreError::PreconditionFailed,
     )?;
-    same("bytes", ok("read", fixture.get("a").await)?, b"1".to_vec())?;
-    let this = || WriteCondition::replace(etag.clone());
-    ok("delete this version", delete(this()).await)?;
-    fails("read", fixture.get("a").await, &StoreError::NoSuchKey)?;
-    fails("delete it once more", delete(this()).await, &StoreError::NoSuchKey)?;
-    ok("write", fixture.put("a", "2").await)?;
-    ok("delete with *", delete(any).await)
+    check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"1".to_vec())?;
+    let matching = || WriteCondition::replace(etag.clone());
+    check_ok("delete this version", delete(matching()).await)?;
+    check_err("read", fixture.get("a").await, &StoreError::NoSuchKey)?;
+    check_err("delete it once more", delete(matching()).await, &StoreError::NoSuchKey)?;
+    check_ok("write", fixture.put("a", "2").await)?;
+    check_ok("delete with *", delete(any).await)
 }
 
 async fn concurrent_creation<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
@@ -114,16 +114,16 @@ async fn concurrent_creation<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseRes
         .iter()
         .filter(|result| **result == Err(StoreError::PreconditionFailed))
         .count();
-    same("every racer has a valid result", winners + unknown + losers, RACERS)?;
-    same("at most one wins", winners <= 1 && winners + unknown >= 1, true)?;
-    let left = ok("read", fixture.get("a").await)?;
+    check_eq("every racer has a valid result", winners + unknown + losers, RACERS)?;
+    check_eq("at most one wins", winners <= 1 && winners + unknown >= 1, true)?;
+    let stored = check_ok("read", fixture.get("a").await)?;
     let winner = results
         .iter()
         .position(Result::is_ok)
         .map(|racer| format!("racer {racer}").into_bytes());
-    same(
+    check_eq(
         "the bytes are the winner's",
-        winner.is_none_or(|winner| winner == left),
+        winner.is_none_or(|winner| winner == stored),
         true,
     )
 }
@@ -137,27 +137,27 @@ fn is_unknown(result: &Result<ObjectInfo, StoreError>) -> bool {
 
 async fn concurrent_increments<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     const ROUNDS: usize = 5;
-    ok("write", fixture.put("a", "0").await)?;
+    check_ok("write", fixture.put("a", "0").await)?;
     let increments = join_all((0..RACERS).map(|_| async {
-        let mut done = 0;
-        while done < ROUNDS {
-            done += usize::from(increment(&fixture).await?);
+        let mut acknowledged = 0;
+        while acknowledged < ROUNDS {
+            acknowledged += usize::from(increment(&fixture).await?);
         }
-        Ok::<usize, String>(done)
+        Ok::<usize, String>(acknowledged)
     }));
-    let done: usize = increments.await.into_iter().sum::<Result<usize, String>>()?;
-    let left = ok("read", fixture.get("a").await)?;
-    // An increment with an unknown outcome is retried and may apply twice, so `done` is only a lower bound.
-    let left: usize = ok("parse", String::from_utf8_lossy(&left).parse())?;
-    same("no increment is lost", left >= done, true)
+    let acknowledged: usize = increments.await.into_iter().sum::<Result<usize, String>>()?;
+    let stored = check_ok("read", fixture.get("a").await)?;
+    // An increment with an unknown outcome is retried and may apply twice, so `acknowledged` is only a lower bound.
+    let stored: usize = check_ok("parse", String::from_utf8_lossy(&stored).parse())?;
+    check_eq("no increment is lost", stored >= acknowledged, true)
 }
 
 /// Attempts one compare-and-swap increment. Returns `false` if it lost a race or its outcome is unknown.
 async fn increment<S: ObjectStore>(fixture: &Fixture<'_, S>) -> Result<bool, String> {
-    let reader = ok("open", fixture.store.get_object(&fixture.bucket, &key("a")).await)?;
+    let reader = check_ok("open", fixture.store.get_object(&fixture.bucket, &key("a")).await)?;
     let (etag, size) = (reader.info().etag.clone(), reader.info().size);
-    let bytes = ok("read", super::read(reader, 0..size).await)?;
-    let number: usize = ok("parse", String::from_utf8_lossy(&bytes).parse())?;
+    let bytes = check_ok("read", super::read(reader, 0..size).await)?;
+    let number: usize = check_ok("parse", String::from_utf8_lossy(&bytes).parse())?;
     match fixture
         .put_if("a", (number + 1).to_string(), WriteCondition::replace(etag))
         .await

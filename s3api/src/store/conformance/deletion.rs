@@ -3,7 +3,7 @@
 use futures_util::future::join;
 
 use super::multipart::completion_of;
-use super::{CaseResult, Fixture, Suite, fails, ok, same};
+use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok};
 use crate::error::StoreError;
 use crate::object::condition::WriteCondition;
 use crate::store::multipart::PartInfo;
@@ -23,39 +23,43 @@ pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
 }
 
 async fn upload_one_part<S: ObjectStore>(fixture: &Fixture<'_, S>) -> Result<(UploadId, PartInfo), String> {
-    let upload = ok("initiate an upload", fixture.initiate("a", NewUpload::default()).await)?;
+    let upload = check_ok("initiate an upload", fixture.initiate("a", NewUpload::default()).await)?;
     let part = fixture.part("a", &upload, 1, b"part".to_vec()).await;
-    Ok((upload, ok("store a part", part)?))
+    Ok((upload, check_ok("store a part", part)?))
 }
 
 async fn deletion_discards_uploads<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let (upload, part) = upload_one_part(&fixture).await?;
     let deleted = fixture.store.delete_bucket(&fixture.origin, &fixture.bucket).await;
-    ok("delete the bucket", deleted)?;
+    check_ok("delete the bucket", deleted)?;
     let completed = fixture.complete("a", &upload, completion_of(&[&part]), WriteCondition::none());
-    fails("complete the upload", completed.await, &StoreError::NoSuchBucket)?;
-    let more = fixture.part("a", &upload, 2, b"more".to_vec()).await;
-    fails("store another part", more, &StoreError::NoSuchBucket)?;
-    let again = fixture.store.create_bucket(&fixture.origin, &fixture.bucket.name).await;
+    check_err("complete the upload", completed.await, &StoreError::NoSuchBucket)?;
+    let second_part = fixture.part("a", &upload, 2, b"more".to_vec()).await;
+    check_err("store another part", second_part, &StoreError::NoSuchBucket)?;
+    let recreated = fixture.store.create_bucket(&fixture.origin, &fixture.bucket.name).await;
     let fixture = Fixture {
-        bucket: ok("create the bucket again", again)?,
+        bucket: check_ok("create the bucket again", recreated)?,
         ..fixture
     };
-    same("uploads", ok("list them", fixture.uploads("").await)?, Vec::new())?;
+    check_eq("uploads", check_ok("list them", fixture.uploads("").await)?, Vec::new())?;
     let completed = fixture.complete("a", &upload, completion_of(&[&part]), WriteCondition::none());
-    fails("complete it in the new one", completed.await, &StoreError::NoSuchUpload)?;
-    fails("read the object", fixture.get("a").await, &StoreError::NoSuchKey)?;
+    check_err("complete it in the new one", completed.await, &StoreError::NoSuchUpload)?;
+    check_err("read the object", fixture.get("a").await, &StoreError::NoSuchKey)?;
     fixture.clear().await
 }
 
 async fn failed_deletion_keeps_uploads<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let (upload, part) = upload_one_part(&fixture).await?;
-    ok("write an object", fixture.put("b", "b").await)?;
+    check_ok("write an object", fixture.put("b", "b").await)?;
     let deleted = fixture.store.delete_bucket(&fixture.origin, &fixture.bucket).await;
-    fails("delete the bucket", deleted, &StoreError::BucketNotEmpty)?;
+    check_err("delete the bucket", deleted, &StoreError::BucketNotEmpty)?;
     let completed = fixture.complete("a", &upload, completion_of(&[&part]), WriteCondition::none());
-    ok("complete the upload", completed.await)?;
-    same("the object", ok("read it", fixture.get("a").await)?, b"part".to_vec())
+    check_ok("complete the upload", completed.await)?;
+    check_eq(
+        "the object",
+        check_ok("read it", fixture.get("a").await)?,
+        b"part".to_vec(),
+    )
 }
 
 /// Runs the completion and the deletion concurrently, retrying transient errors. Exactly one must succeed.
@@ -67,12 +71,14 @@ async fn completion_races_with_deletion<S: ObjectStore>(fixture: Fixture<'_, S>)
     });
     let delete = with_retries(async || fixture.store.delete_bucket(&fixture.origin, &fixture.bucket).await);
     match join(complete, delete).await {
-        (Ok(()), Err(StoreError::BucketNotEmpty)) => {
-            same("the object", ok("read it", fixture.get("a").await)?, b"part".to_vec())
-        }
+        (Ok(()), Err(StoreError::BucketNotEmpty)) => check_eq(
+            "the object",
+            check_ok("read it", fixture.get("a").await)?,
+            b"part".to_vec(),
+        ),
         (Err(StoreError::NoSuchBucket | StoreError::NoSuchUpload), Ok(())) => {
-            let found = fixture.store.bucket(&fixture.bucket.name).await;
-            fails("look the bucket up", found, &StoreError::NoSuchBucket)
+            let lookup = fixture.store.bucket(&fixture.bucket.name).await;
+            check_err("look the bucket up", lookup, &StoreError::NoSuchBucket)
         }
         (completed, deleted) => Err(format!("the completion: {completed:?}, the deletion: {deleted:?}")),
     }
@@ -80,9 +86,9 @@ async fn completion_races_with_deletion<S: ObjectStore>(fixture: Fixture<'_, S>)
 
 /// Retries an operation after transient errors, as a client would.
 async fn with_retries(operation: impl AsyncFn() -> Result<(), StoreError>) -> Result<(), StoreError> {
-    const TRIES: usize = 20;
+    const ATTEMPTS_MAX: usize = 20;
     let mut result = operation().await;
-    for _ in 1..TRIES {
+    for _ in 1..ATTEMPTS_MAX {
         match result {
             Err(StoreError::SlowDown | StoreError::OutcomeUnknown | StoreError::Unavailable(_)) => {
                 result = operation().await

@@ -1,9 +1,11 @@
 //! Encrypted objects are stored as ciphertext, and can be read and copied with their key.
+//!
+//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use std::ops::Range;
 
 use super::multipart::completion_of;
-use super::{CaseResult, Fixture, Suite, key, ok, pattern, read, same, same_bytes};
+use super::{CaseResult, Fixture, Suite, check_bytes, check_eq, check_ok, key, pattern, read};
 use crate::body::Body;
 use crate::encryption::{BodyKey, DEFAULT_KEY, Method, Seal};
 use crate::error::StoreError;
@@ -22,26 +24,26 @@ pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
 
 impl<S: ObjectStore> Fixture<'_, S> {
     async fn seal(&self, metadata: &mut Metadata) -> Result<BodyKey, String> {
-        let found = ok("the default key", self.store.cluster_key(DEFAULT_KEY, None).await)?;
-        let wrapping = found.ok_or("every cluster has a default key")?;
-        let (seal, key) = Seal::with_scheme(self.store, self.store.scheme().await, Method::Cluster, &wrapping);
-        metadata.beside = seal.to_beside();
+        let cluster_key = check_ok("the default key", self.store.cluster_key(DEFAULT_KEY, None).await)?;
+        let wrapping_key = cluster_key.ok_or("every cluster has a default key")?;
+        let (seal, key) = Seal::with_scheme(self.store, self.store.scheme().await, Method::Cluster, &wrapping_key);
+        metadata.beside = seal.to_internal_metadata();
         Ok(key)
     }
 
     /// Opens an object and, if it is encrypted, unlocks it with the key from its metadata.
     async fn open(&self, name: &str) -> Result<S::Reader, String> {
-        let mut reader = ok("open", self.store.get_object(&self.bucket, &key(name)).await)?;
-        if let Some(seal) = ok("its encryption", Seal::of(&reader.info().metadata))? {
-            let body_key = ok("its key", seal.open(self.store, None).await)?;
-            ok("unlock", reader.try_unlock(body_key))?;
+        let mut reader = check_ok("open", self.store.get_object(&self.bucket, &key(name)).await)?;
+        if let Some(seal) = check_ok("its encryption", Seal::from_metadata(&reader.info().metadata))? {
+            let body_key = check_ok("its key", seal.open(self.store, None).await)?;
+            check_ok("unlock", reader.try_unlock(body_key))?;
         }
         Ok(reader)
     }
 
     async fn read_decrypted(&self, name: &str, range: Range<usize>) -> Result<Vec<u8>, String> {
         let range = range.start as u64..range.end as u64;
-        ok("read", read(self.open(name).await?, range).await)
+        check_ok("read", read(self.open(name).await?, range).await)
     }
 
     async fn copy(
@@ -65,51 +67,51 @@ impl<S: ObjectStore> Fixture<'_, S> {
 
     /// Checks that the object `name` is stored encrypted, and that reads and copies return the plaintext `bytes`.
     async fn check(&self, name: &str, bytes: &[u8], ranges: &[Range<usize>]) -> CaseResult {
-        let stored = ok("read without the key", self.get(name).await)?;
-        same("the stored size", stored.len(), bytes.len())?;
+        let stored = check_ok("read without the key", self.get(name).await)?;
+        check_eq("the stored size", stored.len(), bytes.len())?;
         if bytes.len() > 16 {
-            same("stored as plaintext", stored == bytes, false)?;
+            check_eq("stored as plaintext", stored == bytes, false)?;
         }
-        same_bytes("with the key", &self.read_decrypted(name, 0..bytes.len()).await?, bytes)?;
+        check_bytes("with the key", &self.read_decrypted(name, 0..bytes.len()).await?, bytes)?;
         for range in ranges {
             let part = self.read_decrypted(name, range.clone()).await?;
-            same_bytes("a range", &part, &bytes[range.clone()])?;
+            check_bytes("a range", &part, &bytes[range.clone()])?;
         }
         let source = self.open(name).await?;
         let metadata = source.info().metadata.clone();
-        let seal = ok("its encryption", Seal::of(&metadata))?.ok_or("the object must be encrypted")?;
-        let same_key = ok("its key", seal.open(self.store, None).await)?;
-        ok(
+        let seal = check_ok("its encryption", Seal::from_metadata(&metadata))?.ok_or("the object must be encrypted")?;
+        let same_key = check_ok("its key", seal.open(self.store, None).await)?;
+        check_ok(
             "copy with the same key",
             self.copy(source, metadata, Some(same_key)).await,
         )?;
-        same_bytes("the copy", &self.read_decrypted("copy", 0..bytes.len()).await?, bytes)?;
-        let mut other = Metadata::default();
-        let other_key = self.seal(&mut other).await?;
-        let copied = self.copy(self.open(name).await?, other, Some(other_key)).await;
-        ok("copy with another key", copied)?;
-        same_bytes("that copy", &self.read_decrypted("copy", 0..bytes.len()).await?, bytes)?;
+        check_bytes("the copy", &self.read_decrypted("copy", 0..bytes.len()).await?, bytes)?;
+        let mut other_metadata = Metadata::default();
+        let other_key = self.seal(&mut other_metadata).await?;
+        let copied = self.copy(self.open(name).await?, other_metadata, Some(other_key)).await;
+        check_ok("copy with another key", copied)?;
+        check_bytes("that copy", &self.read_decrypted("copy", 0..bytes.len()).await?, bytes)?;
         let plain = self.copy(self.open(name).await?, Metadata::default(), None).await;
-        ok("copy without encryption", plain)?;
-        same_bytes("the plain copy", &ok("read", self.get("copy").await)?, bytes)
+        check_ok("copy without encryption", plain)?;
+        check_bytes("the plain copy", &check_ok("read", self.get("copy").await)?, bytes)
     }
 }
 
 async fn objects<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     for size in SIZES {
         let bytes = pattern(size, 5);
-        let plain = ok("write unencrypted", fixture.put("plain", bytes.clone()).await)?;
+        let plain = check_ok("write unencrypted", fixture.put("plain", bytes.clone()).await)?;
         let mut put = PutObject::default();
         let body_key = fixture.seal(&mut put.metadata).await?;
         let body = Body::from_bytes(bytes.clone()).encrypted(Some(&body_key));
         let (store, origin) = (fixture.store, &fixture.origin);
-        let written = ok(
+        let written = check_ok(
             "write",
             store.put_object(origin, &fixture.bucket, &key("a"), put, body).await,
         )?;
-        same("size", written.size, plain.size)?;
-        same("ETag of the plaintext", written.etag, plain.etag)?;
-        same("checksum of the plaintext", written.checksum, plain.checksum)?;
+        check_eq("size", written.size, plain.size)?;
+        check_eq("ETag of the plaintext", written.etag, plain.etag)?;
+        check_eq("checksum of the plaintext", written.checksum, plain.checksum)?;
         let ranges = [size / 3..size / 2, size.saturating_sub(1)..size];
         fixture.check("a", &bytes, &ranges).await?;
     }
@@ -117,17 +119,17 @@ async fn objects<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
 }
 
 async fn parts<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
-    let mut new = NewUpload::default();
-    fixture.seal(&mut new.metadata).await?;
-    let upload = ok("initiate", fixture.initiate("a", new).await)?;
+    let mut new_upload = NewUpload::default();
+    fixture.seal(&mut new_upload.metadata).await?;
+    let upload = check_ok("initiate", fixture.initiate("a", new_upload).await)?;
     let first_size = usize::try_from(PART_MIN_BYTES).unwrap_or(usize::MAX) + 5;
     let bytes = pattern(first_size + 1000, 7);
     let first = fixture.part("a", &upload, 1, bytes[..first_size].to_vec()).await;
     let last = fixture.part("a", &upload, 2, bytes[first_size..].to_vec()).await;
-    let (first, last) = (ok("store a part", first)?, ok("store the last part", last)?);
+    let (first, last) = (check_ok("store a part", first)?, check_ok("store the last part", last)?);
     let completion = completion_of(&[&first, &last]);
     let written = fixture.complete("a", &upload, completion, WriteCondition::none()).await;
-    ok("complete", written)?;
+    check_ok("complete", written)?;
     fixture
         .check(
             "a",

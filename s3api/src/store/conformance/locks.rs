@@ -1,7 +1,7 @@
 //! Object Lock, and the rules for changing the versioning state.
 
 use super::version_helpers::id_of;
-use super::{CaseResult, Fixture, Suite, fails, key, ok, read, same};
+use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok, key, read};
 use crate::body::Body;
 use crate::error::StoreError;
 use crate::object::condition::WriteCondition;
@@ -14,9 +14,9 @@ use crate::store::annotations::{AnnotationName, PutAnnotation};
 use crate::store::versions::ObjectVersion;
 use crate::store::{ObjectStore, PutObject};
 
-/// In the year 2223.
+/// A time in the year 2223.
 const FUTURE_MS: u64 = 8_000_000_000_000;
-/// Before the time of any real or simulated clock.
+/// A time before that of any real or simulated clock.
 const PAST_MS: u64 = 1;
 const LOCKED: &StoreError = &StoreError::ObjectLocked;
 
@@ -48,7 +48,7 @@ fn retained(mode: Mode, until_ms: u64) -> Lock {
 
 fn metadata_with(lock: Lock) -> Metadata {
     let mut metadata = Metadata::default();
-    lock.put(&mut metadata);
+    lock.write_to(&mut metadata);
     metadata
 }
 
@@ -56,7 +56,7 @@ impl<S: ObjectStore> Fixture<'_, S> {
     async fn enable_lock(&self, default_retention: Option<DefaultRetention>) -> CaseResult {
         self.set_versioning(Versioning::Enabled).await?;
         let document = ObjectLock { default_retention }.document();
-        ok(
+        check_ok(
             "enable Object Lock",
             self.set(Setting::ObjectLock, Some(document)).await,
         )
@@ -68,7 +68,7 @@ impl<S: ObjectStore> Fixture<'_, S> {
             ..PutObject::default()
         };
         let (key, body) = (key("key"), Body::from_bytes("text"));
-        id_of(&ok(
+        id_of(&check_ok(
             "put",
             self.store.put_object(&self.origin, &self.bucket, &key, put, body).await,
         )?)
@@ -79,18 +79,20 @@ impl<S: ObjectStore> Fixture<'_, S> {
             .store
             .change_lock(&self.origin, &self.bucket, &key("key"), version, change)
             .await;
-        Ok(Lock::of(&changed?.metadata))
+        Ok(Lock::from_metadata(&changed?.metadata))
     }
 
     async fn lock_of(&self, version: &VersionId) -> Result<Lock, String> {
-        Ok(Lock::of(&ok("head", self.head_by_id("key", version).await)?.metadata))
+        Ok(Lock::from_metadata(
+            &check_ok("head", self.head_by_id("key", version).await)?.metadata,
+        ))
     }
 }
 
 async fn settings<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
-    let invalid = |what: &str, result| match result {
+    let invalid = |step: &str, result| match result {
         Err(StoreError::InvalidBucketState(_)) => Ok(()),
-        other => Err(format!("{what}: expected InvalidBucketState, got {other:?}")),
+        other => Err(format!("{step}: expected InvalidBucketState, got {other:?}")),
     };
     let lock = || fixture.set(Setting::ObjectLock, Some(ObjectLock::default().document()));
     invalid("lock without versioning", lock().await)?;
@@ -105,14 +107,14 @@ async fn settings<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     invalid("remove the lock", fixture.set(Setting::ObjectLock, None).await)
 }
 
-/// A locked version can get new annotations, but keeps those that it has.
+/// A locked version can get new annotations, but its existing ones cannot be changed.
 async fn annotations<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     fixture.enable_lock(None).await?;
     let version = &fixture.put_locked(retained(Mode::Governance, FUTURE_MS)).await?;
     let (store, origin, bucket, key) = (fixture.store, &fixture.origin, &fixture.bucket, &key("key"));
     let (object, name) = (
         ObjectVersion { key, version },
-        &ok("name", AnnotationName::parse("note"))?,
+        &check_ok("name", AnnotationName::parse("note"))?,
     );
     let request = || PutAnnotation {
         name: name.clone(),
@@ -124,63 +126,63 @@ async fn annotations<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let delete =
         |bypass| store.delete_version_annotation_with(origin, bucket, object, name, WriteCondition::none(), bypass);
 
-    ok("delete a missing annotation", delete(Bypass::None).await)?;
-    ok("add", put("one", Bypass::None).await)?;
-    fails("replace", put("two", Bypass::None).await, LOCKED)?;
-    fails("delete", delete(Bypass::None).await, LOCKED)?;
+    check_ok("delete a missing annotation", delete(Bypass::None).await)?;
+    check_ok("add", put("one", Bypass::None).await)?;
+    check_err("replace", put("two", Bypass::None).await, LOCKED)?;
+    check_err("delete", delete(Bypass::None).await, LOCKED)?;
     let replaced = store.put_annotation(origin, bucket, key, request(), Body::from_bytes("two"));
-    fails("replace without a version ID", replaced.await, LOCKED)?;
+    check_err("replace without a version ID", replaced.await, LOCKED)?;
     let deleted = store.delete_annotation(origin, bucket, key, name, WriteCondition::none());
-    fails("delete without a version ID", deleted.await, LOCKED)?;
+    check_err("delete without a version ID", deleted.await, LOCKED)?;
 
-    ok("hold", fixture.change_lock(None, LockChange::LegalHold(true)).await)?;
-    fails("replace under a hold", put("two", Bypass::Governance).await, LOCKED)?;
-    fails("delete under a hold", delete(Bypass::Governance).await, LOCKED)?;
-    let text = ok("get", store.get_annotation(bucket, key, name).await)?;
-    same(
+    check_ok("hold", fixture.change_lock(None, LockChange::LegalHold(true)).await)?;
+    check_err("replace under a hold", put("two", Bypass::Governance).await, LOCKED)?;
+    check_err("delete under a hold", delete(Bypass::Governance).await, LOCKED)?;
+    let text = check_ok("get", store.get_annotation(bucket, key, name).await)?;
+    check_eq(
         "annotation after rejected changes",
         read(text, 0..3).await,
         Ok("one".into()),
     )?;
 
-    ok("release", fixture.change_lock(None, LockChange::LegalHold(false)).await)?;
-    ok("replace with bypass", put("two", Bypass::Governance).await)?;
-    ok("delete with bypass", delete(Bypass::Governance).await)?;
-    ok("add again", put("three", Bypass::None).await)?;
+    check_ok("release", fixture.change_lock(None, LockChange::LegalHold(false)).await)?;
+    check_ok("replace with bypass", put("two", Bypass::Governance).await)?;
+    check_ok("delete with bypass", delete(Bypass::Governance).await)?;
+    check_ok("add again", put("three", Bypass::None).await)?;
     let expired = LockChange::Retention(retention(Mode::Governance, PAST_MS), Bypass::Governance);
-    ok("end the retention", fixture.change_lock(None, expired).await)?;
-    ok("delete after the retention", delete(Bypass::None).await)
+    check_ok("end the retention", fixture.change_lock(None, expired).await)?;
+    check_ok("delete after the retention", delete(Bypass::None).await)
 }
 
 async fn governance<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     fixture.enable_lock(None).await?;
     let id = fixture.put_locked(retained(Mode::Governance, FUTURE_MS)).await?;
     let marker = fixture.create_marker("key").await?;
-    fails("delete", fixture.remove("key", Some(&id), Bypass::None).await, LOCKED)?;
+    check_err("delete", fixture.remove("key", Some(&id), Bypass::None).await, LOCKED)?;
     let change = |retention, bypass| fixture.change_lock(Some(&id), LockChange::Retention(retention, bypass));
     let (shorter, longer) = (
         retained(Mode::Governance, FUTURE_MS),
         retained(Mode::Governance, FUTURE_MS + 1),
     );
-    same("extend", change(longer.retention, Bypass::None).await, Ok(longer))?;
-    for wanted in [shorter.retention, None, retention(Mode::Compliance, FUTURE_MS + 2)] {
-        fails("change without bypass", change(wanted, Bypass::None).await, LOCKED)?;
+    check_eq("extend", change(longer.retention, Bypass::None).await, Ok(longer))?;
+    for requested in [shorter.retention, None, retention(Mode::Compliance, FUTURE_MS + 2)] {
+        check_err("change without bypass", change(requested, Bypass::None).await, LOCKED)?;
     }
-    same("lock after rejected changes", fixture.lock_of(&id).await?, longer)?;
-    same(
+    check_eq("lock after rejected changes", fixture.lock_of(&id).await?, longer)?;
+    check_eq(
         "shorten with bypass",
         change(shorter.retention, Bypass::Governance).await,
         Ok(shorter),
     )?;
-    ok(
+    check_ok(
         "delete the marker",
         fixture.remove("key", Some(&marker), Bypass::None).await,
     )?;
-    ok(
+    check_ok(
         "delete with bypass",
         fixture.remove("key", Some(&id), Bypass::Governance).await,
     )?;
-    fails(
+    check_err(
         "lock a deleted version",
         change(longer.retention, Bypass::None).await,
         &StoreError::NoSuchVersion,
@@ -190,55 +192,55 @@ async fn governance<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
 async fn compliance<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     fixture.enable_lock(None).await?;
     let expired = fixture.put_locked(retained(Mode::Compliance, PAST_MS)).await?;
-    ok(
+    check_ok(
         "delete after the retention",
         fixture.remove("key", Some(&expired), Bypass::None).await,
     )?;
     let id = fixture.put_locked(retained(Mode::Compliance, FUTURE_MS)).await?;
-    fails(
+    check_err(
         "delete with bypass",
         fixture.remove("key", Some(&id), Bypass::Governance).await,
         LOCKED,
     )?;
     let change = |retention| fixture.change_lock(None, LockChange::Retention(retention, Bypass::Governance));
-    for wanted in [
+    for requested in [
         None,
         retention(Mode::Compliance, FUTURE_MS - 1),
         retention(Mode::Governance, FUTURE_MS + 1),
     ] {
-        fails("weaken with bypass", change(wanted).await, LOCKED)?;
+        check_err("weaken with bypass", change(requested).await, LOCKED)?;
     }
     let longer = retained(Mode::Compliance, FUTURE_MS + 1);
-    same("extend", change(longer.retention).await, Ok(longer))
+    check_eq("extend", change(longer.retention).await, Ok(longer))
 }
 
 async fn legal_hold<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     fixture.enable_lock(None).await?;
-    let held = Lock {
+    let legal_hold_lock = Lock {
         retention: None,
         legal_hold: true,
     };
-    let completed = id_of(&fixture.put_in_one_part("key", metadata_with(held)).await?)?;
+    let completed = id_of(&fixture.put_in_one_part("key", metadata_with(legal_hold_lock)).await?)?;
     let plain = fixture.put_locked(Lock::default()).await?;
-    same(
+    check_eq(
         "hold the current version",
         fixture.change_lock(None, LockChange::LegalHold(true)).await,
-        Ok(held),
+        Ok(legal_hold_lock),
     )?;
-    let copy = ok("copy", fixture.copy_by_id("key", &plain, "copy").await)?;
-    same("lock of a copy", Lock::of(&copy.metadata), Lock::default())?;
+    let copy = check_ok("copy", fixture.copy_by_id("key", &plain, "copy").await)?;
+    check_eq("lock of a copy", Lock::from_metadata(&copy.metadata), Lock::default())?;
     for id in [&completed, &plain] {
-        fails(
+        check_err(
             "delete with bypass",
             fixture.remove("key", Some(id), Bypass::Governance).await,
             LOCKED,
         )?;
-        same(
+        check_eq(
             "release",
             fixture.change_lock(Some(id), LockChange::LegalHold(false)).await,
             Ok(Lock::default()),
         )?;
-        ok(
+        check_ok(
             "delete after the release",
             fixture.remove("key", Some(id), Bypass::None).await,
         )?;
@@ -254,14 +256,14 @@ async fn default_retention<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResul
         period: Period::Days(2),
     };
     fixture.enable_lock(Some(default)).await?;
-    same(
+    check_eq(
         "lock of an earlier version",
         fixture.lock_of(&earlier).await?,
         Lock::default(),
     )?;
     let explicit = retained(Mode::Governance, FUTURE_MS);
     let version = &fixture.put_locked(explicit).await?;
-    same("explicit retention", fixture.lock_of(version).await?, explicit)?;
+    check_eq("explicit retention", fixture.lock_of(version).await?, explicit)?;
     let object = ObjectVersion {
         key: &key("key"),
         version,
@@ -270,26 +272,29 @@ async fn default_retention<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResul
         .store
         .restore_version(&fixture.origin, &fixture.bucket, object, WriteCondition::none());
     let written = [
-        ok("restore", restore.await)?,
-        ok("put", fixture.put("key", "text").await)?,
-        ok("copy", fixture.copy_by_id("key", version, "key").await)?,
+        check_ok("restore", restore.await)?,
+        check_ok("put", fixture.put("key", "text").await)?,
+        check_ok("copy", fixture.copy_by_id("key", version, "key").await)?,
         fixture.put_in_one_part("key", Metadata::default()).await?,
     ];
     for info in written {
         let id = id_of(&info)?;
-        let got = fixture
+        let actual = fixture
             .lock_of(&id)
             .await?
             .retention
             .ok_or("the default retention was not applied")?;
         // A store may read its clock more than once during a write.
-        let offset_ms = got.until.ms().abs_diff(default.starting_at(info.modified).until.ms());
-        same(
+        let offset_ms = actual
+            .until
+            .ms()
+            .abs_diff(default.starting_at(info.modified).until.ms());
+        check_eq(
             "default retention",
-            (got.mode, offset_ms < 3_600_000),
+            (actual.mode, offset_ms < 3_600_000),
             (default.mode, true),
         )?;
-        fails("delete", fixture.remove("key", Some(&id), Bypass::None).await, LOCKED)?;
+        check_err("delete", fixture.remove("key", Some(&id), Bypass::None).await, LOCKED)?;
     }
     Ok(())
 }

@@ -70,7 +70,7 @@ pub async fn run_versioning<S: ObjectStore>(store: &S, caller: &AccessKey) -> Ve
     };
     suite.record(
         "versions support",
-        same("supports_versioning", store.supports_versioning(), true),
+        check_eq("supports_versioning", store.supports_versioning(), true),
     );
     versions::run(&mut suite).await;
     locks::run(&mut suite).await;
@@ -102,23 +102,23 @@ impl<'s, S: ObjectStore> Suite<'s, S> {
     ) {
         let result = match self.fixture(case).await {
             Ok(fixture) => {
-                let clean = Fixture {
+                let cleanup = Fixture {
                     store: fixture.store,
                     origin: fixture.origin.clone(),
                     bucket: fixture.bucket.clone(),
                 };
                 let result = run(fixture).await;
-                let cleaned = clean.clear().await;
+                let cleaned = cleanup.clear().await;
                 result.and(cleaned)
             }
-            Err(what) => Err(what),
+            Err(message) => Err(message),
         };
         self.record(case, result);
     }
 
     fn record(&mut self, case: &'static str, result: CaseResult) {
         self.violations
-            .extend(result.err().map(|what| Violation { case, what }));
+            .extend(result.err().map(|message| Violation { case, what: message }));
     }
 
     async fn fixture(&self, case: &str) -> Result<Fixture<'s, S>, String> {
@@ -128,7 +128,7 @@ impl<'s, S: ObjectStore> Suite<'s, S> {
             caller: self.caller.clone(),
             invocation: None,
         };
-        let bucket = ok("create the bucket", self.store.create_bucket(&origin, &name).await)?;
+        let bucket = check_ok("create the bucket", self.store.create_bucket(&origin, &name).await)?;
         Ok(Fixture {
             store: self.store,
             origin,
@@ -198,24 +198,24 @@ impl<S: ObjectStore> Fixture<'_, S> {
 
     /// Empties and deletes the bucket, unless the case has already deleted it.
     async fn clear(&self) -> CaseResult {
-        let left = match self.versions("", 1000).await {
+        let remaining = match self.versions("", 1000).await {
             Err(StoreError::NoSuchBucket) => return Ok(()),
-            left => ok("list remaining versions", left)?,
+            remaining => check_ok("list remaining versions", remaining)?,
         };
-        for listed in left {
+        for listed in remaining {
             let deleted = self
                 .remove(listed.key.as_str(), Some(&listed.version), Bypass::Governance)
                 .await;
-            ok("delete remaining versions", deleted)?;
+            check_ok("delete remaining versions", deleted)?;
         }
-        let all = UploadScan {
+        let all_uploads = UploadScan {
             prefix: String::new(),
             from: UploadBound::Key(Bound::Unbounded),
             limit: 1000,
         };
-        for upload in ok(
+        for upload in check_ok(
             "list remaining uploads",
-            self.store.scan_uploads(&self.bucket, all).await,
+            self.store.scan_uploads(&self.bucket, all_uploads).await,
         )?
         .entries
         {
@@ -223,7 +223,7 @@ impl<S: ObjectStore> Fixture<'_, S> {
                 .store
                 .abort_upload(&self.origin, &self.bucket, &upload.key, &upload.id)
                 .await;
-            ok("abort remaining uploads", aborted)?;
+            check_ok("abort remaining uploads", aborted)?;
         }
         match self.store.delete_bucket(&self.origin, &self.bucket).await {
             Ok(()) | Err(StoreError::NoSuchBucket) => Ok(()),
@@ -251,38 +251,40 @@ fn key(name: &str) -> ObjectKey {
     ObjectKey::parse(name).expect("the suite uses valid keys")
 }
 
-/// Checks that the step `what` succeeded, and returns its value.
-fn ok<T, E: Debug>(what: &str, result: Result<T, E>) -> Result<T, String> {
-    result.map_err(|error| format!("{what}: {error:?}"))
+/// Checks that the step `step` succeeded, and returns its value.
+fn check_ok<T, E: Debug>(step: &str, result: Result<T, E>) -> Result<T, String> {
+    result.map_err(|error| format!("{step}: {error:?}"))
 }
 
-/// Checks that the step `what` failed with the error `wanted`.
-fn fails<T: Debug>(what: &str, result: Result<T, StoreError>, wanted: &StoreError) -> CaseResult {
+/// Checks that the step `step` failed with the error `expected`.
+fn check_err<T: Debug>(step: &str, result: Result<T, StoreError>, expected: &StoreError) -> CaseResult {
     match result {
-        Err(error) if error == *wanted => Ok(()),
-        Err(error) => Err(format!("{what}: expected {wanted:?}, got {error:?}")),
-        Ok(value) => Err(format!("{what}: expected {wanted:?}, but it succeeded with {value:?}")),
+        Err(error) if error == *expected => Ok(()),
+        Err(error) => Err(format!("{step}: expected {expected:?}, got {error:?}")),
+        Ok(value) => Err(format!(
+            "{step}: expected {expected:?}, but it succeeded with {value:?}"
+        )),
     }
 }
 
-/// Checks that the step `what` produced the value `wanted`.
-fn same<T: PartialEq + Debug>(what: &str, got: T, wanted: T) -> CaseResult {
-    if got == wanted {
+/// Checks that the step `step` produced the value `expected`.
+fn check_eq<T: PartialEq + Debug>(step: &str, actual: T, expected: T) -> CaseResult {
+    if actual == expected {
         Ok(())
     } else {
-        Err(format!("{what}: expected {wanted:?}, got {got:?}"))
+        Err(format!("{step}: expected {expected:?}, got {actual:?}"))
     }
 }
 
-/// Like [`same`] for bytes, without printing them.
-fn same_bytes(what: &str, got: &[u8], wanted: &[u8]) -> CaseResult {
-    let offset = got.iter().zip(wanted).position(|(a, b)| a != b);
-    match (offset, got.len() == wanted.len()) {
+/// Like [`check_eq`] for bytes, without printing them.
+fn check_bytes(step: &str, actual: &[u8], expected: &[u8]) -> CaseResult {
+    let offset = actual.iter().zip(expected).position(|(a, b)| a != b);
+    match (offset, actual.len() == expected.len()) {
         (None, true) => Ok(()),
         (offset, _) => Err(format!(
-            "{what}: {} bytes, expected {}, first difference {offset:?}",
-            got.len(),
-            wanted.len()
+            "{step}: {} bytes, expected {}, first difference {offset:?}",
+            actual.len(),
+            expected.len()
         )),
     }
 }

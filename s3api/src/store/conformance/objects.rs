@@ -1,10 +1,12 @@
 //! Full and ranged reads return the bytes that were written, and a write with an invalid body changes nothing.
+//!
+//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use std::ops::Bound;
 
 use bytes::Bytes;
 
-use super::{CaseResult, Fixture, Suite, fails, key, ok, pattern, read, same, same_bytes};
+use super::{CaseResult, Fixture, Suite, check_bytes, check_eq, check_err, check_ok, key, pattern, read};
 use crate::body::{Body, DeclaredChecksum, Expected, stream_of};
 use crate::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
 use crate::error::{BodyError, StoreError};
@@ -14,7 +16,7 @@ use crate::store::annotations::AnnotationDirective;
 use crate::store::scan::Scan;
 use crate::store::{CopyObject, ObjectReader, ObjectStore, PutObject};
 
-/// Larger than any block size in use, and not a multiple of one.
+/// An object size that is larger than any block size in use, and not a multiple of one.
 const LARGE_BYTES: usize = (9 << 20) + 4321;
 
 pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
@@ -31,11 +33,11 @@ pub(crate) async fn run<S: ObjectStore>(suite: &mut Suite<'_, S>) {
 }
 
 async fn round_trip<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
-    fails("read a missing key", fixture.get("a").await, &StoreError::NoSuchKey)?;
-    let written = ok("write", fixture.put("a", "hello").await)?;
-    same("ETag", written.etag.as_str(), "5d41402abc4b2a76b9719d911017c592")?;
+    check_err("read a missing key", fixture.get("a").await, &StoreError::NoSuchKey)?;
+    let written = check_ok("write", fixture.put("a", "hello").await)?;
+    check_eq("ETag", written.etag.as_str(), "5d41402abc4b2a76b9719d911017c592")?;
     let value = Checksum::of(Algorithm::Crc64Nvme, b"hello");
-    same(
+    check_eq(
         "checksum",
         written.checksum,
         Some(ObjectChecksum {
@@ -43,13 +45,13 @@ async fn round_trip<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
             kind: ChecksumKind::FullObject,
         }),
     )?;
-    let head = ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?;
-    same("head and write agree", &head, &written)?;
-    same("bytes", ok("read", fixture.get("a").await)?, b"hello".to_vec())?;
-    ok("overwrite", fixture.put("a", "world!").await)?;
-    same(
+    let head = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?;
+    check_eq("head and write agree", &head, &written)?;
+    check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"hello".to_vec())?;
+    check_ok("overwrite", fixture.put("a", "world!").await)?;
+    check_eq(
         "bytes after overwriting",
-        ok("read", fixture.get("a").await)?,
+        check_ok("read", fixture.get("a").await)?,
         b"world!".to_vec(),
     )
 }
@@ -57,9 +59,9 @@ async fn round_trip<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
 async fn sizes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     for size in [0, 1, 4095, 4096, 4097, 65_536, 1 << 20, (1 << 20) + 1, LARGE_BYTES] {
         let bytes = pattern(size, 7);
-        let written = ok("write", fixture.put("sized", bytes.clone()).await)?;
-        same("size", written.size, size as u64)?;
-        same_bytes("bytes", &ok("read", fixture.get("sized").await)?, &bytes)?;
+        let written = check_ok("write", fixture.put("sized", bytes.clone()).await)?;
+        check_eq("size", written.size, size as u64)?;
+        check_bytes("bytes", &check_ok("read", fixture.get("sized").await)?, &bytes)?;
     }
     Ok(())
 }
@@ -85,56 +87,56 @@ async fn metadata<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
         ..PutObject::default()
     };
     let body = Body::from_bytes("x");
-    ok(
+    check_ok(
         "write",
         fixture
             .store
             .put_object(&fixture.origin, &fixture.bucket, &key("a"), put, body)
             .await,
     )?;
-    let head = ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?;
-    same("metadata", head.metadata, metadata)
+    let head = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?;
+    check_eq("metadata", head.metadata, metadata)
 }
 
 async fn attached_metadata<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let tags = |tags: Option<&str>| [("x-amz-tagging".to_owned(), tags.map(str::to_owned))].into();
-    let change = async |name: &str, to| {
+    let change = async |name: &str, new_tags| {
         fixture
             .store
-            .change_beside(&fixture.origin, &fixture.bucket, &key(name), to)
+            .change_beside(&fixture.origin, &fixture.bucket, &key(name), new_tags)
             .await
     };
-    fails(
+    check_err(
         "change a missing key",
         change("a", tags(Some("a=1"))).await,
         &StoreError::NoSuchKey,
     )?;
     for size in [3, LARGE_BYTES] {
         let bytes = pattern(size, 5);
-        let written = ok("write", fixture.put("a", bytes.clone()).await)?;
-        let changed = ok("change", change("a", tags(Some("a=1"))).await)?;
-        same(
+        let written = check_ok("write", fixture.put("a", bytes.clone()).await)?;
+        let changed = check_ok("change", change("a", tags(Some("a=1"))).await)?;
+        check_eq(
             "the tags",
             changed.metadata.beside.get("x-amz-tagging").map(String::as_str),
             Some("a=1"),
         )?;
-        same(
+        check_eq(
             "ETag and time",
             (&changed.etag, changed.modified),
             (&written.etag, written.modified),
         )?;
-        let head = ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?;
-        same("the object afterwards", &head, &changed)?;
-        same_bytes("bytes", &ok("read", fixture.get("a").await)?, &bytes)?;
-        let cleared = ok("clear", change("a", tags(None)).await)?;
-        same("the metadata without tags", cleared.metadata, written.metadata)?;
+        let head = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("a")).await)?;
+        check_eq("the object afterwards", &head, &changed)?;
+        check_bytes("bytes", &check_ok("read", fixture.get("a").await)?, &bytes)?;
+        let cleared = check_ok("clear", change("a", tags(None)).await)?;
+        check_eq("the metadata without tags", cleared.metadata, written.metadata)?;
     }
     Ok(())
 }
 
 async fn ranges<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let bytes = pattern(LARGE_BYTES, 3);
-    ok("write", fixture.put("a", bytes.clone()).await)?;
+    check_ok("write", fixture.put("a", bytes.clone()).await)?;
     let mib = 1 << 20;
     for (start, end) in [
         (0, 1),
@@ -144,63 +146,71 @@ async fn ranges<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
         (LARGE_BYTES - 1, LARGE_BYTES),
         (9, 9),
     ] {
-        let reader = ok("open", fixture.store.get_object(&fixture.bucket, &key("a")).await)?;
-        let part = ok("read a range", read(reader, start as u64..end as u64).await)?;
-        same_bytes("bytes of the range", &part, bytes.get(start..end).unwrap_or_default())?;
+        let reader = check_ok("open", fixture.store.get_object(&fixture.bucket, &key("a")).await)?;
+        let part = check_ok("read a range", read(reader, start as u64..end as u64).await)?;
+        check_bytes("bytes of the range", &part, bytes.get(start..end).unwrap_or_default())?;
     }
     Ok(())
 }
 
 async fn snapshot<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let first = pattern(LARGE_BYTES, 1);
-    ok("write", fixture.put("a", first.clone()).await)?;
-    let reader = ok("open", fixture.store.get_object(&fixture.bucket, &key("a")).await)?;
-    ok("overwrite", fixture.put("a", pattern(LARGE_BYTES, 2)).await)?;
+    check_ok("write", fixture.put("a", first.clone()).await)?;
+    let reader = check_ok("open", fixture.store.get_object(&fixture.bucket, &key("a")).await)?;
+    check_ok("overwrite", fixture.put("a", pattern(LARGE_BYTES, 2)).await)?;
     let size = reader.info().size;
-    same_bytes(
+    check_bytes(
         "bytes of the opened version",
-        &ok("read after the overwrite", read(reader, 0..size).await)?,
+        &check_ok("read after the overwrite", read(reader, 0..size).await)?,
         &first,
     )
 }
 
 async fn deletes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
-    ok("delete a missing key", fixture.delete("a").await)?;
-    ok("write", fixture.put("a", "a").await)?;
-    ok("delete", fixture.delete("a").await)?;
-    fails("read", fixture.get("a").await, &StoreError::NoSuchKey)?;
-    same("keys", ok("list", fixture.keys("", 10).await)?, Vec::new())?;
-    ok("write again", fixture.put("a", "b").await)?;
-    same("bytes", ok("read", fixture.get("a").await)?, b"b".to_vec())
+    check_ok("delete a missing key", fixture.delete("a").await)?;
+    check_ok("write", fixture.put("a", "a").await)?;
+    check_ok("delete", fixture.delete("a").await)?;
+    check_err("read", fixture.get("a").await, &StoreError::NoSuchKey)?;
+    check_eq("keys", check_ok("list", fixture.keys("", 10).await)?, Vec::new())?;
+    check_ok("write again", fixture.put("a", "b").await)?;
+    check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"b".to_vec())
 }
 
 async fn invalid_bodies<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let bytes = Bytes::from(pattern(2 << 20, 5));
-    ok("write the old version", fixture.put("old", "old").await)?;
+    check_ok("write the old version", fixture.put("old", "old").await)?;
     for name in ["old", "new"] {
         let short = Body::from_stream(stream_of([bytes.clone()]), bytes.len() as u64 + 1);
         let error = StoreError::Body(BodyError::Incomplete);
-        fails("write a body that ends early", put(&fixture, name, short).await, &error)?;
+        check_err("write a body that ends early", put(&fixture, name, short).await, &error)?;
         let error = StoreError::Body(BodyError::ChecksumMismatch(Algorithm::Sha256));
-        fails(
+        check_err(
             "write a body with a wrong checksum",
             put(&fixture, name, body_with_wrong_checksum(&bytes)).await,
             &error,
         )?;
-        let broken = Body::new(
+        let interrupted = Body::new(
             Box::pin(futures_util::stream::iter(interrupted_chunks(&bytes))),
             Expected::default(),
         );
         let error = StoreError::Body(BodyError::Disconnected("gone".to_owned()));
-        fails("write an interrupted body", put(&fixture, name, broken).await, &error)?;
+        check_err(
+            "write an interrupted body",
+            put(&fixture, name, interrupted).await,
+            &error,
+        )?;
     }
-    same(
+    check_eq(
         "the old version",
-        ok("read it", fixture.get("old").await)?,
+        check_ok("read it", fixture.get("old").await)?,
         b"old".to_vec(),
     )?;
-    fails("read a failed write", fixture.get("new").await, &StoreError::NoSuchKey)?;
-    same("keys", ok("list", fixture.keys("", 10).await)?, vec!["old".to_owned()])
+    check_err("read a failed write", fixture.get("new").await, &StoreError::NoSuchKey)?;
+    check_eq(
+        "keys",
+        check_ok("list", fixture.keys("", 10).await)?,
+        vec!["old".to_owned()],
+    )
 }
 
 async fn put<S: ObjectStore>(fixture: &Fixture<'_, S>, name: &str, body: Body) -> Result<(), StoreError> {
@@ -213,9 +223,9 @@ async fn put<S: ObjectStore>(fixture: &Fixture<'_, S>, name: &str, body: Body) -
 }
 
 fn body_with_wrong_checksum(bytes: &Bytes) -> Body {
-    let wrong = DeclaredChecksum::Value(Checksum::of(Algorithm::Sha256, b"something else"));
+    let wrong_checksum = DeclaredChecksum::Value(Checksum::of(Algorithm::Sha256, b"something else"));
     let expected = Expected {
-        checksum: Some((Algorithm::Sha256, wrong)),
+        checksum: Some((Algorithm::Sha256, wrong_checksum)),
         ..Expected::default()
     };
     Body::new(Box::pin(futures_util::stream::iter([Ok(bytes.clone())])), expected)
@@ -227,7 +237,7 @@ fn interrupted_chunks(bytes: &Bytes) -> [Result<Bytes, BodyError>; 2] {
 
 async fn copies<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let bytes = pattern(LARGE_BYTES, 9);
-    let source = ok("write", fixture.put("a", bytes.clone()).await)?;
+    let source = check_ok("write", fixture.put("a", bytes.clone()).await)?;
     let metadata = Metadata {
         content_type: Some("text/x-copy".to_owned()),
         ..Metadata::default()
@@ -239,7 +249,7 @@ async fn copies<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
         key: None,
         annotations: AnnotationDirective::Copy,
     };
-    let to = |name: &'static str, condition| {
+    let copy_to = |name: &'static str, condition| {
         let (fixture, copy) = (&fixture, copy(condition));
         async move {
             let reader = fixture.store.get_object(&fixture.bucket, &key("a")).await?;
@@ -249,29 +259,29 @@ async fn copies<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
                 .await
         }
     };
-    let written = ok("copy", to("b", WriteCondition::none()).await)?;
-    same("metadata", &written.metadata, &metadata)?;
-    same("size", written.size, source.size)?;
-    same("checksum", written.checksum, source.checksum)?;
-    same_bytes("bytes", &ok("read the copy", fixture.get("b").await)?, &bytes)?;
-    fails(
+    let written = check_ok("copy", copy_to("b", WriteCondition::none()).await)?;
+    check_eq("metadata", &written.metadata, &metadata)?;
+    check_eq("size", written.size, source.size)?;
+    check_eq("checksum", written.checksum, source.checksum)?;
+    check_bytes("bytes", &check_ok("read the copy", fixture.get("b").await)?, &bytes)?;
+    check_err(
         "copy over it",
-        to("b", WriteCondition::create()).await,
+        copy_to("b", WriteCondition::create()).await,
         &StoreError::PreconditionFailed,
     )?;
     let stale = WriteCondition {
         if_match: Some(EtagSet::Of(vec![Etag::parse("other")])),
         if_none_match: None,
     };
-    fails(
+    check_err(
         "copy over another version",
-        to("b", stale).await,
+        copy_to("b", stale).await,
         &StoreError::PreconditionFailed,
     )?;
-    ok("delete the source", fixture.delete("a").await)?;
-    same_bytes(
+    check_ok("delete the source", fixture.delete("a").await)?;
+    check_bytes(
         "bytes after the source is gone",
-        &ok("read the copy", fixture.get("b").await)?,
+        &check_ok("read the copy", fixture.get("b").await)?,
         &bytes,
     )
 }
@@ -289,12 +299,12 @@ async fn checksums<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
             Box::pin(futures_util::stream::iter([Ok(Bytes::from_static(b"hello"))])),
             expected,
         );
-        ok(name, put(&fixture, name, body).await)?;
-        let head = ok(name, fixture.store.head_object(&fixture.bucket, &key(name)).await)?;
-        same(name, head.checksum, Some(ObjectChecksum { value, kind }))?;
+        check_ok(name, put(&fixture, name, body).await)?;
+        let head = check_ok(name, fixture.store.head_object(&fixture.bucket, &key(name)).await)?;
+        check_eq(name, head.checksum, Some(ObjectChecksum { value, kind }))?;
 
         // A copy can use a different checksum algorithm from its source.
-        let source = ok(name, fixture.store.get_object(&fixture.bucket, &key("CRC32")).await)?;
+        let source = check_ok(name, fixture.store.get_object(&fixture.bucket, &key("CRC32")).await)?;
         let copy = CopyObject {
             metadata: Metadata::default(),
             condition: WriteCondition::none(),
@@ -306,15 +316,19 @@ async fn checksums<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
         let written = store
             .copy_object(origin, source, &fixture.bucket, &key("copy"), copy)
             .await;
-        same(name, ok(name, written)?.checksum, Some(ObjectChecksum { value, kind }))?;
+        check_eq(
+            name,
+            check_ok(name, written)?.checksum,
+            Some(ObjectChecksum { value, kind }),
+        )?;
         let scan = Scan {
             prefix: name.to_owned(),
             from: Bound::Unbounded,
             limit: 1,
         };
-        let page = ok(name, store.scan(&fixture.bucket, scan).await)?;
+        let page = check_ok(name, store.scan(&fixture.bucket, scan).await)?;
         let listed = page.entries.first().and_then(|object| object.checksum);
-        same(name, listed, Some((algorithm, kind)))?;
+        check_eq(name, listed, Some((algorithm, kind)))?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use super::{CaseResult, Fixture, Suite, key, ok, same};
+use super::{CaseResult, Fixture, Suite, check_eq, check_ok, key};
 use crate::body::Body;
 use crate::object::Metadata;
 use crate::store::listing::{Entry, Query, list_objects};
@@ -52,20 +52,20 @@ async fn unusual_keys<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
         long.as_str(),
     ];
     for name in &names {
-        ok(
+        check_ok(
             &format!("write {name:?}"),
             fixture.put(name, name.as_bytes().to_vec()).await,
         )?;
     }
     for name in &names {
-        let bytes = ok(&format!("read {name:?}"), fixture.get(name).await)?;
-        same("bytes", bytes, name.as_bytes().to_vec())?;
+        let bytes = check_ok(&format!("read {name:?}"), fixture.get(name).await)?;
+        check_eq("bytes", bytes, name.as_bytes().to_vec())?;
     }
     names.sort_unstable();
     for limit in [1, 7, 1000] {
-        same(
+        check_eq(
             "keys in byte order",
-            ok("list", fixture.keys("", limit).await)?,
+            check_ok("list", fixture.keys("", limit).await)?,
             owned(&names),
         )?;
     }
@@ -77,7 +77,7 @@ async fn storage_classes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult 
         storage_class: Some("ONEZONE_IA".to_owned()),
         ..Metadata::default()
     };
-    let new = NewUpload {
+    let new_upload = NewUpload {
         metadata: metadata.clone(),
         checksum: None,
     };
@@ -86,47 +86,55 @@ async fn storage_classes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult 
         ..PutObject::default()
     };
     let (store, origin, bucket) = (fixture.store, &fixture.origin, &fixture.bucket);
-    ok(
+    check_ok(
         "write",
         store
             .put_object(origin, bucket, &key("a"), put, Body::from_bytes("x"))
             .await,
     )?;
-    ok("write without a class", fixture.put("b", "x").await)?;
-    ok(
+    check_ok("write without a class", fixture.put("b", "x").await)?;
+    check_ok(
         "initiate an upload",
-        store.create_upload(origin, bucket, &key("a"), new).await,
+        store.create_upload(origin, bucket, &key("a"), new_upload).await,
     )?;
     let scan = Scan {
         prefix: String::new(),
         from: Bound::Unbounded,
         limit: 10,
     };
-    let objects = ok("scan", store.scan(bucket, scan).await)?.entries;
+    let objects = check_ok("scan", store.scan(bucket, scan).await)?.entries;
     let classes: Vec<Option<&str>> = objects.iter().map(|object| object.storage_class.as_deref()).collect();
-    same("classes of objects", classes, vec![Some("ONEZONE_IA"), None])?;
+    check_eq("classes of objects", classes, vec![Some("ONEZONE_IA"), None])?;
     let scan = UploadScan {
         prefix: String::new(),
         from: UploadBound::Key(Bound::Unbounded),
         limit: 10,
     };
-    let uploads = ok("scan uploads", store.scan_uploads(bucket, scan).await)?.entries;
+    let uploads = check_ok("scan uploads", store.scan_uploads(bucket, scan).await)?.entries;
     let classes: Vec<Option<&str>> = uploads.iter().map(|upload| upload.storage_class.as_deref()).collect();
-    same("classes of uploads", classes, vec![Some("ONEZONE_IA")])
+    check_eq("classes of uploads", classes, vec![Some("ONEZONE_IA")])
 }
 
 async fn ordered<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let names = ["a", "a/1", "a/2", "a0", "b", "b/1", "c"];
     for name in names.iter().rev() {
-        ok("write", fixture.put(name, *name).await)?;
+        check_ok("write", fixture.put(name, *name).await)?;
     }
-    same("everything", ok("list", fixture.keys("", 2).await)?, owned(&names))?;
-    same(
+    check_eq(
+        "everything",
+        check_ok("list", fixture.keys("", 2).await)?,
+        owned(&names),
+    )?;
+    check_eq(
         "a prefix",
-        ok("list", fixture.keys("a/", 1).await)?,
+        check_ok("list", fixture.keys("a/", 1).await)?,
         owned(&["a/1", "a/2"]),
     )?;
-    same("an unused prefix", ok("list", fixture.keys("x", 10).await)?, Vec::new())?;
+    check_eq(
+        "an unused prefix",
+        check_ok("list", fixture.keys("x", 10).await)?,
+        Vec::new(),
+    )?;
     let bound = |key: &str| key.to_owned();
     let cases: [(&str, Bound<String>, &[&str]); 6] = [
         ("", Bound::Included(bound("a0")), &["a0", "b", "b/1", "c"]),
@@ -136,16 +144,16 @@ async fn ordered<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
         ("a/", Bound::Excluded(bound("a/1")), &["a/2"]),
         ("a", Bound::Excluded(bound("c")), &[]),
     ];
-    for (prefix, from, wanted) in cases {
+    for (prefix, from, expected) in cases {
         let scan = Scan {
             prefix: prefix.to_owned(),
             from,
             limit: 100,
         };
-        let what = format!("{scan:?}");
-        let page = ok(&what, fixture.store.scan(&fixture.bucket, scan).await)?;
+        let step = format!("{scan:?}");
+        let page = check_ok(&step, fixture.store.scan(&fixture.bucket, scan).await)?;
         let keys: Vec<String> = page.entries.iter().map(|entry| entry.key.as_str().to_owned()).collect();
-        same(&what, keys, owned(wanted))?;
+        check_eq(&step, keys, owned(expected))?;
     }
     Ok(())
 }
@@ -154,29 +162,29 @@ async fn writes_and_deletes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResu
     let mut present: Vec<String> = Vec::new();
     for step in 0..30_usize {
         let name = format!("key-{:02}", step * 7 % 10);
-        if let Ok(place) = present.binary_search(&name) {
-            ok("delete", fixture.delete(&name).await)?;
-            present.remove(place);
+        if let Ok(index) = present.binary_search(&name) {
+            check_ok("delete", fixture.delete(&name).await)?;
+            present.remove(index);
         } else {
-            let written = ok("write", fixture.put(&name, name.clone()).await)?;
+            let written = check_ok("write", fixture.put(&name, name.clone()).await)?;
             present.insert(present.partition_point(|other| *other < name), name.clone());
             let scan = Scan {
                 prefix: name,
                 from: Bound::Unbounded,
                 limit: 1,
             };
-            let page = ok("list", fixture.store.scan(&fixture.bucket, scan).await)?;
+            let page = check_ok("list", fixture.store.scan(&fixture.bucket, scan).await)?;
             let listed = page
                 .entries
                 .first()
                 .map(|entry| (entry.size, entry.etag.clone(), entry.modified));
-            same(
+            check_eq(
                 "the listing entry",
                 listed,
                 Some((written.size, written.etag, written.modified)),
             )?;
         }
-        same("keys", ok("list", fixture.keys("", 3).await)?, present.clone())?;
+        check_eq("keys", check_ok("list", fixture.keys("", 3).await)?, present.clone())?;
     }
     Ok(())
 }
@@ -187,31 +195,39 @@ async fn deleted_keys<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     const STEP: usize = 13;
     let name = |number: usize| format!("folder-{}/{number:02}", number / 20);
     for number in 0..KEYS {
-        ok("write", fixture.put(&name(number), "x").await)?;
+        check_ok("write", fixture.put(&name(number), "x").await)?;
     }
     for number in (0..KEYS).filter(|number| number % STEP != STEP - 1) {
-        ok("delete", fixture.delete(&name(number)).await)?;
+        check_ok("delete", fixture.delete(&name(number)).await)?;
     }
-    let left: Vec<String> = (0..KEYS).filter(|number| number % STEP == STEP - 1).map(name).collect();
+    let remaining: Vec<String> = (0..KEYS).filter(|number| number % STEP == STEP - 1).map(name).collect();
     for limit in [1, 2, 5] {
-        same("keys", ok("scan", fixture.keys("", limit).await)?, left.clone())?;
+        check_eq(
+            "keys",
+            check_ok("scan", fixture.keys("", limit).await)?,
+            remaining.clone(),
+        )?;
         let page = |delimiter: Option<&str>| Query {
             prefix: String::new(),
             delimiter: delimiter.map(str::to_owned),
             from: UploadBound::Key(Bound::Unbounded),
             limit,
         };
-        let listing = ok("list", list_objects(fixture.store, &fixture.bucket, page(None)).await)?;
+        let listing = check_ok("list", list_objects(fixture.store, &fixture.bucket, page(None)).await)?;
         let names: Vec<String> = listing.entries.iter().map(|entry| entry.name().to_owned()).collect();
-        same("a page", names, left.iter().take(limit).cloned().collect())?;
-        same("more follows", listing.truncated, limit < left.len())?;
-        let delimited = ok(
+        check_eq("a page", names, remaining.iter().take(limit).cloned().collect())?;
+        check_eq("more follows", listing.truncated, limit < remaining.len())?;
+        let delimited = check_ok(
             "list with a delimiter",
             list_objects(fixture.store, &fixture.bucket, page(Some("/"))).await,
         )?;
         let prefixes: Vec<&str> = delimited.entries.iter().filter_map(Entry::prefix).collect();
-        let wanted: Vec<&str> = ["folder-0/", "folder-1/"].into_iter().take(limit).collect();
-        same("common prefixes", (prefixes, delimited.truncated), (wanted, limit < 2))?;
+        let expected: Vec<&str> = ["folder-0/", "folder-1/"].into_iter().take(limit).collect();
+        check_eq(
+            "common prefixes",
+            (prefixes, delimited.truncated),
+            (expected, limit < 2),
+        )?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use super::{CaseResult, Fixture, key, ok, read, same};
+use super::{CaseResult, Fixture, check_eq, check_ok, key, read};
 use crate::body::Body;
 use crate::error::StoreError;
 use crate::object::condition::WriteCondition;
@@ -18,7 +18,7 @@ use crate::store::{CopyObject, NewUpload, ObjectReader, ObjectStore, PartTarget}
 
 /// The version ID that a store must have put into `info`.
 pub(super) fn id_of(info: &ObjectInfo) -> Result<VersionId, String> {
-    VersionId::of(&info.metadata).ok_or_else(|| format!("no version ID in {info:?}"))
+    VersionId::from_metadata(&info.metadata).ok_or_else(|| format!("no version ID in {info:?}"))
 }
 
 impl<S: ObjectStore> Fixture<'_, S> {
@@ -28,14 +28,14 @@ impl<S: ObjectStore> Fixture<'_, S> {
     }
 
     pub(super) async fn set_versioning(&self, versioning: Versioning) -> CaseResult {
-        ok(
+        check_ok(
             "set versioning",
             self.set(Setting::Versioning, versioning.document()).await,
         )
     }
 
     pub(super) async fn put_version(&self, name: &str, text: &'static str) -> Result<VersionId, String> {
-        id_of(&ok("put", self.put(name, text).await)?)
+        id_of(&check_ok("put", self.put(name, text).await)?)
     }
 
     pub(super) async fn head_by_id(&self, name: &str, version: &VersionId) -> Result<ObjectInfo, StoreError> {
@@ -70,8 +70,8 @@ impl<S: ObjectStore> Fixture<'_, S> {
     }
 
     pub(super) async fn create_marker(&self, name: &str) -> Result<VersionId, String> {
-        let deletion = ok("delete without an ID", self.remove(name, None, Bypass::None).await)?;
-        same("a delete marker is reported", deletion.is_delete_marker, true)?;
+        let deletion = check_ok("delete without an ID", self.remove(name, None, Bypass::None).await)?;
+        check_eq("a delete marker is reported", deletion.is_delete_marker, true)?;
         deletion.version.ok_or_else(|| "the delete marker has no ID".to_owned())
     }
 
@@ -97,13 +97,16 @@ impl<S: ObjectStore> Fixture<'_, S> {
     /// Writes an object as a multipart upload, and checks that a repeated completion does not add a version.
     pub(super) async fn put_in_one_part(&self, name: &str, metadata: Metadata) -> Result<ObjectInfo, String> {
         let (store, origin, bucket, key) = (self.store, &self.origin, &self.bucket, key(name));
-        let new = NewUpload {
+        let new_upload = NewUpload {
             metadata,
             checksum: None,
         };
-        let upload = ok("create an upload", store.create_upload(origin, bucket, &key, new).await)?;
+        let upload = check_ok(
+            "create an upload",
+            store.create_upload(origin, bucket, &key, new_upload).await,
+        )?;
         let target = PartTarget { key, upload, number: 1 };
-        let part = ok(
+        let part = check_ok(
             "put a part",
             store.put_part(origin, bucket, &target, Body::from_bytes("part")).await,
         )?;
@@ -126,10 +129,10 @@ impl<S: ObjectStore> Fixture<'_, S> {
                 WriteCondition::none(),
             )
         };
-        let info = ok("complete", complete().await)?;
-        same(
+        let info = check_ok("complete", complete().await)?;
+        check_eq(
             "ID of a repeated completion",
-            id_of(&ok("complete again", complete().await)?)?,
+            id_of(&check_ok("complete again", complete().await)?)?,
             id_of(&info)?,
         )?;
         Ok(info)
@@ -152,10 +155,10 @@ impl<S: ObjectStore> Fixture<'_, S> {
     }
 
     /// Checks the history of the key `key`, newest first, and that only the newest version is the latest.
-    pub(super) async fn expect_history(&self, wanted: &[&VersionId]) -> CaseResult {
-        let listed = ok("scan versions", self.versions("key", 2).await)?;
-        let got = listed.iter().map(|listed| (&listed.version, listed.is_latest));
-        let wanted = wanted.iter().enumerate().map(|(position, id)| (*id, position == 0));
-        same("versions, newest first", got.collect::<Vec<_>>(), wanted.collect())
+    pub(super) async fn expect_history(&self, expected: &[&VersionId]) -> CaseResult {
+        let listed = check_ok("scan versions", self.versions("key", 2).await)?;
+        let actual = listed.iter().map(|listed| (&listed.version, listed.is_latest));
+        let expected = expected.iter().enumerate().map(|(position, id)| (*id, position == 0));
+        check_eq("versions, newest first", actual.collect::<Vec<_>>(), expected.collect())
     }
 }

@@ -1,17 +1,19 @@
 //! Versions, null versions and delete markers.
+//!
+//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use std::ops::Bound;
 
 use futures_util::future::join_all;
 
 use super::version_helpers::id_of;
-use super::{CaseResult, Fixture, Suite, fails, key, ok, read, same};
+use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok, key, read};
 use crate::body::Body;
 use crate::error::StoreError;
 use crate::object::condition::WriteCondition;
 use crate::object::lock::Bypass;
 use crate::object::version::VersionId;
-use crate::object::{BesideChange, Metadata};
+use crate::object::{InternalMetadataChange, Metadata};
 use crate::settings::versioning::Versioning;
 use crate::store::ObjectStore;
 use crate::store::annotations::{AnnotationName, AnnotationScan, PutAnnotation};
@@ -40,7 +42,7 @@ async fn every_write_is_a_version<S: ObjectStore>(fixture: Fixture<'_, S>) -> Ca
     let first = fixture.put_version("key", "one").await?;
     let second = fixture.put_version("key", "two").await?;
     let completed = id_of(&fixture.put_in_one_part("key", Metadata::default()).await?)?;
-    let copied = id_of(&ok(
+    let copied = id_of(&check_ok(
         "copy onto the same key",
         fixture.copy_by_id("key", &first, "key").await,
     )?)?;
@@ -51,54 +53,54 @@ async fn every_write_is_a_version<S: ObjectStore>(fixture: Fixture<'_, S>) -> Ca
         (&completed, "part"),
         (&copied, "one"),
     ] {
-        same(
+        check_eq(
             "content by ID",
-            ok("get", fixture.get_by_id("key", id).await)?,
+            check_ok("get", fixture.get_by_id("key", id).await)?,
             text.into(),
         )?;
-        same(
+        check_eq(
             "ID of a read",
-            &id_of(&ok("head", fixture.head_by_id("key", id).await)?)?,
+            &id_of(&check_ok("head", fixture.head_by_id("key", id).await)?)?,
             id,
         )?;
     }
-    let current = ok("head", fixture.store.head_object(&fixture.bucket, &key("key")).await)?;
-    same("ID of the current version", &id_of(&current)?, &copied)?;
-    fails(
+    let current = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("key")).await)?;
+    check_eq("ID of the current version", &id_of(&current)?, &copied)?;
+    check_err(
         "ID of another key",
         fixture.head_by_id("other", &first).await,
         &StoreError::NoSuchVersion,
     )?;
     let foreign = VersionId::parse("~").ok_or("the ID has valid syntax")?;
-    fails(
+    check_err(
         "foreign ID",
         fixture.head_by_id("key", &foreign).await,
         &StoreError::InvalidVersionId,
     )?;
 
     for id in [&copied, &second, &second] {
-        let wanted = Deletion {
+        let expected = Deletion {
             version: Some(id.clone()),
             is_delete_marker: false,
         };
-        same(
+        check_eq(
             "delete by ID",
             fixture.remove("key", Some(id), Bypass::None).await,
-            Ok(wanted),
+            Ok(expected),
         )?;
-        fails(
+        check_err(
             "deleted version",
             fixture.get_by_id("key", id).await,
             &StoreError::NoSuchVersion,
         )?;
     }
     fixture.expect_history(&[&completed, &first]).await?;
-    same(
+    check_eq(
         "the previous version is current",
         fixture.get("key").await,
         Ok("part".into()),
     )?;
-    same("current keys", fixture.keys("", 10).await, Ok(vec!["key".to_owned()]))
+    check_eq("current keys", fixture.keys("", 10).await, Ok(vec!["key".to_owned()]))
 }
 
 async fn delete_markers<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
@@ -114,63 +116,63 @@ async fn delete_markers<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
             return Err(format!("expected the delete marker {marker}, got {read:?}"));
         }
     }
-    same("current keys", fixture.keys("", 10).await, Ok(Vec::new()))?;
+    check_eq("current keys", fixture.keys("", 10).await, Ok(Vec::new()))?;
     for marker in [&lower, &upper] {
-        let deletion = ok(
+        let deletion = check_ok(
             "delete a marker",
             fixture.remove("key", Some(marker), Bypass::None).await,
         )?;
-        same("a removed marker is reported", deletion.is_delete_marker, true)?;
+        check_eq("a removed marker is reported", deletion.is_delete_marker, true)?;
     }
-    same("undeleted object", fixture.get("key").await, Ok("one".into()))?;
-    ok(
+    check_eq("undeleted object", fixture.get("key").await, Ok("one".into()))?;
+    check_ok(
         "delete the last version",
         fixture.remove("key", Some(&object), Bypass::None).await,
     )?;
-    fails("key without versions", fixture.get("key").await, &StoreError::NoSuchKey)?;
+    check_err("key without versions", fixture.get("key").await, &StoreError::NoSuchKey)?;
 
-    ok("delete_object of a missing key", fixture.delete("key").await)?;
-    let listed = ok("scan versions", fixture.versions("", 10).await)?;
-    same(
+    check_ok("delete_object of a missing key", fixture.delete("key").await)?;
+    let listed = check_ok("scan versions", fixture.versions("", 10).await)?;
+    check_eq(
         "a lone marker",
         listed.iter().map(|listed| listed.object.is_none()).collect(),
         vec![true],
     )?;
     let deleted = fixture.store.delete_bucket(&fixture.origin, &fixture.bucket).await;
-    fails("delete a bucket with a marker", deleted, &StoreError::BucketNotEmpty)
+    check_err("delete a bucket with a marker", deleted, &StoreError::BucketNotEmpty)
 }
 
 async fn null_versions<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     let null = VersionId::null();
-    let plain = ok("put", fixture.put("key", "plain").await)?;
-    same("ID without versioning", VersionId::of(&plain.metadata), None)?;
+    let plain = check_ok("put", fixture.put("key", "plain").await)?;
+    check_eq("ID without versioning", VersionId::from_metadata(&plain.metadata), None)?;
     fixture.expect_history(&[&null]).await?;
     fixture.set_versioning(Versioning::Enabled).await?;
-    let current = ok("head", fixture.store.head_object(&fixture.bucket, &key("key")).await)?;
-    same("ID of an older object", &id_of(&current)?, &null)?;
+    let current = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("key")).await)?;
+    check_eq("ID of an older object", &id_of(&current)?, &null)?;
     let first = fixture.put_version("key", "one").await?;
     fixture.expect_history(&[&first, &null]).await?;
-    same(
+    check_eq(
         "null version",
         fixture.get_by_id("key", &null).await,
         Ok("plain".into()),
     )?;
 
     fixture.set_versioning(Versioning::Suspended).await?;
-    same("ID while suspended", &fixture.put_version("key", "new").await?, &null)?;
+    check_eq("ID while suspended", &fixture.put_version("key", "new").await?, &null)?;
     fixture.expect_history(&[&null, &first]).await?;
-    same(
+    check_eq(
         "replaced null version",
         fixture.get_by_id("key", &null).await,
         Ok("new".into()),
     )?;
-    same("marker while suspended", &fixture.create_marker("key").await?, &null)?;
+    check_eq("marker while suspended", &fixture.create_marker("key").await?, &null)?;
     fixture.expect_history(&[&null, &first]).await?;
 
     fixture.set_versioning(Versioning::Enabled).await?;
     let second = fixture.put_version("key", "two").await?;
     fixture.expect_history(&[&second, &null, &first]).await?;
-    ok(
+    check_ok(
         "delete the null version",
         fixture.remove("key", Some(&null), Bypass::None).await,
     )?;
@@ -179,23 +181,23 @@ async fn null_versions<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
 
 async fn conditions<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     fixture.set_versioning(Versioning::Enabled).await?;
-    let old = ok("create", fixture.put_if("key", "one", WriteCondition::create()).await)?;
+    let old = check_ok("create", fixture.put_if("key", "one", WriteCondition::create()).await)?;
     let if_old = || WriteCondition::replace(old.etag.clone());
-    let new = ok("replace", fixture.put_if("key", "two", if_old()).await)?;
+    let new = check_ok("replace", fixture.put_if("key", "two", if_old()).await)?;
     let if_new = || WriteCondition::replace(new.etag.clone());
     let failed = &StoreError::PreconditionFailed;
-    fails(
+    check_err(
         "replace a noncurrent version",
         fixture.put_if("key", "x", if_old()).await,
         failed,
     )?;
-    fails(
+    check_err(
         "delete a noncurrent version",
         fixture.delete_if("key", if_old()).await,
         failed,
     )?;
     let version = Some(id_of(&old)?);
-    for (condition, wanted) in [(if_new(), Err(failed.clone())), (if_old(), Ok(()))] {
+    for (condition, expected) in [(if_new(), Err(failed.clone())), (if_old(), Ok(()))] {
         let delete = DeleteObject {
             version: version.clone(),
             condition,
@@ -205,16 +207,16 @@ async fn conditions<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
             .store
             .delete(&fixture.origin, &fixture.bucket, &key("key"), delete)
             .await;
-        same("conditional delete by ID", deleted.map(drop), wanted)?;
+        check_eq("conditional delete by ID", deleted.map(drop), expected)?;
     }
     fixture.expect_history(&[&id_of(&new)?]).await?;
-    ok("conditional delete", fixture.delete_if("key", if_new()).await)?;
-    fails(
+    check_ok("conditional delete", fixture.delete_if("key", if_new()).await)?;
+    check_err(
         "replace a marker",
         fixture.put_if("key", "x", if_new()).await,
         &StoreError::NoSuchKey,
     )?;
-    ok(
+    check_ok(
         "create over a marker",
         fixture.put_if("key", "three", WriteCondition::create()).await,
     )
@@ -225,10 +227,10 @@ async fn concurrent_writes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResul
     fixture.set_versioning(Versioning::Enabled).await?;
     let written = join_all((0..8).map(|_| fixture.put_version("key", "same"))).await;
     let mut written = written.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let listed = ok("scan versions", fixture.versions("", 3).await)?;
+    let listed = check_ok("scan versions", fixture.versions("", 3).await)?;
     let mut listed: Vec<VersionId> = listed.into_iter().map(|listed| listed.version).collect();
-    let current = ok("head", fixture.store.head_object(&fixture.bucket, &key("key")).await)?;
-    same(
+    let current = check_ok("head", fixture.store.head_object(&fixture.bucket, &key("key")).await)?;
+    check_eq(
         "the current version is listed first",
         listed.first(),
         Some(&id_of(&current)?),
@@ -236,29 +238,29 @@ async fn concurrent_writes<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResul
     written.sort();
     listed.sort();
     listed.dedup();
-    same("one version for each write", listed, written)
+    check_eq("one version for each write", listed, written)
 }
 
 async fn listing<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
     fixture.set_versioning(Versioning::Enabled).await?;
-    let mut wanted = Vec::new();
+    let mut expected = Vec::new();
     for name in ["e", "d/2", "d/1", "a\0", "a"] {
-        wanted.push((name, fixture.put_version(name, "one").await?, Some(3)));
-        wanted.push((name, fixture.create_marker(name).await?, None));
-        wanted.push((name, fixture.put_version(name, "three").await?, Some(5)));
+        expected.push((name, fixture.put_version(name, "one").await?, Some(3)));
+        expected.push((name, fixture.create_marker(name).await?, None));
+        expected.push((name, fixture.put_version(name, "three").await?, Some(5)));
     }
-    wanted.reverse();
+    expected.reverse();
     for (prefix, limit) in [("", 1), ("", 4), ("", 100), ("a", 2), ("d/", 3), ("x", 1)] {
-        let listed = ok("scan versions", fixture.versions(prefix, limit).await)?;
-        let got = listed.iter().map(|listed| {
+        let listed = check_ok("scan versions", fixture.versions(prefix, limit).await)?;
+        let actual = listed.iter().map(|listed| {
             (
                 listed.key.as_str(),
                 listed.version.clone(),
                 listed.object.as_ref().map(|object| object.size),
             )
         });
-        let wanted = wanted.iter().filter(|(name, ..)| name.starts_with(prefix)).cloned();
-        same("versions in order", got.collect::<Vec<_>>(), wanted.collect())?;
+        let expected = expected.iter().filter(|(name, ..)| name.starts_with(prefix)).cloned();
+        check_eq("versions in order", actual.collect::<Vec<_>>(), expected.collect())?;
     }
     let query = Query {
         prefix: String::new(),
@@ -266,12 +268,12 @@ async fn listing<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseResult {
         from: VersionBound::Key(Bound::Excluded("a".to_owned())).into(),
         limit: 5,
     };
-    let listing = ok(
+    let listing = check_ok(
         "list versions",
         list_versions(fixture.store, &fixture.bucket, query).await,
     )?;
     let names = listing.entries.iter().map(|entry| entry.name()).collect();
-    same(
+    check_eq(
         "page with a delimiter",
         (names, listing.truncated),
         (vec!["a\0", "a\0", "a\0", "d/", "e"], true),
@@ -291,10 +293,10 @@ async fn emptying_page_by_page<S: ObjectStore>(fixture: Fixture<'_, S>) -> CaseR
         let listed;
         (listed, next) = page(&fixture, from, 1).await?;
         for (key, version) in &listed {
-            ok("delete by ID", fixture.remove(key, Some(version), Bypass::None).await)?;
+            check_ok("delete by ID", fixture.remove(key, Some(version), Bypass::None).await)?;
         }
     }
-    same("remaining versions", fixture.versions("", 10).await, Ok(Vec::new()))
+    check_eq("remaining versions", fixture.versions("", 10).await, Ok(Vec::new()))
 }
 
 /// A script that keeps the newest versions would delete them if they were listed twice.
@@ -314,20 +316,20 @@ async fn null_version_at_the_end_of_a_page<S: ObjectStore>(fixture: Fixture<'_, 
     let mut positions = Vec::new();
     for (limit, following) in [(2, &newer), (4, &older)] {
         let (listed, next) = page(&fixture, VersionBound::Key(Bound::Unbounded), limit).await?;
-        same("end of the page", listed.last().map(|(_, id)| id), Some(&null))?;
+        check_eq("end of the page", listed.last().map(|(_, id)| id), Some(&null))?;
         positions.push((next.ok_or("the page is not truncated")?, following));
     }
     let deleted_null = (VersionBound::After("a".to_owned(), null.clone()), &newer);
-    ok("delete by ID", fixture.remove("a", Some(&null), Bypass::None).await)?;
-    ok("delete by ID", fixture.remove("b", Some(&null), Bypass::None).await)?;
+    check_ok("delete by ID", fixture.remove("a", Some(&null), Bypass::None).await)?;
+    check_ok("delete by ID", fixture.remove("b", Some(&null), Bypass::None).await)?;
     for (from, following) in positions.iter().cloned().chain([deleted_null]) {
         let (listed, _) = page(&fixture, from, 1).await?;
-        same("page after a deleted null version", listed.first(), Some(following))?;
+        check_eq("page after a deleted null version", listed.first(), Some(following))?;
     }
     fixture.put_version("a", "text").await?;
     for (from, following) in positions {
         let (listed, _) = page(&fixture, from, 1).await?;
-        same("page after a replaced null version", listed.first(), Some(following))?;
+        check_eq("page after a replaced null version", listed.first(), Some(following))?;
     }
     Ok(())
 }
@@ -344,7 +346,7 @@ async fn page<S: ObjectStore>(
         from: from.into(),
         limit,
     };
-    let (listing, next) = ok(
+    let (listing, next) = check_ok(
         "list versions",
         list_version_page(fixture.store, &fixture.bucket, query).await,
     )?;
@@ -361,37 +363,41 @@ async fn tags_annotations_and_restore<S: ObjectStore>(fixture: Fixture<'_, S>) -
         fixture.put_version("key", "two").await?,
     );
     let old = ObjectVersion { key, version: &first };
-    let change = BesideChange::from([(TAGS.to_owned(), Some("a=b".to_owned()))]);
-    let tagged = ok(
+    let change = InternalMetadataChange::from([(TAGS.to_owned(), Some("a=b".to_owned()))]);
+    let tagged = check_ok(
         "tag a version",
         store.change_version_beside(origin, bucket, old, change).await,
     )?;
-    same("ID of the tagged version", &id_of(&tagged)?, &first)?;
-    let name = ok("name", AnnotationName::parse("note"))?;
+    check_eq("ID of the tagged version", &id_of(&tagged)?, &first)?;
+    let name = check_ok("name", AnnotationName::parse("note"))?;
     let put = PutAnnotation {
         name: name.clone(),
         object: WriteCondition::none(),
     };
-    ok(
+    check_ok(
         "annotate a version",
         store
             .put_version_annotation(origin, bucket, old, put, Body::from_bytes("text"))
             .await,
     )?;
-    let current = ok("head", store.head_object(bucket, key).await)?;
-    same("tags of the current version", current.metadata.beside.get(TAGS), None)?;
-    let of_current = ok(
+    let current = check_ok("head", store.head_object(bucket, key).await)?;
+    check_eq("tags of the current version", current.metadata.beside.get(TAGS), None)?;
+    let current_annotations = check_ok(
         "list annotations",
         store.list_annotations(bucket, key, AnnotationScan::first(9)).await,
     )?;
-    same("annotations of the current version", of_current.entries.len(), 0)?;
+    check_eq(
+        "annotations of the current version",
+        current_annotations.entries.len(),
+        0,
+    )?;
 
     let restored = store
         .restore_version(origin, bucket, old, WriteCondition::create())
         .await;
-    fails("restore over an object", restored, &StoreError::PreconditionFailed)?;
+    check_err("restore over an object", restored, &StoreError::PreconditionFailed)?;
     let marker = fixture.create_marker("key").await?;
-    let restored = ok(
+    let restored = check_ok(
         "restore",
         store
             .restore_version(origin, bucket, old, WriteCondition::create())
@@ -400,39 +406,39 @@ async fn tags_annotations_and_restore<S: ObjectStore>(fixture: Fixture<'_, S>) -
     fixture
         .expect_history(&[&id_of(&restored)?, &marker, &second, &first])
         .await?;
-    same(
+    check_eq(
         "restored tags",
         restored.metadata.beside.get(TAGS),
         tagged.metadata.beside.get(TAGS),
     )?;
-    same("restored ETag", &restored.etag, &tagged.etag)?;
+    check_eq("restored ETag", &restored.etag, &tagged.etag)?;
 
-    let text = ok(
+    let text = check_ok(
         "get an annotation",
         store.get_version_annotation(bucket, old, &name).await,
     )?;
-    same("annotation by ID", read(text, 0..4).await, Ok("text".into()))?;
-    ok(
+    check_eq("annotation by ID", read(text, 0..4).await, Ok("text".into()))?;
+    check_ok(
         "delete an annotation",
         store
             .delete_version_annotation(origin, bucket, old, &name, WriteCondition::none())
             .await,
     )?;
-    let of_old = ok(
+    let old_annotations = check_ok(
         "list annotations",
         store
             .list_version_annotations(bucket, old, AnnotationScan::first(9))
             .await,
     )?;
-    same("annotations of the old version", of_old.entries.len(), 0)?;
-    ok(
+    check_eq("annotations of the old version", old_annotations.entries.len(), 0)?;
+    check_ok(
         "delete the old version",
         fixture.remove("key", Some(&first), Bypass::None).await,
     )?;
-    same("restored content", fixture.get("key").await, Ok("one".into()))?;
-    let text = ok(
+    check_eq("restored content", fixture.get("key").await, Ok("one".into()))?;
+    let text = check_ok(
         "get the restored annotation",
         store.get_annotation(bucket, key, &name).await,
     )?;
-    same("restored annotation", read(text, 0..4).await, Ok("text".into()))
+    check_eq("restored annotation", read(text, 0..4).await, Ok("text".into()))
 }

@@ -2,6 +2,8 @@
 //!
 //! [`ObjectStore`] returns unnamed futures, so code that uses it is compiled again for each store, in each crate that
 //! serves one. The servers use [`AnyStore`] instead, and are compiled once. Each call costs one allocation.
+//!
+//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 mod items;
 mod reader;
@@ -24,10 +26,13 @@ use crate::body::Body;
 use crate::bucket::{AccessKey, BucketInfo, BucketName, Credential, Delegation};
 use crate::encryption::{ClusterKey, CustomerKey, KeyRing, Scheme};
 use crate::error::StoreError;
-use crate::object::{BesideChange, Metadata, ObjectInfo, ObjectKey};
-use crate::object::{condition::WriteCondition, lock::Bypass, lock::LockChange, version::VersionId};
+use crate::object::condition::WriteCondition;
+use crate::object::lock::{Bypass, LockChange};
+use crate::object::version::VersionId;
+use crate::object::{InternalMetadataChange, Metadata, ObjectInfo, ObjectKey};
 use crate::reads::{Guarantee, Observed};
-use crate::settings::{Settings, SettingsChange, consistency::ContentAddressing};
+use crate::settings::consistency::ContentAddressing;
+use crate::settings::{Settings, SettingsChange};
 
 /// An [`ObjectStore`] whose type has been erased.
 pub(crate) struct AnyStore(Arc<dyn DynStore>);
@@ -52,7 +57,8 @@ impl KeyRing for AnyStore {
     }
 }
 
-/// Defines `DynStore`, implements it for every store, and implements [`ObjectStore`] for [`AnyStore`] with it.
+/// Defines `DynStore`, implements it for every store, and implements [`ObjectStore`] for [`AnyStore`] with it. The
+/// `plain` methods are forwarded as they are. The `opening` methods return a reader, whose type is erased too.
 macro_rules! erase {
     (
         plain { $(fn $name:ident($($argument:ident: $type:ty),*) -> $output:ty;)* }
@@ -190,7 +196,7 @@ erase! {
         fn settings(bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError>;
         fn change_settings(origin: &Origin, bucket: &BucketInfo, change: SettingsChange) -> Result<(), StoreError>;
         fn change_beside(
-            origin: &Origin, bucket: &BucketInfo, key: &ObjectKey, change: BesideChange
+            origin: &Origin, bucket: &BucketInfo, key: &ObjectKey, change: InternalMetadataChange
         ) -> Result<ObjectInfo, StoreError>;
         fn put_annotation(
             origin: &Origin, bucket: &BucketInfo, key: &ObjectKey, put: PutAnnotation, text: Body
@@ -258,7 +264,7 @@ erase! {
             origin: &Origin, bucket: &BucketInfo, key: &ObjectKey, delete: DeleteObject
         ) -> Result<Deletion, StoreError>;
         fn change_version_beside(
-            origin: &Origin, bucket: &BucketInfo, object: ObjectVersion<'_>, change: BesideChange
+            origin: &Origin, bucket: &BucketInfo, object: ObjectVersion<'_>, change: InternalMetadataChange
         ) -> Result<ObjectInfo, StoreError>;
         fn change_lock(
             origin: &Origin, bucket: &BucketInfo, key: &ObjectKey, version: Option<&VersionId>, change: LockChange

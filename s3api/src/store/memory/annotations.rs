@@ -15,7 +15,7 @@ use crate::object::lock::{Bypass, Lock};
 use crate::store::CopyObject;
 use crate::store::annotations::{
     ANNOTATIONS_MAX, Annotation, AnnotationDirective, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation,
-    copied, seal,
+    prepare_copy, seal,
 };
 use crate::store::scan::Page;
 
@@ -40,7 +40,7 @@ impl MemoryStore {
         if object.annotations.len() >= ANNOTATIONS_MAX && !object.annotations.contains_key(&put.name) {
             return Err(StoreError::TooManyAnnotations);
         }
-        object.check_annotation_loss(&put.name, bypass)?;
+        object.check_annotation_lock(&put.name, bypass)?;
         object.annotations.insert(put.name, Arc::new(text));
         Ok(info)
     }
@@ -56,7 +56,7 @@ impl MemoryStore {
         let mut state = self.state();
         let object = state.bucket_mut(bucket)?.object_mut(target)?;
         condition.holds(Some(&object.info.etag))?;
-        object.check_annotation_loss(name, bypass)?;
+        object.check_annotation_lock(name, bypass)?;
         object.annotations.remove(name);
         Ok(())
     }
@@ -76,7 +76,7 @@ impl MemoryStore {
                 object: Arc::clone(text),
                 key: None,
             };
-            let (metadata, text) = copied(self, text, &copy.metadata, copy.checksum).await?;
+            let (metadata, text) = prepare_copy(self, text, &copy.metadata, copy.checksum).await?;
             annotations.insert(name.clone(), Arc::new(collect_object(metadata, text).await?));
         }
         Ok(annotations)
@@ -93,9 +93,9 @@ impl MemoryReader {
 
 impl Object {
     /// Fails if the annotation exists and the lock of the version protects it.
-    fn check_annotation_loss(&self, name: &AnnotationName, bypass: Bypass) -> Result<(), StoreError> {
+    fn check_annotation_lock(&self, name: &AnnotationName, bypass: Bypass) -> Result<(), StoreError> {
         match self.annotations.contains_key(name) {
-            true => Lock::of(&self.info.metadata).check_delete(now(), bypass),
+            true => Lock::from_metadata(&self.info.metadata).check_delete(now(), bypass),
             false => Ok(()),
         }
     }
@@ -105,15 +105,15 @@ impl Object {
             Some(after) if *after >= scan.prefix => Bound::Excluded(after.as_str()),
             Some(_) | None => Bound::Included(scan.prefix.as_str()),
         };
-        let found = self.annotations.range::<str, _>((from, Bound::Unbounded));
-        let mut wanted = found.take_while(|(name, _)| name.as_str().starts_with(&scan.prefix));
+        let following = self.annotations.range::<str, _>((from, Bound::Unbounded));
+        let mut matching = following.take_while(|(name, _)| name.as_str().starts_with(&scan.prefix));
         let annotation = |(name, text): (&AnnotationName, &Arc<Object>)| Annotation {
             name: name.clone(),
             info: text.info.clone(),
         };
-        let entries: Vec<Annotation> = wanted.by_ref().take(scan.limit).map(annotation).collect();
+        let entries: Vec<Annotation> = matching.by_ref().take(scan.limit).map(annotation).collect();
         let last = entries.last().map(|last| last.name.as_str().to_owned());
-        let resume = wanted.next().and(last);
+        let resume = matching.next().and(last);
         Page { entries, resume }
     }
 }

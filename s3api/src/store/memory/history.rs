@@ -10,7 +10,7 @@ use crate::error::StoreError;
 use crate::object::condition::WriteCondition;
 use crate::object::lock::{Lock, LockChange};
 use crate::object::version::VersionId;
-use crate::object::{BesideChange, ObjectInfo, ObjectKey, Timestamp, unhex};
+use crate::object::{InternalMetadataChange, ObjectInfo, ObjectKey, Timestamp, unhex};
 use crate::settings::SettingsChange;
 use crate::settings::versioning::Versioning;
 use crate::store::scan::Page;
@@ -21,7 +21,7 @@ use crate::store::versions::{
 /// The versions and delete markers of one key. A key without any has no history.
 #[derive(Default)]
 pub(super) struct History {
-    /// Oldest first.
+    /// The versions, oldest first.
     versions: Vec<Version>,
     /// The sequence number of the last null version, so that a scan can resume after it even if it was deleted.
     null_sequence: Option<u64>,
@@ -29,10 +29,10 @@ pub(super) struct History {
 
 struct Version {
     id: VersionId,
-    /// Orders the versions. An ID other than `null` is this number in hexadecimal.
+    /// The sequence number, which orders the versions. An ID other than `null` is this number in hexadecimal.
     sequence: u64,
     modified: Timestamp,
-    /// `None` for a delete marker.
+    /// The object, or `None` for a delete marker.
     object: Option<Arc<Object>>,
 }
 
@@ -84,14 +84,14 @@ impl State {
         let (id, modified) = (bucket.new_id(sequence), object.info.modified);
         let metadata = &mut object.info.metadata;
         if bucket.is_versioned() {
-            id.put(metadata);
+            id.write_to(metadata);
         }
-        let mut lock = Lock::of(metadata);
+        let mut lock = Lock::from_metadata(metadata);
         match bucket.settings.object_lock() {
             Some(configuration) => {
                 let default = configuration.default_retention;
                 lock.retention = lock.retention.or(default.map(|default| default.starting_at(modified)));
-                lock.put(metadata);
+                lock.write_to(metadata);
             }
             None if lock.is_none() => {}
             None => return Err(no_object_lock()),
@@ -118,11 +118,11 @@ impl State {
     ) -> Result<Deletion, StoreError> {
         let sequence = self.allocate_id();
         let bucket = self.bucket_mut(bucket)?;
-        let found = match bucket.version((key, delete.version.as_ref())) {
+        let addressed = match bucket.version((key, delete.version.as_ref())) {
             Err(StoreError::NoSuchKey | StoreError::NoSuchVersion) => None,
-            found => Some(found?),
+            addressed => Some(addressed?),
         };
-        let object = found.and_then(|version| version.object.as_ref());
+        let object = addressed.and_then(|version| version.object.as_ref());
         delete.condition.holds(object.map(|object| &object.info.etag))?;
         if delete.version.is_none() && bucket.is_versioned() {
             let id = bucket.new_id(sequence);
@@ -141,10 +141,10 @@ impl State {
             });
         }
         if let Some(object) = object {
-            Lock::of(&object.info.metadata).check_delete(now, delete.bypass)?;
+            Lock::from_metadata(&object.info.metadata).check_delete(now, delete.bypass)?;
         }
-        let is_delete_marker = found.is_some() && object.is_none();
-        if let Some(id) = found.map(|version| version.id.clone()) {
+        let is_delete_marker = addressed.is_some() && object.is_none();
+        if let Some(id) = addressed.map(|version| version.id.clone()) {
             bucket.remove(key, &id);
         }
         Ok(Deletion {
@@ -161,7 +161,7 @@ impl Bucket {
         if !self.is_versioned() && changed.versioning() != Versioning::Unversioned {
             let versions = self.objects.values_mut().flat_map(|history| &mut history.versions);
             for object in versions.filter_map(|version| version.object.as_mut()) {
-                VersionId::null().put(&mut Arc::make_mut(object).info.metadata);
+                VersionId::null().write_to(&mut Arc::make_mut(object).info.metadata);
             }
         }
         self.settings = Arc::new(changed);
@@ -173,7 +173,7 @@ impl Bucket {
         version.object.as_ref().ok_or_else(|| version.marker_error())
     }
 
-    /// Open readers keep the object as it was.
+    /// The addressed object, for modification. It is copied on write, so open readers keep the object as it was.
     pub(super) fn object_mut(&mut self, target: VersionRef<'_>) -> Result<&mut Object, StoreError> {
         let version = self.version(target)?;
         let (sequence, error) = (version.sequence, version.marker_error());
@@ -189,10 +189,10 @@ impl Bucket {
             .ok_or(error)
     }
 
-    pub(super) fn change_beside(
+    pub(super) fn change_internal_metadata(
         &mut self,
         target: VersionRef<'_>,
-        change: &BesideChange,
+        change: &InternalMetadataChange,
     ) -> Result<ObjectInfo, StoreError> {
         let info = &mut self.object_mut(target)?.info;
         info.metadata.change(change);
@@ -207,7 +207,9 @@ impl Bucket {
     ) -> Result<ObjectInfo, StoreError> {
         self.settings.object_lock().ok_or_else(no_object_lock)?;
         let info = &mut self.object_mut(target)?.info;
-        Lock::of(&info.metadata).changed(change, now)?.put(&mut info.metadata);
+        Lock::from_metadata(&info.metadata)
+            .changed(change, now)?
+            .write_to(&mut info.metadata);
         Ok(info.clone())
     }
 
@@ -230,14 +232,14 @@ impl Bucket {
             VersionBound::Key(Bound::Included(key)) => (key.as_str(), u64::MAX),
             VersionBound::Key(Bound::Excluded(key)) => (key.as_str(), 0),
             VersionBound::After(key, id) => {
-                let of_null = || self.objects.get(key.as_str())?.null_sequence;
-                (key.as_str(), sequence_of(id)?.or_else(of_null).unwrap_or(0))
+                let null_sequence = || self.objects.get(key.as_str())?.null_sequence;
+                (key.as_str(), sequence_of(id)?.or_else(null_sequence).unwrap_or(0))
             }
         };
         let mut listed = self.histories(&scan.prefix, from).flat_map(|(key, history)| {
             let newest_first = history.versions.iter().rev().enumerate();
-            let wanted = newest_first.filter(move |(_, version)| key.as_str() != from || version.sequence < limit);
-            wanted.map(move |(position, version)| ListedVersion {
+            let remaining = newest_first.filter(move |(_, version)| key.as_str() != from || version.sequence < limit);
+            remaining.map(move |(position, version)| ListedVersion {
                 key: key.clone(),
                 version: version.id.clone(),
                 is_latest: position == 0,

@@ -1,4 +1,4 @@
-//! K2V items in memory.
+//! K2V items ([`crate::store::items`]) in memory.
 //!
 //! The writes of a bucket are numbered. A causality token or a seen marker is the number of the last write that it
 //! covers.
@@ -192,15 +192,15 @@ impl ItemStore for MemoryStore {
         timeout: Duration,
     ) -> Result<Option<RangeChanges>, StoreError> {
         let covered = marker.map_or(Ok(0), parse_token)?;
-        let changes = |all: &Items| {
-            let mut changed = all.range(partition, range);
+        let changes = |bucket_items: &Items| {
+            let mut changed = bucket_items.range(partition, range);
             changed.retain(|(_, values)| values.last_write() > covered);
             (marker.is_none() || !changed.is_empty()).then(|| RangeChanges {
                 items: changed
                     .iter()
                     .map(|(key, values)| ((*key).clone(), values.item()))
                     .collect(),
-                marker: all.last_write.to_string(),
+                marker: bucket_items.last_write.to_string(),
             })
         };
         self.wait_for(bucket, timeout, changes).await

@@ -32,8 +32,8 @@ type VersionRef<'a> = (&'a ObjectKey, Option<&'a VersionId>);
 /// An in-memory store.
 pub struct MemoryStore {
     state: Mutex<State>,
-    /// Part uploads, copies and completions wait while [`MemoryStore::hold`] has this lock.
-    hold_lock: RwLock<()>,
+    /// Part uploads, copies and completions wait while [`MemoryStore::pause_slow_operations`] has this lock.
+    pause_lock: RwLock<()>,
     /// Notifies polls of every write to an item.
     item_writes: watch::Sender<()>,
 }
@@ -50,7 +50,7 @@ impl MemoryStore {
     pub fn new() -> MemoryStore {
         let store = MemoryStore {
             state: Mutex::default(),
-            hold_lock: RwLock::default(),
+            pause_lock: RwLock::default(),
             item_writes: watch::Sender::new(()),
         };
         store.rotate(DEFAULT_KEY);
@@ -124,8 +124,13 @@ impl MemoryStore {
     }
 
     /// Blocks part uploads, copies and completions until the guard is dropped, to simulate very large objects.
+    pub async fn pause_slow_operations(&self) -> RwLockWriteGuard<'_, ()> {
+        self.pause_lock.write().await
+    }
+
+    #[doc(hidden)]
     pub async fn hold(&self) -> RwLockWriteGuard<'_, ()> {
-        self.hold_lock.write().await
+        self.pause_slow_operations().await
     }
 
     fn open(&self, bucket: &BucketInfo, target: VersionRef<'_>) -> Result<MemoryReader, StoreError> {

@@ -1,4 +1,6 @@
 //! The [`ObjectStore`] implementation of [`MemoryStore`].
+//!
+//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use std::sync::Arc;
 
@@ -11,14 +13,14 @@ use crate::error::StoreError;
 use crate::object::condition::WriteCondition;
 use crate::object::lock::{Bypass, Lock, LockChange};
 use crate::object::version::VersionId;
-use crate::object::{BesideChange, Metadata, ObjectInfo, ObjectKey, PUT_MAX_BYTES};
+use crate::object::{InternalMetadataChange, Metadata, ObjectInfo, ObjectKey, PUT_MAX_BYTES};
 use crate::settings::consistency::ContentAddressing;
 use crate::settings::{Settings, SettingsChange};
 use crate::store::annotations::{AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation};
-use crate::store::multipart::{Completion, PartInfo, admit_part, encrypt_part};
+use crate::store::multipart::{Completion, PartInfo, encrypt_part, prepare_part};
 use crate::store::scan::{ObjectPage, Scan, UploadId, UploadPage, UploadScan};
 use crate::store::versions::{DeleteObject, Deletion, ObjectVersion, VersionPage, VersionScan};
-use crate::store::{CopyObject, NewUpload, ObjectStore, Origin, PartPage, PartTarget, PutObject, read_whole};
+use crate::store::{CopyObject, NewUpload, ObjectStore, Origin, PartPage, PartTarget, PutObject, read_as_body};
 
 impl ObjectStore for MemoryStore {
     type Reader = MemoryReader;
@@ -29,14 +31,14 @@ impl ObjectStore for MemoryStore {
 
     async fn keys_named(&self, name: &str) -> Result<Vec<AccessKey>, StoreError> {
         let state = self.state();
-        let named = state.key_names.iter().filter(|(known, _)| known == name);
+        let named = state.key_names.iter().filter(|(key_name, _)| key_name == name);
         Ok(named.map(|(_, key)| key.clone()).collect())
     }
 
     async fn key_name(&self, key: &AccessKey, _: &BucketInfo) -> Result<Option<String>, StoreError> {
         let state = self.state();
-        let found = state.key_names.iter().find(|(_, known)| known == key);
-        Ok(found.map(|(name, _)| name.clone()))
+        let entry = state.key_names.iter().find(|(_, named_key)| named_key == key);
+        Ok(entry.map(|(name, _)| name.clone()))
     }
 
     async fn list_buckets(&self, caller: &AccessKey) -> Result<Vec<BucketInfo>, StoreError> {
@@ -85,9 +87,11 @@ impl ObjectStore for MemoryStore {
         _: &Origin,
         bucket: &BucketInfo,
         key: &ObjectKey,
-        change: BesideChange,
+        change: InternalMetadataChange,
     ) -> Result<ObjectInfo, StoreError> {
-        self.state().bucket_mut(bucket)?.change_beside((key, None), &change)
+        self.state()
+            .bucket_mut(bucket)?
+            .change_internal_metadata((key, None), &change)
     }
 
     async fn put_object(
@@ -174,9 +178,9 @@ impl ObjectStore for MemoryStore {
         key: &ObjectKey,
         copy: CopyObject,
     ) -> Result<ObjectInfo, StoreError> {
-        let _guard = self.hold_lock.read().await;
+        let _guard = self.pause_lock.read().await;
         let annotations = self.copied_annotations(&source.object, &copy).await?;
-        let body = read_whole(source, copy.checksum).encrypted(copy.key.as_ref());
+        let body = read_as_body(source, copy.checksum).encrypted(copy.key.as_ref());
         let object = Object {
             annotations,
             ..collect_object(copy.metadata, body).await?
@@ -211,7 +215,7 @@ impl ObjectStore for MemoryStore {
         target: &PartTarget,
         mut body: Body,
     ) -> Result<PartInfo, StoreError> {
-        let _guard = self.hold_lock.read().await;
+        let _guard = self.pause_lock.read().await;
         let (upload, metadata, id) = {
             let mut state = self.state();
             let id = state.allocate_id();
@@ -222,7 +226,7 @@ impl ObjectStore for MemoryStore {
                 u128::from(id).to_be_bytes(),
             )
         };
-        admit_part(&upload, &mut body)?;
+        prepare_part(&upload, &mut body)?;
         encrypt_part(self, &metadata, id, &mut body).await?;
         let (bytes, digests) = body.collect(PUT_MAX_BYTES).await?;
         let part = PartInfo::new(target.number, now(), &digests);
@@ -244,7 +248,7 @@ impl ObjectStore for MemoryStore {
         completion: Completion,
         condition: WriteCondition,
     ) -> Result<ObjectInfo, StoreError> {
-        let _guard = self.hold_lock.read().await;
+        let _guard = self.pause_lock.read().await;
         self.state()
             .complete_upload(bucket, key, upload, completion, &condition, now())
     }
@@ -313,11 +317,11 @@ impl ObjectStore for MemoryStore {
         _: &Origin,
         bucket: &BucketInfo,
         object: ObjectVersion<'_>,
-        change: BesideChange,
+        change: InternalMetadataChange,
     ) -> Result<ObjectInfo, StoreError> {
         self.state()
             .bucket_mut(bucket)?
-            .change_beside((object.key, Some(object.version)), &change)
+            .change_internal_metadata((object.key, Some(object.version)), &change)
     }
 
     async fn change_lock(
@@ -418,7 +422,7 @@ impl ObjectStore for MemoryStore {
         let mut state = self.state();
         let mut restored = Object::clone(state.bucket(bucket)?.object((object.key, Some(object.version)))?);
         restored.info.modified = now();
-        Lock::take(&mut restored.info.metadata);
+        Lock::take_from(&mut restored.info.metadata);
         state.write(bucket, object.key, &condition, restored)
     }
 }

@@ -16,7 +16,7 @@ use crate::object::condition::WriteCondition;
 use crate::object::{Metadata, ObjectInfo, ObjectKey, PART_MIN_BYTES, Timestamp};
 use crate::settings::Settings;
 use crate::store::annotations::AnnotationName;
-use crate::store::multipart::{Completion, PartInfo, admit_completion, assemble};
+use crate::store::multipart::{Completion, PartInfo, assemble, check_completion};
 use crate::store::scan::{
     ListedObject, ObjectPage, Page, Scan, UploadBound, UploadId, UploadInfo, UploadPage, UploadScan,
 };
@@ -108,8 +108,8 @@ impl State {
     }
 
     pub(crate) fn delete_bucket(&mut self, bucket: &BucketInfo) -> Result<(), StoreError> {
-        let found = self.bucket(bucket)?;
-        if !found.objects.is_empty() || found.items.has_live_value() {
+        let stored = self.bucket(bucket)?;
+        if !stored.objects.is_empty() || stored.items.has_live_value() {
             return Err(StoreError::BucketNotEmpty);
         }
         self.buckets.remove(&bucket.name);
@@ -119,14 +119,14 @@ impl State {
     pub(crate) fn bucket(&self, bucket: &BucketInfo) -> Result<&Bucket, StoreError> {
         self.buckets
             .get(&bucket.name)
-            .filter(|found| found.info.id == bucket.id)
+            .filter(|stored| stored.info.id == bucket.id)
             .ok_or(StoreError::NoSuchBucket)
     }
 
     pub(super) fn bucket_mut(&mut self, bucket: &BucketInfo) -> Result<&mut Bucket, StoreError> {
         self.buckets
             .get_mut(&bucket.name)
-            .filter(|found| found.info.id == bucket.id)
+            .filter(|stored| stored.info.id == bucket.id)
             .ok_or(StoreError::NoSuchBucket)
     }
 
@@ -135,7 +135,7 @@ impl State {
         origin: &Origin,
         bucket: &BucketInfo,
         key: &ObjectKey,
-        new: NewUpload,
+        new_upload: NewUpload,
         now: Timestamp,
     ) -> Result<UploadId, StoreError> {
         let id = UploadId(format!("{:016x}", self.allocate_id()));
@@ -143,15 +143,15 @@ impl State {
             key: key.clone(),
             id: id.clone(),
             initiated: now,
-            checksum: new.checksum,
-            storage_class: new.metadata.storage_class.clone(),
+            checksum: new_upload.checksum,
+            storage_class: new_upload.metadata.storage_class.clone(),
             initiator: Some(origin.caller.clone()),
-            owner: owner_of(&new.metadata),
+            owner: owner_of(&new_upload.metadata),
         };
         let upload = Upload {
             info,
             parts: BTreeMap::new(),
-            metadata: new.metadata,
+            metadata: new_upload.metadata,
         };
         self.bucket_mut(bucket)?
             .uploads
@@ -187,15 +187,15 @@ impl State {
         condition: &WriteCondition,
         now: Timestamp,
     ) -> Result<ObjectInfo, StoreError> {
-        let name = (key.clone(), id.clone());
-        if let Some(info) = self.bucket(bucket)?.retried_completion(&name, &completion) {
+        let upload_key = (key.clone(), id.clone());
+        if let Some(info) = self.bucket(bucket)?.retried_completion(&upload_key, &completion) {
             return Ok(info);
         }
         let object = self.upload(bucket, key, id)?.assemble(&completion, now)?;
         let info = self.write(bucket, key, condition, object)?;
         let bucket = self.bucket_mut(bucket)?;
-        bucket.uploads.remove(&name);
-        bucket.completed.insert(name, (completion, info.clone()));
+        bucket.uploads.remove(&upload_key);
+        bucket.completed.insert(upload_key, (completion, info.clone()));
         Ok(info)
     }
 
@@ -208,20 +208,20 @@ impl State {
 impl Bucket {
     /// The metadata of an upload that is in progress or completed.
     pub(super) fn upload_metadata(&self, key: &ObjectKey, id: &UploadId) -> Option<Metadata> {
-        let name = (key.clone(), id.clone());
-        let completed = || self.completed.get(&name).map(|(_, info)| &info.metadata);
+        let upload_key = (key.clone(), id.clone());
+        let completed = || self.completed.get(&upload_key).map(|(_, info)| &info.metadata);
         self.uploads
-            .get(&name)
+            .get(&upload_key)
             .map(|upload| &upload.metadata)
             .or_else(completed)
             .cloned()
     }
 
     /// The original result if this completion is a retry and its object is still current.
-    fn retried_completion(&self, name: &(ObjectKey, UploadId), completion: &Completion) -> Option<ObjectInfo> {
-        let (before, info) = self.completed.get(name)?;
-        let current = self.objects.get(&name.0)?.current()?;
-        (before == completion && current.info == *info).then(|| info.clone())
+    fn retried_completion(&self, upload_key: &(ObjectKey, UploadId), completion: &Completion) -> Option<ObjectInfo> {
+        let (original, info) = self.completed.get(upload_key)?;
+        let current = self.objects.get(&upload_key.0)?.current()?;
+        (original == completion && current.info == *info).then(|| info.clone())
     }
 
     pub(crate) fn scan(&self, scan: &Scan) -> ObjectPage {
@@ -229,18 +229,18 @@ impl Bucket {
             Bound::Unbounded => "",
             Bound::Included(key) | Bound::Excluded(key) => key,
         };
-        let wanted = self
+        let matching = self
             .histories(&scan.prefix, from)
             .filter(|(key, _)| scan.matches(key.as_str()));
-        let wanted = wanted.filter_map(|(key, history)| Some((key, history.current()?)));
-        let mut entries: Vec<ListedObject> = wanted
+        let matching = matching.filter_map(|(key, history)| Some((key, history.current()?)));
+        let mut entries: Vec<ListedObject> = matching
             .take(scan.limit.saturating_add(1))
             .map(|(key, object)| object.listed(key))
             .collect();
-        let more = entries.len() > scan.limit;
+        let has_more = entries.len() > scan.limit;
         entries.truncate(scan.limit);
         let resume = match entries.last() {
-            Some(last) if more => Some(last.key.as_str().to_owned()),
+            Some(last) if has_more => Some(last.key.as_str().to_owned()),
             Some(_) | None => None,
         };
         Page { entries, resume }
@@ -252,15 +252,15 @@ impl Bucket {
             UploadBound::Key(Bound::Included(key) | Bound::Excluded(key)) | UploadBound::After(key, _) => key,
         };
         let remaining = self.uploads.iter().skip_while(|((key, _), _)| key.as_str() < from);
-        let wanted = remaining.filter(|((key, id), _)| scan.matches(key.as_str(), id));
-        let mut entries: Vec<UploadInfo> = wanted
+        let matching = remaining.filter(|((key, id), _)| scan.matches(key.as_str(), id));
+        let mut entries: Vec<UploadInfo> = matching
             .take(scan.limit.saturating_add(1))
             .map(|(_, upload)| upload.info.clone())
             .collect();
-        let more = entries.len() > scan.limit;
+        let has_more = entries.len() > scan.limit;
         entries.truncate(scan.limit);
         let resume = match entries.last() {
-            Some(last) if more => Some((last.key.as_str().to_owned(), last.id.clone())),
+            Some(last) if has_more => Some((last.key.as_str().to_owned(), last.id.clone())),
             Some(_) | None => None,
         };
         Page { entries, resume }
@@ -305,7 +305,7 @@ impl Object {
 
 impl Upload {
     fn assemble(&self, completion: &Completion, now: Timestamp) -> Result<Object, StoreError> {
-        admit_completion(&self.metadata, self.info.checksum.is_some(), completion)?;
+        check_completion(&self.metadata, self.info.checksum.is_some(), completion)?;
         let assembly = assemble(&self.info, completion, PART_MIN_BYTES, |number| {
             self.parts.get(&number).map(|(part, _)| part)
         })?;

@@ -1,7 +1,8 @@
 //! Virtual-hosted-style addressing, and its interaction with bucket creation and health checks.
 
-use crate::common::{Request, Response, Server};
 use tokio::io::AsyncWriteExt as _;
+
+use crate::common::{Request, Response, Server};
 
 /// Sends the request to the test server with `host` as its `Host` header.
 pub(crate) async fn send_to(host: &str, request: Request, server: &Server) -> Response {

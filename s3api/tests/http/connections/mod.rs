@@ -4,13 +4,14 @@ pub(crate) mod addresses;
 pub(crate) mod timeouts;
 pub(crate) mod tls;
 
-use crate::common::{Request, Response, Server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use trellis_s3api::front::S3ServerConfig;
 
+use crate::common::{Request, Response, Server};
+
 /// Reads one response from a connection that stays open.
-async fn read_one(stream: &mut TcpStream) -> Response {
+async fn read_response(stream: &mut TcpStream) -> Response {
     let mut bytes = Vec::new();
     loop {
         if let Some(end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") {
@@ -41,13 +42,13 @@ async fn connection_serves_several_requests() {
             .write_all(&Request::new("PUT", "/bucket/key").body(&*body).bytes(&host))
             .await
             .unwrap();
-        let put = read_one(&mut stream).await;
+        let put = read_response(&mut stream).await;
         assert_eq!(put.status, 200);
         stream
             .write_all(&Request::new("GET", "/bucket/key").bytes(&host))
             .await
             .unwrap();
-        assert_eq!(read_one(&mut stream).await.text(), body);
+        assert_eq!(read_response(&mut stream).await.text(), body);
         ids.push(put.header("x-amz-request-id").unwrap().to_owned());
     }
     ids.sort();
@@ -70,26 +71,29 @@ async fn continue_is_sent_only_if_the_body_is_needed() {
     stream.read_exact(&mut interim).await.unwrap();
     assert_eq!(&interim, b"HTTP/1.1 100 Continue\r\n\r\n");
     stream.write_all(b"hello").await.unwrap();
-    assert_eq!(read_one(&mut stream).await.status, 200);
+    assert_eq!(read_response(&mut stream).await.status, 200);
     // An empty body gets no `100 Continue`. Some clients would then hang on this connection, so the server closes it.
     let mut stream = server.connect().await;
     let empty = Request::new("PUT", "/bucket/key").header("expect", "100-continue");
     stream.write_all(&empty.bytes(&host)).await.unwrap();
-    let response = read_one(&mut stream).await;
+    let response = read_response(&mut stream).await;
     assert_eq!((response.status, response.header("connection")), (200, Some("close")));
     // An unauthorised write is rejected without `100 Continue`.
     let mut stream = send_headers(Request::new("PUT", "/bucket/key").body("hello").anonymous()).await;
-    assert_eq!(read_one(&mut stream).await.error(), (403, "AccessDenied".to_owned()));
+    assert_eq!(
+        read_response(&mut stream).await.error(),
+        (403, "AccessDenied".to_owned())
+    );
 }
 
 /// Asserts that the connection serves another request.
-async fn assert_usable(stream: &mut TcpStream, server: &Server, what: &str) {
+async fn assert_usable(stream: &mut TcpStream, server: &Server, case: &str) {
     let next = Request::new("GET", "/health").anonymous();
     stream
         .write_all(&next.bytes(&server.address.to_string()))
         .await
         .unwrap();
-    assert_eq!(read_one(stream).await.status, 200, "{what}");
+    assert_eq!(read_response(stream).await.status, 200, "{case}");
 }
 
 #[tokio::test]
@@ -97,10 +101,10 @@ async fn small_unread_body_leaves_the_connection_usable() {
     let server = Server::start().await;
     let host = server.address.to_string();
     let to_missing_bucket = |body: &str| Request::new("PUT", "/nothing-here/key").body(body);
-    let kilobytes = "x".repeat(200 << 10);
+    let body_200_kib = "x".repeat(200 << 10);
     let chunks = "5\r\nhello\r\n0\r\n\r\n";
     let corrupt = Request::new("PUT", "/bucket/key")
-        .body(&*kilobytes)
+        .body(&*body_200_kib)
         .hash("STREAMING-AWS4-HMAC-SHA256-PAYLOAD")
         .chunked(&server, 8192, None)
         // Corrupt one byte of the first chunk after it was signed.
@@ -108,7 +112,7 @@ async fn small_unread_body_leaves_the_connection_usable() {
     let cases = [
         ("an unknown bucket", to_missing_bucket("hello"), 404),
         ("no body", to_missing_bucket(""), 404),
-        ("a body near the limit", to_missing_bucket(&kilobytes), 404),
+        ("a body near the limit", to_missing_bucket(&body_200_kib), 404),
         (
             "a wrong signature",
             to_missing_bucket("hello").with(|request| request.secret.push('x')),
@@ -128,31 +132,34 @@ async fn small_unread_body_leaves_the_connection_usable() {
         ),
     ];
     let mut stream = server.connect().await;
-    for (what, request, status) in cases {
+    for (case, request, status) in cases {
         stream.write_all(&request.bytes(&host)).await.unwrap();
-        let response = read_one(&mut stream).await;
+        let response = read_response(&mut stream).await;
         assert_eq!(
             (response.status, response.header("connection")),
             (status, None),
-            "{what}"
+            "{case}"
         );
-        assert_usable(&mut stream, &server, what).await;
+        assert_usable(&mut stream, &server, case).await;
     }
     // The request arrives one byte at a time.
     for byte in to_missing_bucket("hello").bytes(&host) {
         stream.write_all(&[byte]).await.unwrap();
     }
-    assert_eq!(read_one(&mut stream).await.error(), (404, "NoSuchBucket".to_owned()));
+    assert_eq!(
+        read_response(&mut stream).await.error(),
+        (404, "NoSuchBucket".to_owned())
+    );
     assert_usable(&mut stream, &server, "byte by byte").await;
 }
 
 /// Asserts that the response has `connection: close`, and that no data follows it.
-async fn assert_last(mut stream: TcpStream, what: &str) {
-    let response = read_one(&mut stream).await;
-    assert_eq!(response.error(), (404, "NoSuchBucket".to_owned()), "{what}");
-    assert_eq!(response.header("connection"), Some("close"), "{what}");
+async fn assert_last_response(mut stream: TcpStream, case: &str) {
+    let response = read_response(&mut stream).await;
+    assert_eq!(response.error(), (404, "NoSuchBucket".to_owned()), "{case}");
+    assert_eq!(response.header("connection"), Some("close"), "{case}");
     // The connection may be reset, because the server has not read all of the request.
-    assert!(!matches!(stream.read(&mut [0; 1]).await, Ok(1..)), "{what}");
+    assert!(!matches!(stream.read(&mut [0; 1]).await, Ok(1..)), "{case}");
 }
 
 #[tokio::test]
@@ -167,12 +174,12 @@ async fn error_before_the_body_arrives_closes_the_connection() {
     };
     // A client that waits for `100 Continue` will never send the body.
     let expecting = to_missing_bucket(5).header("expect", "100-continue").bytes(&host);
-    assert_last(send(&expecting[..expecting.len() - 5]).await, "expecting").await;
+    assert_last_response(send(&expecting[..expecting.len() - 5]).await, "expecting").await;
     // A stalled body delays the response only briefly.
     let stalled = to_missing_bucket(5).bytes(&host);
-    assert_last(send(&stalled[..stalled.len() - 1]).await, "stalled").await;
+    assert_last_response(send(&stalled[..stalled.len() - 1]).await, "stalled").await;
     let large = to_missing_bucket(8 << 20).bytes(&host);
-    assert_last(send(&large[..large.len() - (7 << 20)]).await, "large").await;
+    assert_last_response(send(&large[..large.len() - (7 << 20)]).await, "large").await;
 }
 
 #[tokio::test]
@@ -206,10 +213,10 @@ async fn malformed_requests_are_rejected_and_the_server_stays_available() {
         let _ = stream.shutdown().await;
         let mut response = Vec::new();
         let _ = stream.read_to_end(&mut response).await;
-        let shown = String::from_utf8_lossy(&request[..request.len().min(80)]).into_owned();
+        let request_start = String::from_utf8_lossy(&request[..request.len().min(80)]).into_owned();
         assert!(
             !response.starts_with(b"HTTP/1.1 2") && !response.starts_with(b"HTTP/1.1 500"),
-            "{shown}"
+            "{request_start}"
         );
     }
     server.get("/bucket").await.expect(200, "");
@@ -223,7 +230,7 @@ async fn graceful_shutdown_finishes_requests_in_progress() {
     idle.write_all(&Request::new("GET", "/bucket").bytes(&address.to_string()))
         .await
         .unwrap();
-    read_one(&mut idle).await;
+    read_response(&mut idle).await;
     let mut busy = server.connect().await;
     let bytes = Request::new("PUT", "/bucket/key")
         .body("hello")
@@ -256,7 +263,7 @@ async fn open_connections_are_served_once_after_shutdown_starts() {
     let get = Request::new("GET", "/bucket").bytes(&address.to_string());
     let (mut used, mut fresh) = (server.connect().await, server.connect().await);
     used.write_all(&get).await.unwrap();
-    assert_eq!(read_one(&mut used).await.header("connection"), None);
+    assert_eq!(read_response(&mut used).await.header("connection"), None);
     let exchange = async {
         while TcpStream::connect(address).await.is_ok() {}
         for stream in [&mut used, &mut fresh] {
@@ -278,17 +285,17 @@ async fn server_keeps_serving_but_closes_connections_during_the_shutdown_delay()
     let health = Request::new("GET", "/health")
         .anonymous()
         .bytes(&server.address.to_string());
-    let mut before = server.connect().await;
-    before.write_all(&health).await.unwrap();
-    assert_eq!(read_one(&mut before).await.header("connection"), None);
+    let mut existing = server.connect().await;
+    existing.write_all(&health).await.unwrap();
+    assert_eq!(read_response(&mut existing).await.header("connection"), None);
     server.start_shutdown();
     let exchange = async |mut stream: TcpStream| {
         stream.write_all(&health).await.unwrap();
-        read_one(&mut stream).await
+        read_response(&mut stream).await
     };
     // New connections are still accepted, but are closed after one request.
     while exchange(server.connect().await).await.header("connection") != Some("close") {}
-    assert_eq!(exchange(before).await.header("connection"), Some("close"));
+    assert_eq!(exchange(existing).await.header("connection"), Some("close"));
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// An empty HTTP/2 `SETTINGS` frame, followed by an acknowledgement of the server's.
 const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 4, 1, 0, 0, 0, 0];
 
-async fn server() -> Server {
+async fn start_server() -> Server {
     Server::start_with(S3ServerConfig {
         header_read_timeout_ms: HEADER_TIMEOUT_MS,
         idle_timeout_ms: IDLE_TIMEOUT_MS,
@@ -40,7 +40,7 @@ async fn time_until_closed(stream: &mut TcpStream) -> Duration {
 
 #[tokio::test]
 async fn connection_without_a_complete_request_times_out() {
-    let server = server().await;
+    let server = start_server().await;
     let with_settings = [PREFACE, SETTINGS].concat();
     let prefixes = [
         ("nothing", &b""[..]),
@@ -50,17 +50,17 @@ async fn connection_without_a_complete_request_times_out() {
         ("the preface of HTTP/2", PREFACE),
         ("HTTP/2 without a request", &with_settings),
     ];
-    let closures = prefixes.map(async |(what, prefix)| {
+    let closures = prefixes.map(async |(case, prefix)| {
         let mut stream = server.connect().await;
         stream.write_all(prefix).await.unwrap();
-        assert!(time_until_closed(&mut stream).await < Duration::from_secs(10), "{what}");
+        assert!(time_until_closed(&mut stream).await < Duration::from_secs(10), "{case}");
     });
     join_all(closures).await;
 }
 
 #[tokio::test]
 async fn idle_timeout_applies_between_requests() {
-    let server = server().await;
+    let server = start_server().await;
     let health = Request::new("GET", "/health").anonymous();
     let mut stream = server.connect().await;
     stream

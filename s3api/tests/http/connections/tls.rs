@@ -109,8 +109,11 @@ async fn alpn_selects_the_http_version() {
     let mut frame = [0; 9];
     stream.read_exact(&mut frame).await.unwrap();
     assert_eq!(frame[3], 4);
-    let old = TlsServer::start(S3ServerConfig::default(), &[b"http/1.1"]).await;
-    assert_eq!(old.connect().await.get_ref().1.alpn_protocol(), Some(&b"http/1.1"[..]));
+    let http_1_only = TlsServer::start(S3ServerConfig::default(), &[b"http/1.1"]).await;
+    assert_eq!(
+        http_1_only.connect().await.get_ref().1.alpn_protocol(),
+        Some(&b"http/1.1"[..])
+    );
 }
 
 #[tokio::test]

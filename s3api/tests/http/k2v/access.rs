@@ -1,4 +1,4 @@
-//! Signatures, permissions, CORS, the access log and metrics.
+//! Access to the K2V API: signatures, permissions, CORS, the access log and metrics.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::common::{GUEST, KEY, Request, Server};
 use crate::permissions::grant;
 
 /// The operations that the guest may use on a partition: those that do not return 403.
-async fn allowed(server: &Server, partition: &str) -> String {
+async fn allowed_operations(server: &Server, partition: &str) -> String {
     let item = format!("/bucket/{partition}?sort_key=s");
     let searches = json!([{"partitionKey": "other"}, {"partitionKey": partition}]).to_string();
     let batch = |value: Value| json!([{"pk": partition, "sk": "s", "v": value}]).to_string();
@@ -61,15 +61,15 @@ async fn only_a_grant_gives_access() {
     let (s3, k2v) = servers().await;
     set_policy(&s3, "Allow", "s3:*", "bucket/*", None).await;
     grant(&s3, EVERYONE, Access::Read);
-    assert_eq!(allowed(&k2v, "p").await, "");
+    assert_eq!(allowed_operations(&k2v, "p").await, "");
     let anonymous = k2v_request("GET", ITEM).anonymous().send(&k2v).await;
     anonymous.expect_error(403, "AccessDenied", "anonymous");
     grant(&s3, GUEST, Access::Read);
-    assert_eq!(allowed(&k2v, "p").await, READS);
+    assert_eq!(allowed_operations(&k2v, "p").await, READS);
 
     let (s3, k2v) = servers().await;
     grant(&s3, GUEST, Access::Write);
-    assert_eq!(allowed(&k2v, "p").await, [INSERTS, DELETES].join(" "));
+    assert_eq!(allowed_operations(&k2v, "p").await, [INSERTS, DELETES].join(" "));
 }
 
 #[tokio::test]
@@ -77,10 +77,10 @@ async fn policy_denies_by_action_and_partition_key() {
     let (s3, k2v) = servers().await;
     grant(&s3, GUEST, Access::ReadWrite);
     set_policy(&s3, "Deny", "s3:*", "bucket/secret*", None).await;
-    assert_eq!(allowed(&k2v, "p").await, [READS, INSERTS, DELETES].join(" "));
-    assert_eq!(allowed(&k2v, "secret/a").await, "index");
+    assert_eq!(allowed_operations(&k2v, "p").await, [READS, INSERTS, DELETES].join(" "));
+    assert_eq!(allowed_operations(&k2v, "secret/a").await, "index");
     set_policy(&s3, "Deny", "s3:DeleteObject", "bucket/*", None).await;
-    assert_eq!(allowed(&k2v, "p").await, [READS, INSERTS].join(" "));
+    assert_eq!(allowed_operations(&k2v, "p").await, [READS, INSERTS].join(" "));
 
     let as_guest = async |request: Request| {
         request
@@ -156,10 +156,10 @@ async fn cors_rules_apply_to_preflights_writes_and_errors() {
 
 #[tokio::test]
 async fn requests_are_logged_counted_and_rate_limited_but_health_checks_are_not() {
-    let ((log, mut records), (count, mut counted)) = (unbounded_channel(), unbounded_channel());
+    let ((log, mut records), (metrics_sender, mut metrics)) = (unbounded_channel(), unbounded_channel());
     let config = S3ServerConfig {
         log_request: Some(Arc::new(move |record| _ = log.send(record))),
-        served: Arc::new(move |served| _ = count.send((served.operation, served.status))),
+        served: Arc::new(move |request| _ = metrics_sender.send((request.operation, request.status))),
         ..S3ServerConfig::default()
     };
     let s3 = Server::start_with(config).await;
@@ -177,7 +177,7 @@ async fn requests_are_logged_counted_and_rate_limited_but_health_checks_are_not(
         .await
         .expect_error(503, "SlowDown", "");
     for expected in [("CreateBucket", 200), ("InsertItem", 204), ("none", 503)] {
-        assert_eq!(counted.recv().await, Some(expected));
+        assert_eq!(metrics.recv().await, Some(expected));
         let record = records.recv().await.unwrap();
         assert_eq!((record.operation, record.status), expected);
         assert_eq!(record.access_key.as_deref(), Some(KEY));

@@ -1,4 +1,7 @@
 //! The K2V API: its fixture, and the operations on single items.
+//!
+//! K2V is Garage's key-value API (`docs/use/k2v.md`). An *item* has a partition key, a sort key and possibly several
+//! concurrent values. A write replaces the values that its *causality token* covers.
 
 mod access;
 mod polls;
@@ -121,8 +124,8 @@ async fn accept_selects_the_format_of_an_item() {
 async fn keys_are_decoded_once_and_repeated_without_escapes() {
     let (_s3, k2v) = servers().await;
     for path in ["/bucket//a/%C3%A9%2540", "/bucket/%2Fx"] {
-        let written = k2v_request("PUT", &format!("{path}?sort_key=s")).send(&k2v).await;
-        assert_eq!(written.status, 204, "{}", written.text());
+        let response = k2v_request("PUT", &format!("{path}?sort_key=s")).send(&k2v).await;
+        assert_eq!(response.status, 204, "{}", response.text());
     }
     let index = k2v_request("GET", "/bucket").send(&k2v).await.text();
     assert!(

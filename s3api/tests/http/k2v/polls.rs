@@ -1,4 +1,4 @@
-//! Polls, and the connections on which they wait.
+//! K2V polls, which wait until an item or a range changes, and the connections on which they wait.
 
 use bytes::Bytes;
 use http_body_util::Empty;
@@ -17,25 +17,25 @@ fn poll_after(token: u64) -> Request {
     k2v_request("GET", &format!("{ITEM}&causality_token={token}"))
 }
 
-async fn until_waiting(server: &Server, polls: usize) {
+async fn wait_for_polls(server: &Server, polls: usize) {
     while server.api.store().waiting_polls() != polls {
         yield_now().await;
     }
 }
 
 /// Sends the requests on a new connection, and returns when one of them waits.
-async fn start(server: &Server, requests: &[Request]) -> TcpStream {
+async fn start_polls(server: &Server, requests: &[Request]) -> TcpStream {
     let (mut stream, waiting) = (server.connect().await, server.api.store().waiting_polls());
     let bytes: Vec<_> = requests.iter().map(|request| request.bytes("host")).collect();
     stream.write_all(&bytes.concat()).await.unwrap();
-    until_waiting(server, waiting + 1).await;
+    wait_for_polls(server, waiting + 1).await;
     stream
 }
 
 #[tokio::test]
 async fn connection_serves_pipelined_requests_around_waiting_polls() {
     let (_s3, k2v) = servers().await;
-    let mut stream = start(&k2v, &[k2v_request("GET", ITEM), poll_after(0), poll_after(1)]).await;
+    let mut stream = start_polls(&k2v, &[k2v_request("GET", ITEM), poll_after(0), poll_after(1)]).await;
     let last = k2v_request("GET", "/bucket").unsigned("connection", "close");
     stream.write_all(&last.bytes("host")).await.unwrap();
     write(&k2v, Some("a"), "").await;
@@ -43,7 +43,7 @@ async fn connection_serves_pipelined_requests_around_waiting_polls() {
     while !received.ends_with(br#"["YQ=="]"#) {
         received.push(stream.read_u8().await.unwrap());
     }
-    until_waiting(&k2v, 1).await;
+    wait_for_polls(&k2v, 1).await;
     write(&k2v, Some("b"), "1").await;
     stream.read_to_end(&mut received).await.unwrap();
     let received = String::from_utf8(received).unwrap();
@@ -63,11 +63,11 @@ async fn range_poll_returns_everything_and_then_only_changes() {
     let insert = async |key: &str| post(&k2v, "/bucket", json!([{"pk": "p", "sk": key, "v": ""}])).await;
     insert("a").await;
     insert("b1").await;
-    let all = post(&k2v, "/bucket/p?poll_range", json!({"prefix": "b"})).await.json();
-    assert_eq!(all["items"], json!([{"sk": "b1", "ct": "2", "v": [""]}]));
-    let query = json!({"prefix": "b", "seenMarker": all["seenMarker"]});
+    let initial = post(&k2v, "/bucket/p?poll_range", json!({"prefix": "b"})).await.json();
+    assert_eq!(initial["items"], json!([{"sk": "b1", "ct": "2", "v": [""]}]));
+    let query = json!({"prefix": "b", "seenMarker": initial["seenMarker"]});
     let poll = k2v_request("SEARCH", "/bucket/p?poll_range").body(query.to_string());
-    let mut stream = start(&k2v, &[poll.unsigned("connection", "close")]).await;
+    let mut stream = start_polls(&k2v, &[poll.unsigned("connection", "close")]).await;
     insert("c").await;
     insert("b2").await;
     let changes = Response::read(&mut stream).await.json();
@@ -80,7 +80,7 @@ async fn range_poll_returns_everything_and_then_only_changes() {
 async fn poll_outlasts_the_connection_timeouts_and_ends_with_304() {
     let (_s3, k2v) = servers().await;
     let poll = k2v_request("GET", &format!("{ITEM}&causality_token=0&timeout=600"));
-    let mut stream = start(&k2v, &[poll.unsigned("connection", "close")]).await;
+    let mut stream = start_polls(&k2v, &[poll.unsigned("connection", "close")]).await;
     tokio::time::pause();
     tokio::time::advance(std::time::Duration::from_secs(599)).await;
     assert_eq!(k2v.api.store().waiting_polls(), 1);
@@ -92,10 +92,10 @@ async fn poll_outlasts_the_connection_timeouts_and_ends_with_304() {
 #[tokio::test]
 async fn poll_is_dropped_on_disconnect_and_returns_304_on_shutdown() {
     let (_s3, k2v) = servers().await;
-    let abandoned = start(&k2v, &[poll_after(0)]).await;
-    let mut open = start(&k2v, &[poll_after(0).unsigned("connection", "close")]).await;
+    let abandoned = start_polls(&k2v, &[poll_after(0)]).await;
+    let mut open = start_polls(&k2v, &[poll_after(0).unsigned("connection", "close")]).await;
     drop(abandoned);
-    until_waiting(&k2v, 1).await;
+    wait_for_polls(&k2v, 1).await;
     k2v.stop().await;
     assert_eq!(Response::read(&mut open).await.status, 304);
 }
@@ -112,7 +112,7 @@ async fn poll_works_over_http_2() {
     }
     let response = sender.send_request(request.body(Empty::<Bytes>::new()).unwrap());
     let exchange = async {
-        until_waiting(&k2v, 1).await;
+        wait_for_polls(&k2v, 1).await;
         write(&k2v, Some("a"), "").await;
         response.await.unwrap()
     };

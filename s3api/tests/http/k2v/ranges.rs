@@ -1,4 +1,4 @@
-//! Ranges, the index and batches.
+//! K2V range searches, batches, and the index, which counts the items under each partition key.
 
 use serde_json::{Value, json};
 

@@ -4,24 +4,24 @@ use crate::common::{GUEST, Request, Response, Server};
 
 const PATH: &str = "/bucket/key?annotation&annotationName=labels";
 
-async fn annotated() -> Server {
+async fn server_with_annotation() -> Server {
     let server = Server::start().await;
     server.put("/bucket/key", "hello").await.expect(200, "");
     server.put(PATH, "{\"cat\": 0.9}").await.expect(200, "");
     server
 }
 
-async fn names(server: &Server, path: &str) -> Vec<String> {
-    let listed = server.get(&format!("{path}?annotation")).await;
-    listed.expect(200, "");
-    let names = listed.elements("AnnotationName");
-    assert_eq!(listed.element("AnnotationCount"), Some(names.len().to_string()));
+async fn annotation_names(server: &Server, path: &str) -> Vec<String> {
+    let listing = server.get(&format!("{path}?annotation")).await;
+    listing.expect(200, "");
+    let names = listing.elements("AnnotationName");
+    assert_eq!(listing.element("AnnotationCount"), Some(names.len().to_string()));
     names
 }
 
 #[tokio::test]
 async fn an_annotation_is_written_read_listed_and_deleted() {
-    let server = annotated().await;
+    let server = server_with_annotation().await;
     let before = server.get("/bucket/key").await;
     let put = Request::new("PUT", PATH).header("x-amz-checksum-crc32", "NhCmhg==");
     let put = put.body("hello").send(&server).await;
@@ -37,10 +37,10 @@ async fn an_annotation_is_written_read_listed_and_deleted() {
     assert_eq!(get.header("x-amz-checksum-crc32"), Some("NhCmhg=="));
     assert_eq!(get.header("etag"), put.header("etag"));
     assert!(get.header("last-modified").is_some());
-    let listed = server.get("/bucket/key?annotation").await;
-    assert_eq!(listed.elements("AnnotationName"), ["labels"]);
+    let listing = server.get("/bucket/key?annotation").await;
+    assert_eq!(listing.elements("AnnotationName"), ["labels"]);
     assert_eq!(
-        (listed.element("Size"), listed.element("ChecksumAlgorithm")),
+        (listing.element("Size"), listing.element("ChecksumAlgorithm")),
         (Some("5".to_owned()), Some("CRC32".to_owned()))
     );
     let after = server.get("/bucket/key").await;
@@ -52,13 +52,13 @@ async fn an_annotation_is_written_read_listed_and_deleted() {
         server.delete(PATH).await.expect(204, "");
     }
     server.get(PATH).await.expect(404, "NoSuchAnnotation");
-    assert!(names(&server, "/bucket/key").await.is_empty());
+    assert!(annotation_names(&server, "/bucket/key").await.is_empty());
     server.get("/bucket/none?annotation").await.expect(404, "NoSuchKey");
 }
 
 #[tokio::test]
 async fn annotation_limits_match_s3() {
-    let server = annotated().await;
+    let server = server_with_annotation().await;
     let put = |name: String, text: Vec<u8>| {
         let path = format!("/bucket/key?annotation&annotationName={name}");
         let server = &server;
@@ -92,24 +92,24 @@ async fn annotation_limits_match_s3() {
     list("annotation-prefix=a%20b").await.expect(400, "InvalidPrefix");
     list("max-annotation-results=1001").await.expect(400, "InvalidArgument");
     list("continuation-token=%25").await.expect(400, "InvalidArgument");
-    let (mut found, mut token) = (0, String::new());
+    let (mut count, mut token) = (0, String::new());
     loop {
         let page: Response = list(&format!(
             "annotation-prefix=n&continuation-token={token}&max-annotation-results=400"
         ))
         .await;
-        found += page.elements("AnnotationEntry").len();
+        count += page.elements("AnnotationEntry").len();
         match page.element("NextContinuationToken") {
             Some(next) => token = next,
             None => break,
         }
     }
-    assert_eq!(found, 998);
+    assert_eq!(count, 998);
 }
 
 #[tokio::test]
 async fn annotation_condition_is_evaluated_on_the_object() {
-    let server = annotated().await;
+    let server = server_with_annotation().await;
     let etag = server.head("/bucket/key").await.header("etag").unwrap().to_owned();
     for (etag, put, delete) in [("\"other\"", 412, 412), (etag.as_str(), 200, 204)] {
         for (method, status) in [("PUT", put), ("DELETE", delete)] {
@@ -123,24 +123,28 @@ async fn annotation_condition_is_evaluated_on_the_object() {
 
 #[tokio::test]
 async fn copy_inherits_annotations_unless_they_are_excluded() {
-    let server = annotated().await;
+    let server = server_with_annotation().await;
     let copy = |directive: &str| {
         let request = Request::new("PUT", "/bucket/copy").header("x-amz-copy-source", "/bucket/key");
         request.header("x-amz-object-annotation-directive", directive)
     };
-    for (directive, wanted) in [("COPY", vec!["labels"]), ("EXCLUDE", Vec::new()), ("", vec!["labels"])] {
+    for (directive, expected) in [("COPY", vec!["labels"]), ("EXCLUDE", Vec::new()), ("", vec!["labels"])] {
         copy(directive).send(&server).await.expect(200, "");
-        assert_eq!(names(&server, "/bucket/copy").await, wanted, "{directive:?}");
+        assert_eq!(
+            annotation_names(&server, "/bucket/copy").await,
+            expected,
+            "{directive:?}"
+        );
     }
     copy("REPLACE").send(&server).await.expect(400, "InvalidArgument");
     // Overwriting an object removes its annotations.
     server.put("/bucket/copy", "new").await.expect(200, "");
-    assert!(names(&server, "/bucket/copy").await.is_empty());
+    assert!(annotation_names(&server, "/bucket/copy").await.is_empty());
 }
 
 #[tokio::test]
 async fn annotations_need_their_own_policy_actions() {
-    let server = annotated().await;
+    let server = server_with_annotation().await;
     server.put("/bucket/plain", "hello").await.expect(200, "");
     let policy = |actions: &str| {
         format!(
@@ -175,7 +179,7 @@ async fn annotations_need_their_own_policy_actions() {
         .await
         .expect(403, "AccessDenied");
     copy("/bucket/key").send(&server).await.expect(200, "");
-    assert_eq!(names(&server, "/bucket/copy").await, ["labels"]);
+    assert_eq!(annotation_names(&server, "/bucket/copy").await, ["labels"]);
 }
 
 #[tokio::test]

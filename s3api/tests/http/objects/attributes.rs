@@ -6,9 +6,9 @@ use crate::common::{Request, Response, Server};
 
 const PART_BYTES: usize = 5 << 20;
 
-async fn attributes(server: &Server, path: &str, wanted: &str, more: &[(&str, &str)]) -> Response {
-    let mut request = Request::new("GET", &format!("{path}?attributes")).header("x-amz-object-attributes", wanted);
-    for (name, value) in more {
+async fn attributes(server: &Server, path: &str, requested: &str, extra_headers: &[(&str, &str)]) -> Response {
+    let mut request = Request::new("GET", &format!("{path}?attributes")).header("x-amz-object-attributes", requested);
+    for (name, value) in extra_headers {
         request = request.header(name, *value);
     }
     request.send(server).await
@@ -113,6 +113,6 @@ async fn multipart_object_returns_its_parts_and_checksums_in_pages() {
         ),
         ("true".into(), "2".into())
     );
-    let wrong = attributes(&server, path, "ObjectParts", &[("x-amz-max-parts", "x")]).await;
-    wrong.expect(400, "InvalidArgument");
+    let invalid = attributes(&server, path, "ObjectParts", &[("x-amz-max-parts", "x")]).await;
+    invalid.expect(400, "InvalidArgument");
 }

@@ -1,4 +1,5 @@
-//! Writes to content-addressed buckets (claim A1).
+//! Writes to content-addressed buckets, in which every key ends in the SHA-256 of its object
+//! (`docs/use/content-addressed-buckets.md`). They check claim A1 of `docs/design/claims.md`.
 
 use base64_simd::STANDARD;
 use serde_json::json;
@@ -42,14 +43,16 @@ fn path_of(content: impl AsRef<[u8]>) -> String {
 fn uploads(server: &Server, path: &str, content: &str) -> Vec<Request> {
     let put = Request::new("PUT", path).body(content);
     let unsigned = put.clone().hash("UNSIGNED-PAYLOAD");
-    let sum = |algorithm| Checksum::of(algorithm, content.as_bytes()).to_base64();
-    let crc = sum(Algorithm::Crc32);
+    let checksum = |algorithm| Checksum::of(algorithm, content.as_bytes()).to_base64();
+    let crc = checksum(Algorithm::Crc32);
     let streaming = |kind: &str, trailer| put.clone().hash(kind).chunked(server, 10_000, trailer);
     vec![
         put.clone(),
         unsigned.clone(),
-        unsigned.clone().header("content-md5", sum(Algorithm::Md5)),
-        unsigned.clone().header("x-amz-checksum-sha256", sum(Algorithm::Sha256)),
+        unsigned.clone().header("content-md5", checksum(Algorithm::Md5)),
+        unsigned
+            .clone()
+            .header("x-amz-checksum-sha256", checksum(Algorithm::Sha256)),
         unsigned.header("x-amz-server-side-encryption", "AES256"),
         streaming("STREAMING-AWS4-HMAC-SHA256-PAYLOAD", None),
         streaming(
@@ -57,7 +60,7 @@ fn uploads(server: &Server, path: &str, content: &str) -> Vec<Request> {
             Some(("x-amz-checksum-crc32", &crc)),
         ),
         put.clone().presigned(server, 60),
-        forms::signed(&[("key", path.strip_prefix("/bucket/").unwrap())], "", content),
+        forms::signed_form(&[("key", path.strip_prefix("/bucket/").unwrap())], "", content),
     ]
 }
 
@@ -66,18 +69,18 @@ async fn every_kind_of_upload_must_hash_to_its_key() {
     let server = start("allow-delete").await;
     for content in [String::new(), "hello".to_owned(), "large ".repeat(30_000)] {
         let (path, other) = (path_of(&content), format!("{content}!"));
-        for (right, wrong) in uploads(&server, &path, &content)
+        for (matching, mismatched) in uploads(&server, &path, &content)
             .into_iter()
             .zip(uploads(&server, &path, &other))
         {
-            let rejected = wrong.clone().send(&server).await;
+            let rejected = mismatched.clone().send(&server).await;
             rejected.expect(400, "BadDigest");
             assert!(rejected.text().contains(&hash(&other)));
             assert_eq!(server.head(&path).await.status, 404);
 
-            let accepted = right.send(&server).await;
+            let accepted = matching.send(&server).await;
             assert!(accepted.status < 300, "{}", accepted.text());
-            wrong.send(&server).await.expect(400, "BadDigest");
+            mismatched.send(&server).await.expect(400, "BadDigest");
             assert!(server.get(&path).await.text() == content);
             assert_eq!(server.delete(&path).await.status, 204);
         }

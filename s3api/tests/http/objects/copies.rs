@@ -63,7 +63,7 @@ async fn server_with_early_responses() -> Server {
 
 /// Sends a request and blocks the store until the response contains `marker`. Returns the complete response.
 async fn send_while_blocked(server: &Server, request: &[u8], marker: &str) -> String {
-    let held = server.api.store().hold().await;
+    let store_lock = server.api.store().pause_slow_operations().await;
     let mut stream = server.connect().await;
     stream.write_all(request).await.unwrap();
     let mut response = Vec::new();
@@ -71,7 +71,7 @@ async fn send_while_blocked(server: &Server, request: &[u8], marker: &str) -> St
         let read = timeout(Duration::from_secs(20), stream.read_buf(&mut response)).await;
         assert_ne!(read.expect("the response starts").unwrap(), 0, "{response:?}");
     }
-    drop(held);
+    drop(store_lock);
     stream.read_to_end(&mut response).await.unwrap();
     String::from_utf8(response).unwrap()
 }
@@ -129,9 +129,9 @@ async fn slow_operation_responds_early_and_sends_its_result_in_the_body() {
         &format!("/bucket/parts?partNumber=1&uploadId={upload}"),
     ))
     .await;
-    let tag = part.element("ETag").unwrap();
+    let etag = part.element("ETag").unwrap();
     let list = format!(
-        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{tag}</ETag></Part></CompleteMultipartUpload>"
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
     );
     let complete = Request::new("POST", &format!("/bucket/parts?uploadId={upload}"));
     let completed = slow(complete.clone().body(list.clone())).await;

@@ -42,10 +42,10 @@ async fn delete_can_be_conditional_on_size_and_modification_time() {
     server.put("/bucket/a", "hello").await.expect(200, "");
     let head = server.head("/bucket/a").await;
     let modified = head.header("last-modified").unwrap();
-    let other = "Fri, 24 May 2013 00:00:00 GMT";
+    let other_time = "Fri, 24 May 2013 00:00:00 GMT";
     delete(&[(SIZE, "4")]).await.expect(412, "PreconditionFailed");
-    delete(&[(TIME, other)]).await.expect(412, "PreconditionFailed");
-    delete(&[(SIZE, "5"), (TIME, other)])
+    delete(&[(TIME, other_time)]).await.expect(412, "PreconditionFailed");
+    delete(&[(SIZE, "5"), (TIME, other_time)])
         .await
         .expect(412, "PreconditionFailed");
     delete(&[(SIZE, "5"), ("if-match", "\"b\"")])
@@ -60,13 +60,13 @@ async fn delete_can_be_conditional_on_size_and_modification_time() {
     delete(&[(SIZE, "5"), ("if-match", "*")]).await.expect(404, "NoSuchKey");
 
     server.put("/bucket/a", "hello").await.expect(200, "");
-    let many = async |fields: &str| {
+    let batch_delete = async |fields: &str| {
         let document = format!("<Delete><Object><Key>a</Key>{fields}</Object></Delete>");
         server.post("/bucket?delete", document).await.elements("Code")
     };
-    assert_eq!(many("<Size>4</Size>").await, ["PreconditionFailed"]);
-    let time = format!("<LastModifiedTime>{other}</LastModifiedTime>");
-    assert_eq!(many(&time).await, ["PreconditionFailed"]);
-    assert!(many("<Size>5</Size>").await.is_empty());
+    assert_eq!(batch_delete("<Size>4</Size>").await, ["PreconditionFailed"]);
+    let time = format!("<LastModifiedTime>{other_time}</LastModifiedTime>");
+    assert_eq!(batch_delete(&time).await, ["PreconditionFailed"]);
+    assert!(batch_delete("<Size>5</Size>").await.is_empty());
     assert_eq!(server.head("/bucket/a").await.status, 404);
 }

@@ -111,8 +111,8 @@ async fn writes_obey_their_conditions() {
     send(&server, "DELETE", "/bucket/key", &[("if-match", &etag)])
         .await
         .expect(204, "");
-    for gone in ["*", etag.as_str()] {
-        send(&server, "DELETE", "/bucket/key", &[("if-match", gone)])
+    for condition in ["*", etag.as_str()] {
+        send(&server, "DELETE", "/bucket/key", &[("if-match", condition)])
             .await
             .expect(404, "NoSuchKey");
     }
@@ -163,11 +163,11 @@ async fn completions_obey_their_conditions() {
     );
     complete().send(&server).await.expect(200, "");
     assert_eq!(server.get("/bucket/key").await.text(), "part");
-    let wrong = |number: &str| server.put_owned(format!("/bucket/key?partNumber={number}&uploadId=x"));
+    let put_part = |number: &str| server.put_owned(format!("/bucket/key?partNumber={number}&uploadId=x"));
     for number in ["0", "10001", "-1", "x", ""] {
-        wrong(number).await.expect(400, "InvalidArgument");
+        put_part(number).await.expect(400, "InvalidArgument");
     }
-    wrong("1").await.expect(404, "NoSuchUpload");
+    put_part("1").await.expect(404, "NoSuchUpload");
     let empty = Request::new("POST", "/bucket/key?uploadId=x").body("<CompleteMultipartUpload/>");
     empty.send(&server).await.expect(400, "MalformedXML");
 }
@@ -209,14 +209,14 @@ async fn range_reads_return_exactly_the_requested_bytes() {
     let outside = get("bytes=10-").await;
     outside.expect(416, "InvalidRange");
     assert_eq!(outside.header("content-range"), Some("bytes */10"));
-    let still = send(
+    let unchanged = send(
         &server,
         "GET",
         "/bucket/key",
         &[("range", "bytes=0-0"), ("if-range", &etag)],
     )
     .await;
-    assert_eq!(still.text(), "0");
+    assert_eq!(unchanged.text(), "0");
     let changed = send(
         &server,
         "GET",
@@ -280,9 +280,9 @@ async fn unsupported_features_are_rejected() {
 async fn head_responses_have_no_body() {
     let server = Server::start().await;
     server.put("/bucket/key", "hello").await.expect(200, "");
-    let found = server.head("/bucket/key").await;
+    let existing = server.head("/bucket/key").await;
     assert_eq!(
-        (found.status, found.header("content-length"), found.body.len()),
+        (existing.status, existing.header("content-length"), existing.body.len()),
         (200, Some("5"), 0)
     );
     for path in ["/bucket/none", "/nothing-here", "/nothing-here/key"] {
@@ -395,15 +395,18 @@ async fn listings_apply_page_limits_and_delimiters() {
         list("list-type=2&max-keys=0").await.element("IsTruncated").as_deref(),
         Some("false")
     );
-    let old = list("delimiter=%2F&max-keys=2").await;
+    let version_1_page = list("delimiter=%2F&max-keys=2").await;
     assert_eq!(
-        (old.element("NextMarker").as_deref(), old.elements("Key")),
+        (
+            version_1_page.element("NextMarker").as_deref(),
+            version_1_page.elements("Key")
+        ),
         (Some("b/"), vec!["a".to_owned()])
     );
     assert_eq!(list("delimiter=%2F&marker=b%2F").await.elements("Key"), ["c d", "e"]);
     assert_eq!(list("marker=b%2F").await.elements("Key"), ["b/1", "b/2", "c d", "e"]);
-    for wrong in ["max-keys=-1", "max-keys=x", "max-keys=99999999999", "encoding-type=x"] {
-        list(wrong).await.expect(400, "InvalidArgument");
+    for invalid in ["max-keys=-1", "max-keys=x", "max-keys=99999999999", "encoding-type=x"] {
+        list(invalid).await.expect(400, "InvalidArgument");
     }
     list("continuation-token=%21&list-type=2")
         .await

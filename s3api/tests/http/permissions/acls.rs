@@ -24,9 +24,9 @@ async fn object_acl_publishes_only_that_object() {
     ] {
         anonymous(&server, "GET", path).await.expect(403, "AccessDenied");
     }
-    let shown = server.get("/bucket/public?acl").await;
-    assert_eq!(shown.elements("Permission"), ["READ", "FULL_CONTROL"]);
-    assert_eq!(shown.element("URI").as_deref(), Some(ALL_USERS));
+    let acl_response = server.get("/bucket/public?acl").await;
+    assert_eq!(acl_response.elements("Permission"), ["READ", "FULL_CONTROL"]);
+    assert_eq!(acl_response.element("URI").as_deref(), Some(ALL_USERS));
 
     // A copy or an overwrite is private unless the request sets an ACL.
     let copy = |request: Request| request.header("x-amz-copy-source", "/bucket/public");
@@ -69,7 +69,7 @@ async fn object_acl_publishes_only_that_object() {
 #[tokio::test]
 async fn grants_are_accepted_in_headers_and_documents() {
     let server = Server::start().await;
-    let grant = |header: &str, to: &str| Request::new("PUT", "/bucket/key").body("hello").header(header, to);
+    let grant = |header: &str, grantee: &str| Request::new("PUT", "/bucket/key").body("hello").header(header, grantee);
     let id = format!("id=\"{GUEST}\"");
     grant("x-amz-grant-read", &id).send(&server).await.expect(200, "");
     guest(&server, "GET", "/bucket/key").await.expect(200, "");
@@ -81,27 +81,30 @@ async fn grants_are_accepted_in_headers_and_documents() {
         .send(&server)
         .await
         .expect(200, "");
-    let shown = guest(&server, "GET", "/bucket/key?acl").await;
-    assert_eq!(shown.elements("Permission"), ["FULL_CONTROL", "FULL_CONTROL"]);
+    let acl_response = guest(&server, "GET", "/bucket/key?acl").await;
+    assert_eq!(acl_response.elements("Permission"), ["FULL_CONTROL", "FULL_CONTROL"]);
 
     // The returned document is valid input, with or without changes.
-    let shown = shown.text();
-    server.put("/bucket/key?acl", shown.clone()).await.expect(200, "");
-    assert_eq!(server.get("/bucket/key?acl").await.text(), shown);
+    let acl_response = acl_response.text();
     server
-        .put("/bucket/key?acl", shown.replace("FULL_CONTROL", "READ_ACP"))
+        .put("/bucket/key?acl", acl_response.clone())
+        .await
+        .expect(200, "");
+    assert_eq!(server.get("/bucket/key?acl").await.text(), acl_response);
+    server
+        .put("/bucket/key?acl", acl_response.replace("FULL_CONTROL", "READ_ACP"))
         .await
         .expect(200, "");
     anonymous(&server, "GET", "/bucket/key")
         .await
         .expect(403, "AccessDenied");
     anonymous(&server, "GET", "/bucket/key?acl").await.expect(200, "");
-    let wrong_owner = shown.replace(&format!("<Owner><ID>{KEY}"), "<Owner><ID>somebody");
+    let wrong_owner = acl_response.replace(&format!("<Owner><ID>{KEY}"), "<Owner><ID>somebody");
     server
         .put("/bucket/key?acl", wrong_owner)
         .await
         .expect(403, "AccessDenied");
-    let unknown_grantee = shown.replace(GUEST, "nobody");
+    let unknown_grantee = acl_response.replace(GUEST, "nobody");
     server
         .put("/bucket/key?acl", unknown_grantee)
         .await
@@ -115,7 +118,7 @@ async fn grants_are_accepted_in_headers_and_documents() {
         .await
         .expect(400, "MissingSecurityHeader");
     server.get("/bucket/none?acl").await.expect(404, "NoSuchKey");
-    for (header, to, code) in [
+    for (header, grantee, code) in [
         ("x-amz-grant-read", "id=nobody", "InvalidArgument"),
         ("x-amz-grant-read", "uri=http://example.com", "InvalidArgument"),
         ("x-amz-grant-read", "GUEST", "InvalidArgument"),
@@ -128,23 +131,29 @@ async fn grants_are_accepted_in_headers_and_documents() {
         // A policy that denies `public-read` would not match this spelling.
         ("x-amz-acl", "Public-Read", "InvalidArgument"),
     ] {
-        grant(header, to).send(&server).await.expect(400, code);
+        grant(header, grantee).send(&server).await.expect(400, code);
     }
-    let many = |number: usize| vec![id.as_str(); number].join(",");
-    grant("x-amz-grant-read", &many(100))
+    let repeated_grant = |number: usize| vec![id.as_str(); number].join(",");
+    grant("x-amz-grant-read", &repeated_grant(100))
         .send(&server)
         .await
         .expect(200, "");
-    let too_many = grant("x-amz-grant-read", &many(101)).send(&server).await;
+    let too_many = grant("x-amz-grant-read", &repeated_grant(101)).send(&server).await;
     too_many.expect(400, "InvalidRequest");
-    let shown = server.get("/bucket/key?acl").await.text();
-    let (start, end) = shown.split_once("</AccessControlList>").unwrap();
-    let (_, one) = start.rsplit_once("<Grant>").unwrap();
-    let more = format!("{start}<Grant>{one}</AccessControlList>{end}");
-    server.put("/bucket/key?acl", shown.clone()).await.expect(200, "");
-    server.put("/bucket/key?acl", more).await.expect(400, "InvalidRequest");
-    let twice = grant("x-amz-grant-read", &id).header("x-amz-acl", "public-read");
-    twice.send(&server).await.expect(400, "InvalidRequest");
+    let acl_response = server.get("/bucket/key?acl").await.text();
+    let (start, end) = acl_response.split_once("</AccessControlList>").unwrap();
+    let (_, last_grant) = start.rsplit_once("<Grant>").unwrap();
+    let one_grant_too_many = format!("{start}<Grant>{last_grant}</AccessControlList>{end}");
+    server
+        .put("/bucket/key?acl", acl_response.clone())
+        .await
+        .expect(200, "");
+    server
+        .put("/bucket/key?acl", one_grant_too_many)
+        .await
+        .expect(400, "InvalidRequest");
+    let conflicting = grant("x-amz-grant-read", &id).header("x-amz-acl", "public-read");
+    conflicting.send(&server).await.expect(400, "InvalidRequest");
 }
 
 #[tokio::test]
@@ -168,8 +177,8 @@ async fn bucket_acl_is_independent_of_object_acls() {
         .expect(403, "AccessDenied");
     server.get("/public/key").await.expect(200, "");
     // A writer can set the ACL with the PUT, but not afterwards.
-    let shown = with_acl("PUT", "/public/shown", "public-read").anonymous();
-    shown.send(&server).await.expect(200, "");
+    let public_put = with_acl("PUT", "/public/shown", "public-read").anonymous();
+    public_put.send(&server).await.expect(200, "");
     anonymous(&server, "GET", "/public/shown").await.expect(200, "");
     let later = with_acl("PUT", "/public/key?acl", "public-read").anonymous().body("");
     later.send(&server).await.expect(403, "AccessDenied");
@@ -187,7 +196,7 @@ async fn bucket_acl_is_independent_of_object_acls() {
 #[tokio::test]
 async fn recreating_a_bucket_obeys_its_policy_and_public_access_block() {
     let server = Server::start().await;
-    let again = || with_acl("PUT", "/bucket", "public-read").body("");
+    let recreate = || with_acl("PUT", "/bucket", "public-read").body("");
     let enforced = || Request::new("PUT", "/bucket").header("x-amz-object-ownership", "BucketOwnerEnforced");
     let policy = |action| {
         format!(
@@ -197,18 +206,18 @@ async fn recreating_a_bucket_obeys_its_policy_and_public_access_block() {
     };
     let denied = policy("PutBucketAcl");
     server.put("/bucket?policy", denied).await.expect(204, "");
-    again().send(&server).await.expect(403, "AccessDenied");
+    recreate().send(&server).await.expect(403, "AccessDenied");
     let denied = policy("PutBucketOwnershipControls");
     server.put("/bucket?policy", denied).await.expect(204, "");
     enforced().send(&server).await.expect(403, "AccessDenied");
     let block = "<BlockPublicAcls>true</BlockPublicAcls>";
     let block = xml("PublicAccessBlockConfiguration", block);
     server.put("/bucket?publicAccessBlock", block).await.expect(200, "");
-    again().send(&server).await.expect(403, "AccessDenied");
+    recreate().send(&server).await.expect(403, "AccessDenied");
     server.put("/bucket", "").await.expect(200, "");
     anonymous(&server, "GET", "/bucket").await.expect(403, "AccessDenied");
     server.delete("/bucket?publicAccessBlock").await.expect(204, "");
-    again().send(&server).await.expect(200, "");
+    recreate().send(&server).await.expect(200, "");
     anonymous(&server, "GET", "/bucket").await.expect(200, "");
 }
 
@@ -286,8 +295,11 @@ async fn bucket_owner_enforced_disables_acls() {
         .expect(400, "InvalidBucketAclWithObjectOwnership");
     server.get("/enforced").await.expect(404, "NoSuchBucket");
     create("private").send(&server).await.expect(200, "");
-    let set = server.get("/enforced?ownershipControls").await;
-    assert_eq!(set.element("ObjectOwnership").as_deref(), Some("BucketOwnerEnforced"));
+    let response = server.get("/enforced?ownershipControls").await;
+    assert_eq!(
+        response.element("ObjectOwnership").as_deref(),
+        Some("BucketOwnerEnforced")
+    );
 }
 
 /// The guest may write objects, but may read only those that it owns.
@@ -308,20 +320,20 @@ async fn ownership_controls_determine_the_object_owner() {
     for (ownership, acl, owner) in cases {
         if !ownership.is_empty() {
             let rule = format!("<Rule><ObjectOwnership>{ownership}</ObjectOwnership></Rule>");
-            let set = server.put("/bucket?ownershipControls", xml("OwnershipControls", &rule));
-            set.await.expect(200, "");
+            let response = server.put("/bucket?ownershipControls", xml("OwnershipControls", &rule));
+            response.await.expect(200, "");
         }
         let put = by_guest(with_acl("PUT", "/bucket/key", acl)).send(&server).await;
         put.expect(200, "");
-        let shown = server.get("/bucket/key?acl").await;
-        assert_eq!(shown.element("ID").as_deref(), Some(owner), "{ownership} {acl}");
+        let acl_response = server.get("/bucket/key?acl").await;
+        assert_eq!(acl_response.element("ID").as_deref(), Some(owner), "{ownership} {acl}");
         // The bucket owner keeps its permissions.
         server.get("/bucket/key").await.expect(200, "");
         anonymous(&server, "GET", "/bucket/key")
             .await
             .expect(403, "AccessDenied");
-        let own = guest(&server, "GET", "/bucket/key").await;
-        assert_eq!(own.status == 200, owner == GUEST, "{ownership} {acl}");
+        let guest_read = guest(&server, "GET", "/bucket/key").await;
+        assert_eq!(guest_read.status == 200, owner == GUEST, "{ownership} {acl}");
 
         let upload = by_guest(with_acl("POST", "/bucket/parts?uploads", acl).body(""))
             .send(&server)
@@ -334,9 +346,9 @@ async fn ownership_controls_determine_the_object_owner() {
             "initiator and owner: {ownership} {acl}"
         );
     }
-    let shown = server.get("/bucket/key?acl").await;
-    assert_eq!(shown.elements("ID"), [GUEST, GUEST, KEY]);
-    assert_eq!(shown.elements("Permission"), ["FULL_CONTROL", "FULL_CONTROL"]);
+    let acl_response = server.get("/bucket/key?acl").await;
+    assert_eq!(acl_response.elements("ID"), [GUEST, GUEST, KEY]);
+    assert_eq!(acl_response.elements("Permission"), ["FULL_CONTROL", "FULL_CONTROL"]);
     let publish = by_guest(with_acl("PUT", "/bucket/key?acl", "public-read").body(""));
     publish.send(&server).await.expect(200, "");
     anonymous(&server, "GET", "/bucket/key").await.expect(200, "");

@@ -1,8 +1,9 @@
 //! Authentication, and the error for each way in which it can fail.
 
-use crate::common::{GUEST, Request, Response, Server};
 use trellis_s3api::bucket::{Access, AccessKey, BucketName};
 use trellis_s3api::front::S3ServerConfig;
+
+use crate::common::{GUEST, Request, Response, Server};
 
 #[tokio::test]
 async fn each_authentication_failure_has_its_error_code() {
@@ -68,17 +69,20 @@ async fn each_authentication_failure_has_its_error_code() {
 #[tokio::test]
 async fn clock_skew_is_limited_to_15_minutes() {
     let server = Server::start().await;
-    let at = |date: &str| Request::new("GET", "/bucket").with(|request| request.date = date.to_owned());
-    at("20130524T001500Z").send(&server).await.expect(200, "");
-    at("20130523T234500Z").send(&server).await.expect(200, "");
-    at("20130524T001501Z")
+    let signed_at = |date: &str| Request::new("GET", "/bucket").with(|request| request.date = date.to_owned());
+    signed_at("20130524T001500Z").send(&server).await.expect(200, "");
+    signed_at("20130523T234500Z").send(&server).await.expect(200, "");
+    signed_at("20130524T001501Z")
         .send(&server)
         .await
         .expect(403, "RequestTimeTooSkewed");
-    let late = at("20130523T234459Z").send(&server).await;
+    let late = signed_at("20130523T234459Z").send(&server).await;
     late.expect(403, "RequestTimeTooSkewed");
     assert_eq!(late.element("MaxAllowedSkewMilliseconds").as_deref(), Some("900000"));
-    at("20130524Tnonsense").send(&server).await.expect(403, "AccessDenied");
+    signed_at("20130524Tnonsense")
+        .send(&server)
+        .await
+        .expect(403, "AccessDenied");
 }
 
 #[tokio::test]
@@ -94,13 +98,13 @@ async fn presigned_requests_expire() {
         (response.header("content-type"), response.header("cache-control")),
         (Some("text/x"), Some("none"))
     );
-    let week = get("/bucket/key").presigned(&server, 604_801).send(&server).await;
-    week.expect(400, "AuthorizationQueryParametersError");
+    let over_a_week = get("/bucket/key").presigned(&server, 604_801).send(&server).await;
+    over_a_week.expect(400, "AuthorizationQueryParametersError");
     let negative = get("/bucket/key").presigned(&server, -1).send(&server).await;
     negative.expect(400, "AuthorizationQueryParametersError");
     let old = || get("/bucket/key").with(|request| request.date = "20130523T235000Z".to_owned());
-    let never = get("/bucket/key").presigned(&server, 0).send(&server).await;
-    never.expect(403, "AccessDenied");
+    let zero_lifetime = get("/bucket/key").presigned(&server, 0).send(&server).await;
+    zero_lifetime.expect(403, "AccessDenied");
     old().presigned(&server, 600).send(&server).await.expect(200, "");
     let expired = old().presigned(&server, 599).send(&server).await;
     expired.expect(403, "AccessDenied");
@@ -119,18 +123,18 @@ async fn presigned_requests_expire() {
     put.expect(200, "");
     assert_eq!(server.get("/bucket/new").await.text(), "new");
     // The signature covers the method and every parameter.
-    let other = get("/bucket/key")
+    let altered = get("/bucket/key")
         .presigned(&server, 60)
         .with(|request| request.method = "DELETE".to_owned());
-    other.send(&server).await.expect(403, "SignatureDoesNotMatch");
-    let more = get("/bucket/key")
+    altered.send(&server).await.expect(403, "SignatureDoesNotMatch");
+    let extra_parameter = get("/bucket/key")
         .presigned(&server, 60)
         .with(|request| request.path.push_str("&versionId=null"));
-    more.send(&server).await.expect(403, "SignatureDoesNotMatch");
-    let twice = get("/bucket/key")
+    extra_parameter.send(&server).await.expect(403, "SignatureDoesNotMatch");
+    let signed_twice = get("/bucket/key")
         .presigned(&server, 60)
         .unsigned("authorization", "AWS4-HMAC-SHA256 x");
-    twice.send(&server).await.expect(400, "InvalidArgument");
+    signed_twice.send(&server).await.expect(400, "InvalidArgument");
 }
 
 #[tokio::test]
@@ -185,8 +189,8 @@ async fn proxy_may_strip_a_signed_expect_header() {
     };
     let proxied = send_modified(&server, put(), "expect: 100-continue\r\n", "").await;
     proxied.expect(200, "");
-    let other = put().header("x-other", "1");
-    let proxied = send_modified(&server, other, "x-other: 1\r\n", "").await;
+    let altered = put().header("x-other", "1");
+    let proxied = send_modified(&server, altered, "x-other: 1\r\n", "").await;
     proxied.expect(403, "SignatureDoesNotMatch");
 }
 
@@ -230,9 +234,12 @@ async fn only_the_owner_and_grantees_can_access_a_bucket() {
         .send(&server)
         .await
         .expect(403, "AccessDenied");
-    let owned = |owner: &str| Request::new("GET", "/bucket").header("x-amz-expected-bucket-owner", owner);
-    owned(crate::common::KEY).send(&server).await.expect(200, "");
-    owned("somebody").send(&server).await.expect(403, "AccessDenied");
+    let expecting_owner = |owner: &str| Request::new("GET", "/bucket").header("x-amz-expected-bucket-owner", owner);
+    expecting_owner(crate::common::KEY).send(&server).await.expect(200, "");
+    expecting_owner("somebody")
+        .send(&server)
+        .await
+        .expect(403, "AccessDenied");
 }
 
 #[tokio::test]
@@ -263,9 +270,9 @@ async fn configured_region_and_domain_apply() {
             .header("x-amz-bucket-region"),
         Some("garden")
     );
-    let elsewhere =
+    let other_region =
         "<CreateBucketConfiguration><LocationConstraint>eu</LocationConstraint></CreateBucketConfiguration>";
-    let rejected = request("PUT", "/other").body(elsewhere).send(&server).await;
+    let rejected = request("PUT", "/other").body(other_region).send(&server).await;
     rejected.expect(400, "IllegalLocationConstraintException");
     let bytes = request("PUT", "/key")
         .body("hello")

@@ -182,7 +182,7 @@ async fn object_ownership_condition_applies_when_a_bucket_is_recreated() {
 
 #[tokio::test]
 async fn username_variable_matches_both_the_key_name_and_the_key_id() {
-    for (effect, element, inside) in [
+    for (effect, element, own_status) in [
         ("Allow", "Resource", 200),
         ("Deny", "Resource", 403),
         ("Deny", "NotResource", 200),
@@ -191,7 +191,8 @@ async fn username_variable_matches_both_the_key_name_and_the_key_id() {
         let statement = json!({"Effect": effect, "Principal": "*", "Action": "s3:PutObject",
             element: "arn:aws:s3:::bucket/of/${aws:username}/*"});
         set_policy(&server, statement).await;
-        for (user, status) in [("anna", inside), (GUEST, inside), ("otto", 603 - inside)] {
+        // Another user's prefix gets the opposite status: 403 for 200, and 200 for 403.
+        for (user, status) in [("anna", own_status), (GUEST, own_status), ("otto", 603 - own_status)] {
             let response = guest(&server, "PUT", &format!("/bucket/of/{user}/a")).await;
             assert_eq!(response.status, status, "{effect} {element} {user}");
         }

@@ -52,7 +52,7 @@ fn ignored_by(operation: &Operation) -> Vec<Input> {
         "if-match" | "if-none-match" => {
             !["PutObject", "CopyObject", "CompleteMultipartUpload", "DeleteObject"].contains(&operation.name)
         }
-        // It would select another operation.
+        // This header would select another operation.
         "x-amz-copy-source" if ["PutObject", "UploadPart"].contains(&operation.name) => false,
         name => !operation.parameters.contains(&name) && !operation.headers.concat().contains(&name),
     };
@@ -112,8 +112,8 @@ async fn ignored_input_satisfies_no_allow() {
             operation.name
         );
         for input in ignored_by(operation) {
-            let found = decision(&server, operation, &[input]).await;
-            assert_ne!(found, Some(true), "{} with {input:?}", operation.name);
+            let is_authorised = decision(&server, operation, &[input]).await;
+            assert_ne!(is_authorised, Some(true), "{} with {input:?}", operation.name);
         }
     }
 }

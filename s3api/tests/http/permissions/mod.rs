@@ -85,10 +85,14 @@ async fn public_bucket_allows_only_reading_objects() {
     server.get("/bucket/none").await.expect(404, "NoSuchKey");
 
     // The same applies to the source of a copy.
-    let own = AccessKey(GUEST.to_owned());
+    let guest_key = AccessKey(GUEST.to_owned());
     server.put("/guests", "").await.expect(200, "");
     let guests = BucketName::parse("guests").unwrap();
-    server.api.store().grant(&guests, &own, Access::ReadWrite).unwrap();
+    server
+        .api
+        .store()
+        .grant(&guests, &guest_key, Access::ReadWrite)
+        .unwrap();
     for (source, status, code) in [("/bucket/key", 200, ""), ("/bucket/none", 403, "AccessDenied")] {
         let copy = Request::new("PUT", "/guests/copy").header("x-amz-copy-source", source);
         let response = copy.with(|request| request.key = GUEST.to_owned()).send(&server).await;
@@ -103,12 +107,12 @@ async fn objects_of_a_public_bucket_are_shown_as_public() {
     grant(&server, EVERYONE, Access::Read);
     put("/bucket/key").send(&server).await.expect(200, "");
     put("/bucket/key?acl").send(&server).await.expect(200, "");
-    let shown = server.get("/bucket/key?acl").await.text();
+    let acl = server.get("/bucket/key?acl").await.text();
     assert!(
-        shown.contains("global/AllUsers") && shown.contains("<Permission>READ</Permission>"),
-        "{shown}"
+        acl.contains("global/AllUsers") && acl.contains("<Permission>READ</Permission>"),
+        "{acl}"
     );
-    server.put("/bucket/key?acl", shown).await.expect(200, "");
+    server.put("/bucket/key?acl", acl).await.expect(200, "");
     // Public read access does not allow writes.
     let guests = put("/bucket/key").with(|request| request.key = GUEST.to_owned());
     guests.send(&server).await.expect(403, "AccessDenied");

@@ -6,7 +6,7 @@ use sha1::Sha1;
 use trellis_s3api::bucket::{Access, AccessKey, BucketName};
 
 use crate::common::{GUEST, KEY, Request, Response, SECRET, Server};
-use crate::forms::{form, signed};
+use crate::forms::{form, signed_form};
 
 pub(crate) async fn guest(server: &Server, method: &str, path: &str) -> Response {
     by_guest(Request::new(method, path)).send(server).await
@@ -73,20 +73,20 @@ async fn policy_grants_access_and_is_returned_verbatim() {
 #[tokio::test]
 async fn invalid_policy_is_rejected_and_changes_nothing() {
     let server = Server::start().await;
-    let good = policy("Allow", "\"s3:GetObject\"", "");
-    server.put("/bucket?policy", good.clone()).await.expect(204, "");
-    for (wrong, cause) in [
-        (good.replace("GetObject", "GetObjekt"), "s3:GetObjekt"),
+    let valid = policy("Allow", "\"s3:GetObject\"", "");
+    server.put("/bucket?policy", valid.clone()).await.expect(204, "");
+    for (invalid, cause) in [
+        (valid.replace("GetObject", "GetObjekt"), "s3:GetObjekt"),
         (
-            good.replace("\"*\"", "{\"AWS\": \"arn:aws:iam::1:user/nobody\"}"),
+            valid.replace("\"*\"", "{\"AWS\": \"arn:aws:iam::1:user/nobody\"}"),
             "nobody",
         ),
-        (good.replace("bucket/*", "other/*"), "other/*"),
-        (good.replace("2012-10-17", "2012-10-18"), "2012-10-18"),
+        (valid.replace("bucket/*", "other/*"), "other/*"),
+        (valid.replace("2012-10-17", "2012-10-18"), "2012-10-18"),
         ("{".to_owned(), "JSON"),
         (String::new(), "JSON"),
     ] {
-        let response = server.put("/bucket?policy", wrong).await;
+        let response = server.put("/bucket?policy", invalid).await;
         response.expect(400, "MalformedPolicy");
         assert!(
             response.element("Message").unwrap().contains(cause),
@@ -94,7 +94,7 @@ async fn invalid_policy_is_rejected_and_changes_nothing() {
             response.text()
         );
     }
-    assert_eq!(server.get("/bucket?policy").await.text(), good);
+    assert_eq!(server.get("/bucket?policy").await.text(), valid);
 }
 
 #[tokio::test]
@@ -103,17 +103,24 @@ async fn policy_can_refer_to_an_access_key_by_name() {
     server.put("/bucket/key", "hello").await.expect(200, "");
     let store = server.api.store();
     store.name_key(GUEST, "anna b");
-    let of = |name: &str| policy("Allow", "\"s3:GetObject\"", "").replace("\"*\"", &format!("{{\"AWS\": \"{name}\"}}"));
-    let named = of("arn:aws:iam:::user/anna b");
-    server.put("/bucket?policy", named.clone()).await.expect(204, "");
-    assert_eq!(server.get("/bucket?policy").await.text(), named);
+    let policy_for =
+        |name: &str| policy("Allow", "\"s3:GetObject\"", "").replace("\"*\"", &format!("{{\"AWS\": \"{name}\"}}"));
+    let policy_by_name = policy_for("arn:aws:iam:::user/anna b");
+    server
+        .put("/bucket?policy", policy_by_name.clone())
+        .await
+        .expect(204, "");
+    assert_eq!(server.get("/bucket?policy").await.text(), policy_by_name);
     guest(&server, "GET", "/bucket/key").await.expect(200, "");
     // A name refers to the key that had it when the policy was set.
     store.name_key(KEY, "anna b");
     guest(&server, "GET", "/bucket/key").await.expect(200, "");
-    server.put("/bucket?policy", named).await.expect(400, "MalformedPolicy");
+    server
+        .put("/bucket?policy", policy_by_name)
+        .await
+        .expect(400, "MalformedPolicy");
     // Names have no effect once the policy no longer uses them.
-    server.put("/bucket?policy", of(KEY)).await.expect(204, "");
+    server.put("/bucket?policy", policy_for(KEY)).await.expect(204, "");
     guest(&server, "GET", "/bucket/key").await.expect(403, "AccessDenied");
 }
 
@@ -122,16 +129,16 @@ async fn conditions_are_evaluated_on_the_received_request() {
     let server = Server::start().await;
     server.put("/bucket/public/a", "hello").await.expect(200, "");
     let set = async |text: String| server.put("/bucket?policy", text).await.expect(204, "");
-    let here = "\"IpAddress\": {\"aws:SourceIp\": \"127.0.0.0/8\"}, \"Bool\": {\"aws:SecureTransport\": \"false\"},
+    let matching_conditions = "\"IpAddress\": {\"aws:SourceIp\": \"127.0.0.0/8\"}, \"Bool\": {\"aws:SecureTransport\": \"false\"},
                 \"DateLessThan\": {\"aws:CurrentTime\": \"2013-05-25\"}, \"StringEquals\": {\"s3:authType\": \"REST-HEADER\"}";
-    set(policy("Allow", "\"s3:*\"", here)).await;
+    set(policy("Allow", "\"s3:*\"", matching_conditions)).await;
     guest(&server, "GET", "/bucket/public/a").await.expect(200, "");
     anonymous(&server, "GET", "/bucket/public/a")
         .await
         .expect(403, "AccessDenied");
     let presigned = by_guest(Request::new("GET", "/bucket/public/a")).presigned(&server, 60);
     presigned.send(&server).await.expect(403, "AccessDenied");
-    set(policy("Allow", "\"s3:*\"", &here.replace("127.", "10."))).await;
+    set(policy("Allow", "\"s3:*\"", &matching_conditions.replace("127.", "10."))).await;
     guest(&server, "GET", "/bucket/public/a")
         .await
         .expect(403, "AccessDenied");
@@ -165,9 +172,9 @@ async fn each_object_of_a_batch_or_copy_is_authorised_separately() {
     for key in ["in/a", "in/b", "out/a"] {
         server.put(&format!("/bucket/{key}"), "hello").await.expect(200, "");
     }
-    let only = |actions| policy("Allow", actions, "").replace("bucket/*", "bucket/in/*");
+    let policy_allowing = |actions| policy("Allow", actions, "").replace("bucket/*", "bucket/in/*");
     server
-        .put("/bucket?policy", only("\"s3:DeleteObject\""))
+        .put("/bucket?policy", policy_allowing("\"s3:DeleteObject\""))
         .await
         .expect(204, "");
     let keys = "<Object><Key>in/a</Key></Object><Object><Key>out/a</Key></Object>";
@@ -191,14 +198,14 @@ async fn each_object_of_a_batch_or_copy_is_authorised_separately() {
     };
     copy("/bucket/in/b", "/guests/b").await.expect(403, "AccessDenied");
     server
-        .put("/bucket?policy", only("[\"s3:GetObject\"]"))
+        .put("/bucket?policy", policy_allowing("[\"s3:GetObject\"]"))
         .await
         .expect(204, "");
     copy("/bucket/in/b", "/guests/b").await.expect(200, "");
     copy("/bucket/out/a", "/guests/b").await.expect(403, "AccessDenied");
     copy("/guests/b", "/bucket/in/c").await.expect(403, "AccessDenied");
     server
-        .put("/bucket?policy", only("\"s3:PutObject\""))
+        .put("/bucket?policy", policy_allowing("\"s3:PutObject\""))
         .await
         .expect(204, "");
     copy("/guests/b", "/bucket/in/c").await.expect(200, "");
@@ -239,14 +246,14 @@ async fn public_access_is_blocked_in_four_ways() {
         .send(&server)
         .await
         .expect(200, "");
-    let open = async || {
+    let anonymous_statuses = async || {
         let by_policy = anonymous(&server, "GET", "/bucket/by-policy").await.status;
         (by_policy, anonymous(&server, "GET", "/bucket/by-list").await.status)
     };
-    assert_eq!(open().await, (200, 200));
+    assert_eq!(anonymous_statuses().await, (200, 200));
 
     set("BlockPublicAcls").await;
-    assert_eq!(open().await, (200, 200));
+    assert_eq!(anonymous_statuses().await, (200, 200));
     with_acl("PUT", "/bucket/new", "public-read")
         .send(&server)
         .await
@@ -262,14 +269,14 @@ async fn public_access_is_blocked_in_four_ways() {
         .expect(200, "");
 
     set("IgnorePublicAcls").await;
-    assert_eq!(open().await, (200, 403));
+    assert_eq!(anonymous_statuses().await, (200, 403));
     with_acl("PUT", "/bucket/new", "public-read")
         .send(&server)
         .await
         .expect(200, "");
 
     set("BlockPublicPolicy").await;
-    assert_eq!(open().await, (200, 200));
+    assert_eq!(anonymous_statuses().await, (200, 200));
     server
         .put("/bucket?policy", read.clone())
         .await
@@ -288,7 +295,7 @@ async fn public_access_is_blocked_in_four_ways() {
     server.put("/bucket?policy", read).await.expect(204, "");
 
     set("RestrictPublicBuckets").await;
-    assert_eq!(open().await, (403, 200));
+    assert_eq!(anonymous_statuses().await, (403, 200));
     guest(&server, "GET", "/bucket/by-policy")
         .await
         .expect(403, "AccessDenied");
@@ -347,8 +354,8 @@ async fn deny_statements_cannot_be_bypassed() {
     let condition = "\"StringEquals\": {\"aws:UserAgent\": \"${s3:ExistingObjectTag/hide}\"}";
     set(policy("Deny", "\"s3:GetObject\"", condition)).await;
     server.get("/bucket/key").await.expect(200, "");
-    let named = Request::new("GET", "/bucket/key").header("user-agent", "key");
-    named.send(&server).await.expect(403, "AccessDenied");
+    let with_user_agent = Request::new("GET", "/bucket/key").header("user-agent", "key");
+    with_user_agent.send(&server).await.expect(403, "AccessDenied");
 
     // A header that is too long to evaluate in bounded time causes a denial.
     let long = |length| Request::new("GET", "/bucket/key").header("user-agent", "a".repeat(length));
@@ -393,10 +400,10 @@ async fn copy_is_authorised_by_its_source_and_tags() {
     deny("\"s3:PutObject\"", secret).await;
     copy("COPY").send(&server).await.expect(403, "AccessDenied");
     copy("REPLACE").send(&server).await.expect(200, "");
-    let elsewhere = "\"StringNotEquals\": {\"s3:x-amz-copy-source\": \"bucket/in/a b\"}";
-    deny("\"s3:PutObject\"", elsewhere).await;
+    let other_source = "\"StringNotEquals\": {\"s3:x-amz-copy-source\": \"bucket/in/a b\"}";
+    deny("\"s3:PutObject\"", other_source).await;
     copy("COPY").send(&server).await.expect(200, "");
-    deny("\"s3:PutObject\"", &elsewhere.replace("a b", "a+b")).await;
+    deny("\"s3:PutObject\"", &other_source.replace("a b", "a+b")).await;
     copy("COPY").send(&server).await.expect(403, "AccessDenied");
 }
 
@@ -408,23 +415,23 @@ async fn policy_can_deny_a_form_by_its_signature_version() {
     let document = STANDARD.encode_to_string(document);
     let mac = Hmac::<Sha1>::new_from_slice(SECRET.as_bytes()).unwrap();
     let signature = mac.chain_update(&document).finalize().into_bytes();
-    let old = [
+    let fields = [
         ("key", "a"),
         ("AWSAccessKeyId", KEY),
         ("signature", &STANDARD.encode_to_string(signature)),
         ("policy", &document),
     ];
-    let old = || form(&old, b"hello");
-    let new = || signed(&[("key", "a")], "", "hello");
+    let version_2 = || form(&fields, b"hello");
+    let version_4 = || signed_form(&[("key", "a")], "", "hello");
     let deny = async |version: &str| {
         let condition = format!("\"StringEquals\": {{\"s3:signatureversion\": \"{version}\"}}");
         let text = policy("Deny", "\"s3:PutObject\"", &condition);
         server.put("/bucket?policy", text).await.expect(204, "");
     };
     deny("AWS").await;
-    old().send(&server).await.expect(403, "AccessDenied");
-    new().send(&server).await.expect(204, "");
+    version_2().send(&server).await.expect(403, "AccessDenied");
+    version_4().send(&server).await.expect(204, "");
     deny("AWS4-HMAC-SHA256").await;
-    old().send(&server).await.expect(204, "");
-    new().send(&server).await.expect(403, "AccessDenied");
+    version_2().send(&server).await.expect(204, "");
+    version_4().send(&server).await.expect(403, "AccessDenied");
 }

@@ -1,4 +1,5 @@
-//! A port that serves S3 under `/s3`, K2V under `/k2v`, and an application's pages on all other paths.
+//! The *portal*: a port that serves S3 under `/s3`, K2V under `/k2v`, and an application's handler on all other paths.
+//! A node uses it for the console and the admin API.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -13,21 +14,21 @@ use trellis_s3api::store::memory::MemoryStore;
 
 use crate::common::{KEY, NOW, Request, Response, SECRET, Server};
 
-/// Pages that respond with the visitor, path and body of the request.
+/// A handler that responds with the caller, the path and the body of the request.
 #[derive(Clone)]
 struct Echo;
 
 impl PortalHandler for Echo {
-    async fn answer(&self, visit: Result<PortalRequest, PortalError>) -> hyper::Response<Bytes> {
-        let (status, text) = match visit {
-            Ok(visit) => {
-                let body = String::from_utf8_lossy(&visit.body).into_owned();
+    async fn answer(&self, request: Result<PortalRequest, PortalError>) -> hyper::Response<Bytes> {
+        let (status, text) = match request {
+            Ok(request) => {
+                let body = String::from_utf8_lossy(&request.body).into_owned();
                 (
                     StatusCode::OK,
-                    format!("{:?} {} {body}", visit.visitor, visit.uri.path()),
+                    format!("{:?} {} {body}", request.visitor, request.uri.path()),
                 )
             }
-            Err(unproven) => (unproven.status, unproven.code.to_owned()),
+            Err(error) => (error.status, error.code.to_owned()),
         };
         let mut response = hyper::Response::new(text.into());
         *response.status_mut() = status;
@@ -36,7 +37,7 @@ impl PortalHandler for Echo {
 }
 
 /// A server whose address is that of a portal, with a bucket named `bucket`.
-async fn portal() -> Server {
+async fn start_portal() -> Server {
     let mut server = Server::start().await;
     let config = S3ServerConfig {
         clock: Arc::new(|| WallTime::from_seconds(NOW)),
@@ -61,7 +62,7 @@ fn status_and_body(response: &Response) -> (u16, String) {
 
 #[tokio::test]
 async fn objects_are_below_the_prefix_and_the_signature_covers_it() {
-    let server = portal().await;
+    let server = start_portal().await;
     server.put("/s3/bucket/a%2Fb%20c", "hello").await.expect(200, "");
     let hello = (200, "hello".to_owned());
     assert_eq!(status_and_body(&server.get("/s3/bucket/a%2Fb%20c").await), hello);
@@ -70,15 +71,15 @@ async fn objects_are_below_the_prefix_and_the_signature_covers_it() {
     let presigned = Request::new("GET", "/s3/bucket/a%2Fb%20c").presigned(&server, 60);
     assert_eq!(status_and_body(&presigned.clone().send(&server).await), hello);
     // A stored HTML page is sandboxed, so it cannot act on behalf of the user who opens it.
-    let shown = presigned.clone().send(&server).await;
-    assert_eq!(shown.header("content-security-policy"), Some("sandbox"));
-    let elsewhere = presigned.with(|request| request.path = request.path.replace("/s3/", "/s3/else/"));
-    assert_eq!(elsewhere.send(&server).await.status, 403);
+    let response = presigned.clone().send(&server).await;
+    assert_eq!(response.header("content-security-policy"), Some("sandbox"));
+    let other_path = presigned.with(|request| request.path = request.path.replace("/s3/", "/s3/else/"));
+    assert_eq!(other_path.send(&server).await.status, 403);
 }
 
 #[tokio::test]
-async fn pages_receive_the_authenticated_visitor() {
-    let server = portal().await;
+async fn handler_receives_the_authenticated_caller() {
+    let server = start_portal().await;
     let key = format!("Key(AccessKey({KEY:?}))");
     let request = Request::new("POST", "/v1/keys?x=1").body("{}");
     assert_eq!(
@@ -99,7 +100,7 @@ async fn pages_receive_the_authenticated_visitor() {
         status_and_body(&bearer),
         (200, "Bearer(\"abc\") /v1/keys {}".to_owned())
     );
-    // A presigned or anonymous request is unauthenticated, and its body is not passed to the pages.
+    // A presigned or anonymous request is unauthenticated, and its body is not passed to the handler.
     for unauthenticated in [request.clone().presigned(&server, 60), request.anonymous()] {
         assert_eq!(
             status_and_body(&unauthenticated.send(&server).await),
@@ -114,7 +115,7 @@ async fn pages_receive_the_authenticated_visitor() {
 
 #[tokio::test]
 async fn k2v_is_below_its_own_prefix() {
-    let server = portal().await;
+    let server = start_portal().await;
     let path = "/k2v/bucket/p?sort_key=s";
     let written = crate::k2v::k2v_request("PUT", path).body("a").send(&server).await;
     assert_eq!(written.status, 204);

@@ -11,7 +11,7 @@ use trellis_s3api::object::hex;
 use crate::common::{KEY, Request, Response, SECRET, Server};
 
 /// Sends a request for `url` to the test server.
-async fn open(server: &Server, method: &str, url: &str, change: impl FnOnce(Request) -> Request) -> Response {
+async fn send_url(server: &Server, method: &str, url: &str, change: impl FnOnce(Request) -> Request) -> Response {
     let rest = url.strip_prefix("http://").unwrap();
     let (host, path) = rest.split_at(rest.find('/').unwrap());
     let request = change(Request::new(method, path).anonymous()).unsigned("connection", "close");
@@ -21,7 +21,7 @@ async fn open(server: &Server, method: &str, url: &str, change: impl FnOnce(Requ
 }
 
 /// The query string of a Signature Version 2 URL, for a string to sign that follows the AWS documentation.
-fn version_2(string_to_sign: &str, expires: &str) -> String {
+fn version_2_query(string_to_sign: &str, expires: &str) -> String {
     let mac = Hmac::<Sha1>::new_from_slice(SECRET.as_bytes()).unwrap();
     let signature = mac.chain_update(string_to_sign).finalize().into_bytes();
     let signature = base64_simd::STANDARD.encode_to_string(signature);
@@ -35,8 +35,8 @@ const TOMORROW: &str = "1369440000";
 async fn with_objects() -> Server {
     let server = Server::start().await;
     server.put("/bucket/a", "hello").await.expect(200, "");
-    for odd in ["/bucket/a%20b%2Bc/%C3%BC%281%29", "/bucket/a%20b%2Bc/%C3%BC~%281%29"] {
-        server.put(odd, "odd").await.expect(200, "");
+    for path in ["/bucket/a%20b%2Bc/%C3%BC%281%29", "/bucket/a%20b%2Bc/%C3%BC~%281%29"] {
+        server.put(path, "odd").await.expect(200, "");
     }
     server
 }
@@ -122,11 +122,11 @@ const JS_PART: &str = "http://bucket.s3.localhost:3900/js?X-Amz-Algorithm=AWS4-H
 async fn version_2_urls_from_the_sdks_are_accepted() {
     let server = with_objects().await;
     for (content, url) in READS {
-        let response = open(&server, "GET", url, |request| request).await;
+        let response = send_url(&server, "GET", url, |request| request).await;
         assert_eq!(response.status, 200, "{url}: {}", response.text());
         assert!(response.text().contains(content), "{url}: {}", response.text());
     }
-    let response = open(&server, "GET", DOWNLOAD_AS, |request| request).await;
+    let response = send_url(&server, "GET", DOWNLOAD_AS, |request| request).await;
     assert_eq!((response.status, response.text().as_str()), (200, "hello"));
     let disposition = Some("attachment; filename=\"a b+c&d.txt\"");
     assert_eq!(
@@ -134,7 +134,7 @@ async fn version_2_urls_from_the_sdks_are_accepted() {
         (disposition, Some("text/x"))
     );
     for url in UPLOADS {
-        let put = open(&server, "PUT", url, |request| {
+        let put = send_url(&server, "PUT", url, |request| {
             request.unsigned("content-type", "text/x").body("new")
         });
         put.await.expect(200, "");
@@ -145,7 +145,7 @@ async fn version_2_urls_from_the_sdks_are_accepted() {
         );
         assert_eq!(stored.header("x-amz-meta-colour"), Some("dark  blue"));
         // The signature covers the content type.
-        let other = open(&server, "PUT", url, |request| {
+        let other = send_url(&server, "PUT", url, |request| {
             request.unsigned("content-type", "text/y").body("new")
         });
         other.await.expect(403, "SignatureDoesNotMatch");
@@ -156,7 +156,7 @@ async fn version_2_urls_from_the_sdks_are_accepted() {
 #[tokio::test]
 async fn javascript_sdk_urls_accept_any_body() {
     let server = Server::start().await;
-    let put = open(&server, "PUT", JS_UPLOAD, |request| request.body("hello"));
+    let put = send_url(&server, "PUT", JS_UPLOAD, |request| request.body("hello"));
     put.await.expect(200, "");
     let stored = server.get("/bucket/js").await;
     assert_eq!(
@@ -164,7 +164,7 @@ async fn javascript_sdk_urls_accept_any_body() {
         ("hello", Some("dark  blue"))
     );
     // The signature is valid, but the upload does not exist.
-    let part = open(&server, "PUT", JS_PART, |request| request.body("hello"));
+    let part = send_url(&server, "PUT", JS_PART, |request| request.body("hello"));
     part.await.expect(404, "NoSuchUpload");
 }
 
@@ -177,23 +177,23 @@ async fn expired_or_invalid_version_2_urls_get_specific_errors() {
             .send(&server)
             .await
     };
-    let signed = |expires: &str| version_2(&format!("GET\n\n\n{expires}\n/bucket/a"), expires);
+    let signed = |expires: &str| version_2_query(&format!("GET\n\n\n{expires}\n/bucket/a"), expires);
     assert_eq!(get(&signed(TOMORROW)).await.text(), "hello");
     // Expiry in the current second, and in about the year 12000.
-    for good in ["1369353600", "315569260800"] {
-        assert_eq!(get(&signed(good)).await.text(), "hello");
+    for valid in ["1369353600", "315569260800"] {
+        assert_eq!(get(&signed(valid)).await.text(), "hello");
     }
-    for own in ["id=7", "annotationName=a"] {
-        let query = format!("{}&{own}", signed(TOMORROW));
-        assert_eq!(get(&query).await.text(), "hello", "{own}");
+    for parameter in ["id=7", "annotationName=a"] {
+        let query = format!("{}&{parameter}", signed(TOMORROW));
+        assert_eq!(get(&query).await.text(), "hello", "{parameter}");
     }
     let expired = get(&signed("1369353599")).await;
     expired.expect(403, "AccessDenied");
     assert_eq!(expired.element("Message").as_deref(), Some("Request has expired"));
     assert_eq!(expired.element("Expires").as_deref(), Some("2013-05-23T23:59:59Z"));
     assert_eq!(expired.element("ServerTime").as_deref(), Some("2013-05-24T00:00:00Z"));
-    for odd in ["soon", "1.5e9", "99999999999999999999"] {
-        get(&signed(odd)).await.expect(403, "AccessDenied");
+    for invalid in ["soon", "1.5e9", "99999999999999999999"] {
+        get(&signed(invalid)).await.expect(403, "AccessDenied");
     }
     let changed = get(&signed(TOMORROW).replace(TOMORROW, "1369440001")).await;
     changed.expect(403, "SignatureDoesNotMatch");
@@ -209,16 +209,16 @@ async fn expired_or_invalid_version_2_urls_get_specific_errors() {
     get(&format!("{parts}&x-amz-security-token=t"))
         .await
         .expect(400, "InvalidToken");
-    let twice = Request::new("GET", &format!("/bucket/a?{parts}"));
-    twice.send(&server).await.expect(400, "InvalidArgument");
+    let signed_twice = Request::new("GET", &format!("/bucket/a?{parts}"));
+    signed_twice.send(&server).await.expect(400, "InvalidArgument");
 }
 
 #[tokio::test]
 async fn version_2_upload_rejects_unsigned_headers_and_parameters() {
     let server = with_objects().await;
-    let query = version_2(&format!("PUT\n\n\n{TOMORROW}\n/bucket/new"), TOMORROW);
-    let put = |more: &str| {
-        Request::new("PUT", &format!("/bucket/new?{query}{more}"))
+    let query = version_2_query(&format!("PUT\n\n\n{TOMORROW}\n/bucket/new"), TOMORROW);
+    let put = |extra_parameters: &str| {
+        Request::new("PUT", &format!("/bucket/new?{query}{extra_parameters}"))
             .anonymous()
             .body("new")
     };
@@ -283,8 +283,8 @@ async fn version_4_upload_rejects_unsigned_headers() {
     let sent = |path: &str, value: &str| put(path).unsigned("x-amz-content-sha256", value);
     let wrong = sent("/bucket/new", &hash("old")).send(&server).await;
     wrong.expect(400, "XAmzContentSHA256Mismatch");
-    for good in ["UNSIGNED-PAYLOAD", &hash("new")] {
-        sent("/bucket/new", good).send(&server).await.expect(200, "");
+    for valid in ["UNSIGNED-PAYLOAD", &hash("new")] {
+        sent("/bucket/new", valid).send(&server).await.expect(200, "");
     }
     // The sender cannot override a payload hash that the signer specified.
     let pinned = format!("/bucket/new?X-Amz-Content-Sha256={}", hash("old"));

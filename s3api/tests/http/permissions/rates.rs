@@ -58,9 +58,9 @@ async fn default_limit_applies_to_all_keys_and_counts_response_bytes() {
     server.get("/").await.expect(503, "SlowDown");
     let anonymous = Request::new("GET", "/").anonymous().send(&server).await;
     anonymous.expect(403, "AccessDenied");
-    let refused = rates.refused();
-    assert_eq!(refused.len(), 1);
-    assert_eq!((refused[0].0.as_str(), refused[0].1), (KEY, 1));
+    let rejections = rates.rejections();
+    assert_eq!(rejections.len(), 1);
+    assert_eq!((rejections[0].0.as_str(), rejections[0].1), (KEY, 1));
 }
 
 #[tokio::test]

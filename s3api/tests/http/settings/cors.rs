@@ -7,15 +7,15 @@ use crate::connections::addresses::send_to;
 
 const VARY: &str = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
 
-fn rule(origin: &str, methods: &[&str], more: &str) -> String {
+fn rule(origin: &str, methods: &[&str], extra_elements: &str) -> String {
     let methods: String = methods
         .iter()
         .map(|method| format!("<AllowedMethod>{method}</AllowedMethod>"))
         .collect();
-    format!("<CORSRule><AllowedOrigin>{origin}</AllowedOrigin>{methods}{more}</CORSRule>")
+    format!("<CORSRule><AllowedOrigin>{origin}</AllowedOrigin>{methods}{extra_elements}</CORSRule>")
 }
 
-async fn set(server: &Server, rules: &[String]) {
+async fn set_rules(server: &Server, rules: &[String]) {
     let document = format!("<CORSConfiguration>{}</CORSConfiguration>", rules.concat());
     server.put("/bucket?cors", document).await.expect(200, "");
 }
@@ -37,23 +37,26 @@ async fn cors_rules_are_stored_validated_and_deleted() {
     let server = Server::start().await;
     server.get("/bucket?cors").await.expect(404, "NoSuchCORSConfiguration");
     server.delete("/bucket?cors").await.expect(204, "");
-    let more =
+    let extra_elements =
         "<AllowedHeader>x-AMZ-a</AllowedHeader><ExposeHeader>ETag</ExposeHeader><MaxAgeSeconds>3000</MaxAgeSeconds>";
-    set(
+    set_rules(
         &server,
-        &[rule("*", &["GET", "PUT"], more), rule("https://b", &["HEAD"], "")],
+        &[
+            rule("*", &["GET", "PUT"], extra_elements),
+            rule("https://b", &["HEAD"], ""),
+        ],
     )
     .await;
-    let shown = server.get("/bucket?cors").await;
-    assert_eq!(shown.elements("AllowedMethod"), ["GET", "PUT", "HEAD"]);
-    assert_eq!(shown.elements("AllowedOrigin"), ["*", "https://b"]);
-    assert_eq!(shown.element("AllowedHeader").as_deref(), Some("x-AMZ-a"));
-    assert_eq!(shown.element("MaxAgeSeconds").as_deref(), Some("3000"));
+    let stored = server.get("/bucket?cors").await;
+    assert_eq!(stored.elements("AllowedMethod"), ["GET", "PUT", "HEAD"]);
+    assert_eq!(stored.elements("AllowedOrigin"), ["*", "https://b"]);
+    assert_eq!(stored.element("AllowedHeader").as_deref(), Some("x-AMZ-a"));
+    assert_eq!(stored.element("MaxAgeSeconds").as_deref(), Some("3000"));
 
     server.put("/bucket?cors", "<x/>").await.expect(400, "MalformedXML");
-    let wrong = format!("<CORSConfiguration>{}</CORSConfiguration>", rule("*", &["PATCH"], ""));
-    server.put("/bucket?cors", wrong).await.expect(400, "InvalidRequest");
-    assert_eq!(server.get("/bucket?cors").await.text(), shown.text());
+    let invalid = format!("<CORSConfiguration>{}</CORSConfiguration>", rule("*", &["PATCH"], ""));
+    server.put("/bucket?cors", invalid).await.expect(400, "InvalidRequest");
+    assert_eq!(server.get("/bucket?cors").await.text(), stored.text());
     let guest = Request::new("DELETE", "/bucket?cors").with(|request| request.key = GUEST.to_owned());
     guest.send(&server).await.expect(403, "AccessDenied");
     server.delete("/bucket?cors").await.expect(204, "");
@@ -72,7 +75,7 @@ async fn preflight_needs_no_signature() {
         .await
         .expect(403, "AccessForbidden");
 
-    set(
+    set_rules(
         &server,
         &[rule("https://a", &["PUT"], "<AllowedHeader>*</AllowedHeader>")],
     )
@@ -111,7 +114,7 @@ async fn responses_have_the_cors_headers_of_the_matching_rule() {
     let (bucket, everyone) = (BucketName::parse("bucket").unwrap(), AccessKey(EVERYONE.to_owned()));
     server.api.store().grant(&bucket, &everyone, Access::Read).unwrap();
     server.put("/bucket/key", "hello").await.expect(200, "");
-    set(
+    set_rules(
         &server,
         &[rule("https://a", &["GET", "PUT"], ""), rule("*", &["GET"], "")],
     )
@@ -164,7 +167,7 @@ async fn responses_have_the_cors_headers_of_the_matching_rule() {
     server.put("/plain", "").await.expect(200, "");
     assert_eq!(server.get("/plain").await.header("vary"), None);
     // A change of the rules applies immediately.
-    set(&server, &[rule("https://b", &["PUT"], "")]).await;
+    set_rules(&server, &[rule("https://b", &["PUT"], "")]).await;
     let written = origin("PUT", "/bucket/key", "https://b").send(&server).await;
     assert_eq!(written.header("access-control-allow-origin"), Some("https://b"));
 }
@@ -172,7 +175,7 @@ async fn responses_have_the_cors_headers_of_the_matching_rule() {
 #[tokio::test]
 async fn cors_rules_apply_to_virtual_hosted_requests() {
     let server = Server::start().await;
-    set(&server, &[rule("https://a", &["GET"], "")]).await;
+    set_rules(&server, &[rule("https://a", &["GET"], "")]).await;
     for method in ["OPTIONS", "GET"] {
         let request = origin(method, "/key", "https://a").anonymous();
         let request = request.unsigned("access-control-request-method", "GET");

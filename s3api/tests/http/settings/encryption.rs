@@ -20,12 +20,12 @@ const DEFAULT: &str = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSide
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Sse {
     Plain,
-    Cluster,
-    Named,
+    S3,
+    Kms,
     Customer(u8),
 }
 
-const SSE_MODES: [Sse; 5] = [Sse::Plain, Sse::Cluster, Sse::Named, Sse::Customer(1), Sse::Customer(2)];
+const SSE_MODES: [Sse; 5] = [Sse::Plain, Sse::S3, Sse::Kms, Sse::Customer(1), Sse::Customer(2)];
 
 fn md5_of(bytes: &[u8]) -> String {
     hex(&Md5::digest(bytes))
@@ -45,8 +45,8 @@ impl Sse {
         let request = Request::new(method, path);
         match self {
             Sse::Plain => request,
-            Sse::Cluster => request.header(ALGORITHM, "AES256"),
-            Sse::Named => request.header(ALGORITHM, "aws:kms").header(KEY_ID, "photos"),
+            Sse::S3 => request.header(ALGORITHM, "AES256"),
+            Sse::Kms => request.header(ALGORITHM, "aws:kms").header(KEY_ID, "photos"),
             Sse::Customer(key) => with_key(request, CUSTOMER, key),
         }
     }
@@ -55,7 +55,7 @@ impl Sse {
     fn read(self, method: &str, path: &str) -> Request {
         match self {
             Sse::Customer(key) => with_key(Request::new(method, path), CUSTOMER, key),
-            Sse::Plain | Sse::Cluster | Sse::Named => Request::new(method, path),
+            Sse::Plain | Sse::S3 | Sse::Kms => Request::new(method, path),
         }
     }
 
@@ -63,7 +63,7 @@ impl Sse {
         let request = self.write("PUT", to).header("x-amz-copy-source", from);
         match source {
             Sse::Customer(key) => with_key(request, SOURCE, key),
-            Sse::Plain | Sse::Cluster | Sse::Named => request,
+            Sse::Plain | Sse::S3 | Sse::Kms => request,
         }
     }
 
@@ -72,8 +72,8 @@ impl Sse {
         let actual = [ALGORITHM, KEY_ID, &format!("{CUSTOMER}algorithm")].map(|name| response.header(name));
         let expected = match self {
             Sse::Plain => [None, None, None],
-            Sse::Cluster => [Some("AES256"), None, None],
-            Sse::Named => [Some("aws:kms"), Some("photos"), None],
+            Sse::S3 => [Some("AES256"), None, None],
+            Sse::Kms => [Some("aws:kms"), Some("photos"), None],
             Sse::Customer(_) => [None, None, Some("AES256")],
         };
         assert_eq!(
@@ -104,14 +104,14 @@ async fn objects_are_stored_encrypted_and_read_as_plaintext() {
     for sse in SSE_MODES {
         let put = sse.write("PUT", "/bucket/key").body(text.clone()).send(&server).await;
         sse.assert_headers(&put);
-        let plain_tag = put.header("etag") == Some(&format!("\"{}\"", md5_of(text.as_bytes())));
-        assert_eq!(plain_tag, matches!(sse, Sse::Plain | Sse::Cluster), "{sse:?}");
+        let etag_is_md5 = put.header("etag") == Some(&format!("\"{}\"", md5_of(text.as_bytes())));
+        assert_eq!(etag_is_md5, matches!(sse, Sse::Plain | Sse::S3), "{sse:?}");
         assert_eq!(stored(&server, "key") == text.as_bytes(), sse == Sse::Plain, "{sse:?}");
 
-        let got = sse.read("GET", "/bucket/key").send(&server).await;
-        sse.assert_headers(&got);
-        assert_eq!(got.text(), text);
-        assert_eq!(got.header("etag"), put.header("etag"));
+        let response = sse.read("GET", "/bucket/key").send(&server).await;
+        sse.assert_headers(&response);
+        assert_eq!(response.text(), text);
+        assert_eq!(response.header("etag"), put.header("etag"));
         let head = sse.read("HEAD", "/bucket/key").send(&server).await;
         sse.assert_headers(&head);
         assert_eq!(head.header("content-length"), Some("400"));
@@ -140,18 +140,18 @@ async fn objects_are_stored_encrypted_and_read_as_plaintext() {
 #[tokio::test]
 async fn equal_objects_are_stored_as_different_bytes() {
     let server = start().await;
-    for sse in [Sse::Cluster, Sse::Named, Sse::Customer(1)] {
+    for sse in [Sse::S3, Sse::Kms, Sse::Customer(1)] {
         for key in ["a", "b"] {
             let put = sse.write("PUT", &format!("/bucket/{key}")).body("the same");
             put.send(&server).await.expect(200, "");
         }
         assert_ne!(stored(&server, "a"), stored(&server, "b"), "{sse:?}");
-        let tag = async |key: &str| {
+        let etag = async |key: &str| {
             let head = sse.read("HEAD", &format!("/bucket/{key}")).send(&server).await;
             head.header("etag").map(str::to_owned)
         };
         // The ETag must be deterministic, because it identifies a retried request.
-        assert_eq!(tag("a").await, tag("b").await, "{sse:?}");
+        assert_eq!(etag("a").await, etag("b").await, "{sse:?}");
     }
 }
 
@@ -164,9 +164,9 @@ async fn copies_may_change_how_they_are_encrypted() {
         for to in SSE_MODES {
             let copy = to.copy(from, "bucket/from", "/bucket/to").send(&server).await;
             to.assert_headers(&copy);
-            let got = to.read("GET", "/bucket/to").send(&server).await;
-            to.assert_headers(&got);
-            assert_eq!(got.text(), "hello", "{from:?} to {to:?}");
+            let response = to.read("GET", "/bucket/to").send(&server).await;
+            to.assert_headers(&response);
+            assert_eq!(response.text(), "hello", "{from:?} to {to:?}");
             assert_eq!(stored(&server, "to") == b"hello", to == Sse::Plain);
         }
         if from != Sse::Plain {
@@ -191,9 +191,10 @@ async fn upload(server: &Server, sse: Sse, parts: [&[u8]; 2]) -> Response {
     let copied = sse.read("PUT", &path(2)).header("x-amz-copy-source", "bucket/source");
     sse.assert_headers(&copied.send(server).await);
     let listed = server.get(&format!("/bucket/key?uploadId={upload}")).await;
-    let tags = listed.elements("ETag").into_iter().zip(1..);
-    let named = tags.map(|(tag, number)| format!("<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag></Part>"));
-    let list: String = named.collect();
+    let etags = listed.elements("ETag").into_iter().zip(1..);
+    let part_elements =
+        etags.map(|(tag, number)| format!("<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag></Part>"));
+    let list: String = part_elements.collect();
     let complete = server
         .post(
             &format!("/bucket/key?uploadId={upload}"),
@@ -209,20 +210,20 @@ async fn multipart_upload_encrypts_each_part() {
     let server = start().await;
     let first: Vec<u8> = (0..5_u32 << 20).map(|offset| (offset % 251) as u8).collect();
     let content = [&first[..], b"the end"].concat();
-    for sse in [Sse::Cluster, Sse::Customer(1)] {
+    for sse in [Sse::S3, Sse::Customer(1)] {
         upload(&server, sse, [&first, b"the end"]).await;
         let stored = stored(&server, "key");
         assert!(
             stored.len() == content.len() && stored[..100] != content[..100] && stored[first.len()..] != *b"the end"
         );
-        let got = sse.read("GET", "/bucket/key").send(&server).await;
-        assert!(got.body == content, "{sse:?}");
+        let response = sse.read("GET", "/bucket/key").send(&server).await;
+        assert!(response.body == content, "{sse:?}");
         let across = sse.read("GET", "/bucket/key").header("range", "bytes=5242870-5242884");
         assert_eq!(across.send(&server).await.body, content[5_242_870..5_242_885]);
         let second = sse.read("GET", "/bucket/key?partNumber=2").send(&server).await;
         assert_eq!(second.text(), "the end");
-        let copy = Sse::Cluster.copy(sse, "bucket/key", "/bucket/copy").send(&server).await;
-        Sse::Cluster.assert_headers(&copy);
+        let copy = Sse::S3.copy(sse, "bucket/key", "/bucket/copy").send(&server).await;
+        Sse::S3.assert_headers(&copy);
         assert!(server.get("/bucket/copy").await.body == content);
     }
 }
@@ -303,16 +304,16 @@ async fn sse_c_completion_requires_the_key_if_parts_have_checksums() {
 async fn default_encryption_comes_from_the_bucket_or_else_the_server() {
     let server = start().await;
     let encryption = "/bucket?encryption";
-    let none = "ServerSideEncryptionConfigurationNotFoundError";
-    server.get(encryption).await.expect(404, none);
+    let not_found = "ServerSideEncryptionConfigurationNotFoundError";
+    server.get(encryption).await.expect(404, not_found);
     server.put(encryption, DEFAULT).await.expect(200, "");
     assert_eq!(
         server.get(encryption).await.element("SSEAlgorithm").as_deref(),
         Some("AES256")
     );
-    Sse::Cluster.assert_headers(&server.put("/bucket/key", "hello").await);
-    Sse::Cluster.assert_headers(&server.post("/bucket/key?uploads", "").await);
-    Sse::Named.assert_headers(&Sse::Named.write("PUT", "/bucket/key").send(&server).await);
+    Sse::S3.assert_headers(&server.put("/bucket/key", "hello").await);
+    Sse::S3.assert_headers(&server.post("/bucket/key?uploads", "").await);
+    Sse::Kms.assert_headers(&Sse::Kms.write("PUT", "/bucket/key").send(&server).await);
     Sse::Customer(1).assert_headers(&Sse::Customer(1).write("PUT", "/bucket/key").send(&server).await);
     let blocked = "<BlockedEncryptionTypes><EncryptionType>SSE-C</EncryptionType></BlockedEncryptionTypes></Rule>";
     server
@@ -322,7 +323,7 @@ async fn default_encryption_comes_from_the_bucket_or_else_the_server() {
     let rejected = Sse::Customer(1).write("PUT", "/bucket/key").send(&server).await;
     rejected.expect(403, "AccessDenied");
     server.delete(encryption).await.expect(204, "");
-    server.get(encryption).await.expect(404, none);
+    server.get(encryption).await.expect(404, not_found);
     Sse::Plain.assert_headers(&server.put("/bucket/key", "hello").await);
 
     let config = S3ServerConfig {
@@ -332,19 +333,19 @@ async fn default_encryption_comes_from_the_bucket_or_else_the_server() {
     let server = Server::start_with(config).await;
     server.api.store().rotate("photos");
     server.put("/bucket", "").await.expect(200, "");
-    Sse::Named.assert_headers(&server.put("/bucket/key", "hello").await);
+    Sse::Kms.assert_headers(&server.put("/bucket/key", "hello").await);
     assert_eq!(
         server.get(encryption).await.element("KMSMasterKeyID").as_deref(),
         Some("photos")
     );
     server.put(encryption, DEFAULT).await.expect(200, "");
-    Sse::Cluster.assert_headers(&server.put("/bucket/key", "hello").await);
+    Sse::S3.assert_headers(&server.put("/bucket/key", "hello").await);
 }
 
 #[tokio::test]
 async fn old_objects_stay_readable_when_keys_are_rotated() {
     let server = start().await;
-    for sse in [Sse::Cluster, Sse::Named] {
+    for sse in [Sse::S3, Sse::Kms] {
         sse.write("PUT", "/bucket/old")
             .body("old")
             .send(&server)

@@ -2,7 +2,7 @@
 
 use crate::common::{GUEST, Request, Server};
 
-const SIZE: &str = "x-amz-transition-default-minimum-object-size";
+const MINIMUM_SIZE: &str = "x-amz-transition-default-minimum-object-size";
 
 fn configuration(rule: &str) -> String {
     format!(
@@ -17,9 +17,9 @@ async fn lifecycle_rules_are_returned_as_they_were_set() {
     assert_eq!(server.get("/bucket?lifecycle").await.error(), missing);
     let rule = "<ID>old logs</ID><Status>Enabled</Status><Filter><And><Prefix>logs/</Prefix><Tag><Key>keep</Key><Value>no</Value></Tag>\
                 </And></Filter><Expiration><Days>30</Days></Expiration>";
-    let set = Request::new("PUT", "/bucket?lifecycle").header(SIZE, "all_storage_classes_128K");
-    let set = set.body(configuration(rule)).send(&server).await;
-    set.expect(200, "");
+    let response = Request::new("PUT", "/bucket?lifecycle").header(MINIMUM_SIZE, "all_storage_classes_128K");
+    let response = response.body(configuration(rule)).send(&server).await;
+    response.expect(200, "");
     let stored = server.get("/bucket?lifecycle").await;
     for (name, value) in [
         ("ID", "old logs"),
@@ -31,7 +31,7 @@ async fn lifecycle_rules_are_returned_as_they_were_set() {
         assert_eq!(stored.element(name).as_deref(), Some(value));
     }
     assert_eq!(
-        (set.header(SIZE), stored.header(SIZE)),
+        (response.header(MINIMUM_SIZE), stored.header(MINIMUM_SIZE)),
         (Some("all_storage_classes_128K"), Some("all_storage_classes_128K"))
     );
 
@@ -80,14 +80,17 @@ async fn the_minimum_size_default_is_read_back_and_replaced_with_the_rules() {
     let rule = configuration("<ID>a</ID><Status>Enabled</Status><Filter/><Expiration><Days>3</Days></Expiration>");
     let put = |size| {
         Request::new("PUT", "/bucket?lifecycle")
-            .header(SIZE, size)
+            .header(MINIMUM_SIZE, size)
             .body(rule.clone())
     };
-    let set = put("varies_by_storage_class").send(&server).await;
-    assert_eq!((set.status, set.header(SIZE)), (200, Some("varies_by_storage_class")));
+    let response = put("varies_by_storage_class").send(&server).await;
+    assert_eq!(
+        (response.status, response.header(MINIMUM_SIZE)),
+        (200, Some("varies_by_storage_class"))
+    );
     put("128K").send(&server).await.expect(400, "InvalidRequest");
     let varying = server.get("/bucket?lifecycle").await;
-    assert_eq!(varying.header(SIZE), Some("varies_by_storage_class"));
+    assert_eq!(varying.header(MINIMUM_SIZE), Some("varies_by_storage_class"));
     assert!(
         server
             .put("/bucket/key", "x")
@@ -98,7 +101,7 @@ async fn the_minimum_size_default_is_read_back_and_replaced_with_the_rules() {
 
     server.put("/bucket?lifecycle", rule.clone()).await.expect(200, "");
     let default = server.get("/bucket?lifecycle").await;
-    assert_eq!(default.header(SIZE), Some("all_storage_classes_128K"));
+    assert_eq!(default.header(MINIMUM_SIZE), Some("all_storage_classes_128K"));
     assert_eq!(default.text(), varying.text());
 }
 

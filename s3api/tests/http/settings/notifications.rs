@@ -20,17 +20,17 @@ async fn notification_configuration_accepts_only_configured_webhooks() {
     };
     let (server, path) = (Server::start_with(config).await, "/bucket?notification");
     server.put("/bucket", "").await.expect(200, "");
-    let nothing = server.get(path).await.text();
+    let empty = server.get(path).await.text();
     server
         .put(path, configuration("nobody"))
         .await
         .expect(400, "InvalidArgument");
-    assert_eq!(server.get(path).await.text(), nothing);
+    assert_eq!(server.get(path).await.text(), empty);
     server.put(path, configuration("audit")).await.expect(200, "");
     let stored = server.get(path).await;
     assert_eq!(stored.element("Queue").as_deref(), Some("arn:minio:sqs::audit:webhook"));
     assert_eq!(stored.element("Event").as_deref(), Some("s3:ObjectCreated:*"));
     assert!(stored.element("Id").is_some_and(|id| !id.is_empty()));
     server.put(path, "<NotificationConfiguration/>").await.expect(200, "");
-    assert_eq!(server.get(path).await.text(), nothing);
+    assert_eq!(server.get(path).await.text(), empty);
 }

@@ -148,8 +148,8 @@ async fn website_serves_index_documents_redirects_and_ranges() {
     assert_eq!(page.header("content-type"), Some("text/html"));
     let etag = page.header("etag").unwrap();
     let host = "bucket.localhost";
-    let same = site.send("GET", host, "/", &[("if-none-match", etag)]).await;
-    assert_eq!((same.status, same.body.len()), (304, 0));
+    let not_modified = site.send("GET", host, "/", &[("if-none-match", etag)]).await;
+    assert_eq!((not_modified.status, not_modified.body.len()), (304, 0));
     let part = site.send("GET", host, "/", &[("range", "bytes=1-2")]).await;
     assert_eq!((part.status, part.text().as_str()), (206, "om"));
     let beyond = site.send("GET", host, "/", &[("range", "bytes=9-")]).await;
@@ -216,8 +216,8 @@ async fn routing_rule_serves_a_single_page_application_on_every_path() {
 async fn only_the_owner_manages_the_website_configuration() {
     let site = Site::start(INDEX).await;
     let server = &site.server;
-    let kept = server.get("/bucket?website").await;
-    assert_eq!(kept.element("Suffix").as_deref(), Some("index.html"));
+    let stored = server.get("/bucket?website").await;
+    assert_eq!(stored.element("Suffix").as_deref(), Some("index.html"));
     let guest = |method: &str| Request::new(method, "/bucket?website").with(|request| request.key = GUEST.to_owned());
     guest("GET").send(server).await.expect(403, "AccessDenied");
     let put = guest("PUT").body(document(INDEX)).send(server).await;
@@ -329,9 +329,9 @@ async fn a_policy_that_grants_anonymous_reads_limits_the_website() {
     let site = Site::start(INDEX).await;
     site.put("docs/index.html", "docs", &[]).await;
     let from = |network: &str| json!({"IpAddress": {"aws:SourceIp": network}});
-    let named = json!({"StringEquals": {"aws:userid": GUEST}});
+    let guest_only = json!({"StringEquals": {"aws:userid": GUEST}});
     // The statuses of `/`, `/docs`, `/docs/` and `/docs/none`.
-    let (all, none) = ([200, 302, 200, 404], [403; 4]);
+    let (all_served, all_denied) = ([200, 302, 200, 404], [403; 4]);
     for (principal, action, resource, condition, expected) in [
         (
             json!("*"),
@@ -340,14 +340,26 @@ async fn a_policy_that_grants_anonymous_reads_limits_the_website() {
             json!({}),
             [403, 302, 200, 404],
         ),
-        (json!("*"), "s3:*", "bucket/*", from("192.0.2.0/24"), none),
-        (json!("*"), "s3:*", "bucket/*", from("127.0.0.0/8"), all),
+        (json!("*"), "s3:*", "bucket/*", from("192.0.2.0/24"), all_denied),
+        (json!("*"), "s3:*", "bucket/*", from("127.0.0.0/8"), all_served),
         // These grant no anonymous reads.
-        (json!({"AWS": GUEST}), "s3:GetObject", "bucket/docs/*", json!({}), all),
-        (json!("*"), "s3:PutObject", "bucket/docs/*", json!({}), all),
-        (json!("*"), "s3:*", "bucket", json!({}), all),
-        (json!("*"), "s3:GetObject", "bucket/${aws:username}/*", json!({}), all),
-        (json!("*"), "s3:GetObject", "bucket/docs/*", named, all),
+        (
+            json!({"AWS": GUEST}),
+            "s3:GetObject",
+            "bucket/docs/*",
+            json!({}),
+            all_served,
+        ),
+        (json!("*"), "s3:PutObject", "bucket/docs/*", json!({}), all_served),
+        (json!("*"), "s3:*", "bucket", json!({}), all_served),
+        (
+            json!("*"),
+            "s3:GetObject",
+            "bucket/${aws:username}/*",
+            json!({}),
+            all_served,
+        ),
+        (json!("*"), "s3:GetObject", "bucket/docs/*", guest_only, all_served),
     ] {
         let statement = json!({"Effect": "Allow", "Principal": principal, "Action": action,
             "Resource": format!("arn:aws:s3:::{resource}"), "Condition": condition});

@@ -1,8 +1,8 @@
 //! Object Lock: its configuration, retention and legal holds.
 
-use super::{copy, delete_many, id, set_versioning};
+use super::{copy, delete_many, set_versioning, version_id};
 use crate::common::{Request, Server};
-use crate::forms::signed;
+use crate::forms::signed_form;
 
 pub(super) const MODE: &str = "x-amz-object-lock-mode";
 pub(super) const UNTIL: &str = "x-amz-object-lock-retain-until-date";
@@ -126,10 +126,12 @@ async fn invalid_locks_are_rejected() {
 #[tokio::test]
 async fn retention_and_legal_hold_protect_a_version() {
     let server = with_object_lock().await;
-    let version = id(&put_retained("GOVERNANCE", FUTURE)
-        .header(HOLD, "ON")
-        .send(&server)
-        .await);
+    let version = version_id(
+        &put_retained("GOVERNANCE", FUTURE)
+            .header(HOLD, "ON")
+            .send(&server)
+            .await,
+    );
     let head = server.head("/bucket/key").await;
     assert_eq!(
         [MODE, UNTIL, HOLD].map(|name| head.header(name)),
@@ -167,9 +169,11 @@ async fn retention_and_legal_hold_protect_a_version() {
 async fn a_form_upload_creates_a_locked_version() {
     let server = with_object_lock().await;
     let conditions = format!(r#"{{"key": "key"}}, {{"{HOLD}": "ON"}}"#);
-    let posted = signed(&[("key", "key"), (HOLD, "ON")], &conditions, "text")
+    let posted = signed_form(&[("key", "key"), (HOLD, "ON")], &conditions, "text")
         .send(&server)
         .await;
-    let head = server.head(&format!("/bucket/key?versionId={}", id(&posted))).await;
+    let head = server
+        .head(&format!("/bucket/key?versionId={}", version_id(&posted)))
+        .await;
     assert_eq!(head.header(HOLD), Some("ON"));
 }

@@ -20,13 +20,13 @@ async fn versioned() -> (Server, String, String) {
     set_versioning(&server, "<Status>Enabled</Status>")
         .await
         .expect(200, "");
-    let old = id(&server.put("/bucket/key", "old").await);
-    let new = id(&server.put("/bucket/key", "new").await);
+    let old = version_id(&server.put("/bucket/key", "old").await);
+    let new = version_id(&server.put("/bucket/key", "new").await);
     (server, old, new)
 }
 
 #[track_caller]
-fn id(response: &Response) -> String {
+fn version_id(response: &Response) -> String {
     assert!(response.status < 300, "{}", response.text());
     response.header(VERSION).unwrap().to_owned()
 }
@@ -60,8 +60,8 @@ async fn versioning_is_configured_and_suspension_writes_null_versions() {
     set_versioning(&server, suspend).await.expect(200, "");
     assert_eq!(server.get("/bucket?versioning").await.elements("Status"), ["Suspended"]);
     assert_eq!(server.put("/bucket/key", "new").await.header(VERSION), None);
-    assert_eq!(id(&server.get("/bucket/key").await), "null");
-    assert_eq!(id(&server.delete("/bucket/key").await), "null");
+    assert_eq!(version_id(&server.get("/bucket/key").await), "null");
+    assert_eq!(version_id(&server.delete("/bucket/key").await), "null");
     server.delete("/bucket").await.expect(409, "BucketNotEmpty");
 }
 
@@ -72,14 +72,14 @@ async fn an_empty_version_id_is_rejected() {
         let response = Request::new(method, "/bucket/key?versionId=").send(&server).await;
         response.expect(400, "InvalidArgument");
     }
-    assert_eq!(id(&server.get("/bucket/key").await), new);
+    assert_eq!(version_id(&server.get("/bucket/key").await), new);
 }
 
 #[tokio::test]
 async fn a_delete_marker_is_404_as_the_current_version_and_405_by_id() {
     let (server, old, new) = versioned().await;
     let deleted = server.delete("/bucket/key").await;
-    let marker = id(&deleted);
+    let marker = version_id(&deleted);
     assert_eq!((deleted.status, deleted.header(MARKER)), (204, Some("true")));
     for (method, query, status) in [
         ("GET", String::new(), 404),
@@ -92,8 +92,12 @@ async fn a_delete_marker_is_404_as_the_current_version_and_405_by_id() {
         ("GET", format!("?acl&versionId={marker}"), 405),
     ] {
         let response = Request::new(method, &format!("/bucket/key{query}")).send(&server).await;
-        let got = (response.status, response.header(MARKER), response.header(VERSION));
-        assert_eq!(got, (status, Some("true"), Some(marker.as_str())), "{method} {query}");
+        let actual = (response.status, response.header(MARKER), response.header(VERSION));
+        assert_eq!(
+            actual,
+            (status, Some("true"), Some(marker.as_str())),
+            "{method} {query}"
+        );
         assert_eq!(response.header("last-modified").is_some(), status == 405);
     }
     copy("/bucket/copy", &marker)
@@ -109,12 +113,12 @@ async fn a_delete_marker_is_404_as_the_current_version_and_405_by_id() {
 
     let undeleted = server.delete(&format!("/bucket/key?versionId={marker}")).await;
     assert_eq!(undeleted.header(MARKER), Some("true"));
-    assert_eq!(id(&server.get("/bucket/key").await), new);
+    assert_eq!(version_id(&server.get("/bucket/key").await), new);
     let path = format!("/bucket/key?versionId={old}");
     assert_eq!(server.get(&path).await.text(), "old");
     for _ in 0..2 {
         let deleted = if_any(&path).send(&server).await;
-        assert_eq!((id(&deleted), deleted.header(MARKER)), (old.clone(), None));
+        assert_eq!((version_id(&deleted), deleted.header(MARKER)), (old.clone(), None));
     }
     server.get(&path).await.expect(404, "NoSuchVersion");
     server
@@ -126,18 +130,18 @@ async fn a_delete_marker_is_404_as_the_current_version_and_405_by_id() {
 #[tokio::test]
 async fn subresources_belong_to_the_addressed_version() {
     let (server, old, new) = versioned().await;
-    let at = |query: &str| format!("/bucket/key?{query}&versionId={old}");
-    assert_eq!(id(&server.put(&at("tagging"), TAGS).await), old);
-    assert_eq!(server.get(&at("tagging")).await.elements("Value"), ["red"]);
+    let version_path = |query: &str| format!("/bucket/key?{query}&versionId={old}");
+    assert_eq!(version_id(&server.put(&version_path("tagging"), TAGS).await), old);
+    assert_eq!(server.get(&version_path("tagging")).await.elements("Value"), ["red"]);
     let current = server.get("/bucket/key?tagging").await;
-    assert_eq!((id(&current), current.element("Value")), (new.clone(), None));
+    assert_eq!((version_id(&current), current.element("Value")), (new.clone(), None));
 
-    let share = Request::new("PUT", &at("acl")).header("x-amz-acl", "public-read");
-    assert_eq!(id(&share.send(&server).await), old);
-    assert!(server.get(&at("acl")).await.text().contains("AllUsers"));
+    let share = Request::new("PUT", &version_path("acl")).header("x-amz-acl", "public-read");
+    assert_eq!(version_id(&share.send(&server).await), old);
+    assert!(server.get(&version_path("acl")).await.text().contains("AllUsers"));
     assert!(!server.get("/bucket/key?acl").await.text().contains("AllUsers"));
 
-    let note = at("annotation&annotationName=note");
+    let note = version_path("annotation&annotationName=note");
     let annotated = server.put(&note, "text").await;
     assert_eq!(annotated.header("x-amz-object-version-id"), Some(old.as_str()));
     assert_eq!(server.get(&note).await.text(), "text");
@@ -145,8 +149,8 @@ async fn subresources_belong_to_the_addressed_version() {
     assert_eq!(current.elements("AnnotationCount"), ["0"]);
     assert_eq!(current.header("x-amz-object-version-id"), Some(new.as_str()));
 
-    let attributes = Request::new("GET", &at("attributes")).header("x-amz-object-attributes", "ETag");
-    assert_eq!(id(&attributes.send(&server).await), old);
+    let attributes = Request::new("GET", &version_path("attributes")).header("x-amz-object-attributes", "ETag");
+    assert_eq!(version_id(&attributes.send(&server).await), old);
 }
 
 #[tokio::test]
@@ -154,7 +158,7 @@ async fn copies_read_a_version_and_write_a_new_one() {
     let (server, old, new) = versioned().await;
     let restored = copy("/bucket/key", &old).send(&server).await;
     assert_eq!(restored.header("x-amz-copy-source-version-id"), Some(old.as_str()));
-    assert!(![&old, &new].contains(&&id(&restored)));
+    assert!(![&old, &new].contains(&&version_id(&restored)));
     assert_eq!(server.get("/bucket/key").await.text(), "old");
 
     server.put("/plain", "").await.expect(200, "");
@@ -174,7 +178,7 @@ async fn copies_read_a_version_and_write_a_new_one() {
     let parts = format!(
         "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
     );
-    let completed = id(&server.post(&format!("/bucket/big?uploadId={upload}"), parts).await);
+    let completed = version_id(&server.post(&format!("/bucket/big?uploadId={upload}"), parts).await);
     assert_eq!(
         server.get(&format!("/bucket/big?versionId={completed}")).await.text(),
         "new"

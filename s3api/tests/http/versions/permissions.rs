@@ -1,10 +1,10 @@
-//! Who may use versions and locks.
+//! The permissions that versions and Object Lock require.
 
 use serde_json::{Value, json};
 use trellis_s3api::bucket::{Access, EVERYONE};
 
 use super::locks::{BYPASS, FUTURE, HOLD, MODE, put_hold, put_retained, put_retention, with_object_lock};
-use super::{MARKER, TAGS, copy, delete_many, id, set_versioning, versioned};
+use super::{MARKER, TAGS, copy, delete_many, set_versioning, version_id, versioned};
 use crate::common::{Request, Server};
 use crate::permissions::condition_keys::{set_policy, statement};
 use crate::permissions::grant;
@@ -30,24 +30,28 @@ async fn is_allowed(server: &Server, request: Request) -> bool {
 #[tokio::test]
 async fn a_version_needs_the_version_action_and_only_that() {
     let (server, old, new) = versioned().await;
-    let at = |method, query: &str| Request::new(method, &format!("/bucket/key?{query}versionId={old}"));
-    for (request, of_current, of_version) in [
-        (at("GET", ""), "GetObject", "GetObjectVersion"),
+    let to_old_version = |method, query: &str| Request::new(method, &format!("/bucket/key?{query}versionId={old}"));
+    for (request, object_action, version_action) in [
+        (to_old_version("GET", ""), "GetObject", "GetObjectVersion"),
         (copy("/bucket/copy", &old), "GetObject", "GetObjectVersion"),
-        (at("GET", "acl&"), "GetObjectAcl", "GetObjectVersionAcl"),
-        (at("GET", "tagging&"), "GetObjectTagging", "GetObjectVersionTagging"),
+        (to_old_version("GET", "acl&"), "GetObjectAcl", "GetObjectVersionAcl"),
         (
-            at("PUT", "tagging&").body(TAGS),
+            to_old_version("GET", "tagging&"),
+            "GetObjectTagging",
+            "GetObjectVersionTagging",
+        ),
+        (
+            to_old_version("PUT", "tagging&").body(TAGS),
             "PutObjectTagging",
             "PutObjectVersionTagging",
         ),
-        (at("DELETE", ""), "DeleteObject", "DeleteObjectVersion"),
+        (to_old_version("DELETE", ""), "DeleteObject", "DeleteObjectVersion"),
         (delete_many(&[&new]), "DeleteObject", "DeleteObjectVersion"),
     ] {
-        allow(&server, &["PutObject", of_current]).await;
-        assert!(!is_allowed(&server, request.clone()).await, "{of_current}");
-        allow(&server, &["PutObject", of_version]).await;
-        assert!(is_allowed(&server, request).await, "{of_version}");
+        allow(&server, &["PutObject", object_action]).await;
+        assert!(!is_allowed(&server, request.clone()).await, "{object_action}");
+        allow(&server, &["PutObject", version_action]).await;
+        assert!(is_allowed(&server, request).await, "{version_action}");
     }
 }
 
@@ -60,7 +64,7 @@ async fn a_public_bucket_exposes_neither_old_versions_nor_markers() {
     get(&format!("/bucket/key?versionId={old}"))
         .await
         .expect(403, "AccessDenied");
-    let marker = id(&server.delete("/bucket/key").await);
+    let marker = version_id(&server.delete("/bucket/key").await);
     for path in ["/bucket/key".to_owned(), format!("/bucket/key?versionId={marker}")] {
         let response = get(&path).await;
         assert_eq!((response.status, response.header(MARKER)), (403, None));
@@ -70,8 +74,8 @@ async fn a_public_bucket_exposes_neither_old_versions_nor_markers() {
 #[tokio::test]
 async fn acls_tags_and_ids_are_those_of_the_addressed_version() {
     let (server, old, new) = versioned().await;
-    let at = |query: &str, version: &str| format!("/bucket/key?{query}versionId={version}");
-    server.put(&at("tagging&", &old), TAGS).await.expect(200, "");
+    let version_path = |query: &str, version: &str| format!("/bucket/key?{query}versionId={version}");
+    server.put(&version_path("tagging&", &old), TAGS).await.expect(200, "");
     for condition in [
         json!({"s3:ExistingObjectTag/color": "red"}),
         json!({"s3:VersionId": old}),
@@ -79,22 +83,22 @@ async fn acls_tags_and_ids_are_those_of_the_addressed_version() {
         let actions = ["GetObjectVersion", "GetObjectVersionTagging"];
         set_policy(&server, rule("Allow", &actions, json!({"StringEquals": condition}))).await;
         for query in ["", "tagging&"] {
-            assert!(is_allowed(&server, Request::new("GET", &at(query, &old))).await);
-            assert!(!is_allowed(&server, Request::new("GET", &at(query, &new))).await);
+            assert!(is_allowed(&server, Request::new("GET", &version_path(query, &old))).await);
+            assert!(!is_allowed(&server, Request::new("GET", &version_path(query, &new))).await);
         }
     }
     server.delete("/bucket?policy").await.expect(204, "");
     let share = Request::new("PUT", "/bucket/key?acl").header("x-amz-acl", "public-read");
     share.send(&server).await.expect(200, "");
-    assert!(is_allowed(&server, Request::new("GET", &at("", &new))).await);
-    assert!(!is_allowed(&server, Request::new("GET", &at("", &old))).await);
+    assert!(is_allowed(&server, Request::new("GET", &version_path("", &new))).await);
+    assert!(!is_allowed(&server, Request::new("GET", &version_path("", &old))).await);
 }
 
 #[tokio::test]
 async fn a_writer_sets_locks_but_needs_a_policy_to_bypass_them() {
     let server = with_object_lock().await;
     grant(&server, crate::common::GUEST, Access::ReadWrite);
-    let version = id(&by_guest(put_retained("GOVERNANCE", FUTURE)).send(&server).await);
+    let version = version_id(&by_guest(put_retained("GOVERNANCE", FUTURE)).send(&server).await);
     for request in [
         put_hold("ON"),
         put_hold("OFF"),
@@ -131,13 +135,13 @@ async fn lock_headers_need_their_own_permissions() {
     set_policy(&server, public).await;
     put().anonymous().send(&server).await.expect(400, "InvalidArgument");
     assert!(is_allowed(&server, put()).await);
-    for (action, shown) in [
+    for (action, expected_headers) in [
         ("GetObjectRetention", [true, false]),
         ("GetObjectLegalHold", [false, true]),
     ] {
         allow(&server, &["GetObject", action]).await;
         let head = by_guest(Request::new("HEAD", "/bucket/key")).send(&server).await;
-        assert_eq!([MODE, HOLD].map(|name| head.header(name).is_some()), shown);
+        assert_eq!([MODE, HOLD].map(|name| head.header(name).is_some()), expected_headers);
     }
 }
 
@@ -200,30 +204,30 @@ async fn changing_an_annotation_of_a_retained_version_needs_the_bypass() {
 #[tokio::test]
 async fn annotations_of_a_version_need_the_version_action_and_obey_a_deny_of_either() {
     let (server, old, _) = versioned().await;
-    let named = format!("/bucket/key?annotation&annotationName=note&versionId={old}");
+    let annotation = format!("/bucket/key?annotation&annotationName=note&versionId={old}");
     let list = format!("/bucket/key?annotation&versionId={old}");
-    for (request, of_current) in [
-        (Request::new("PUT", &named).body("text"), "PutObjectAnnotation"),
-        (Request::new("GET", &named), "GetObjectAnnotation"),
+    for (request, object_action) in [
+        (Request::new("PUT", &annotation).body("text"), "PutObjectAnnotation"),
+        (Request::new("GET", &annotation), "GetObjectAnnotation"),
         (Request::new("GET", &list), "ListObjectAnnotations"),
-        (Request::new("DELETE", &named), "DeleteObjectAnnotation"),
+        (Request::new("DELETE", &annotation), "DeleteObjectAnnotation"),
     ] {
-        let of_version = &*of_current.replace("Object", "ObjectVersion");
+        let version_action = &*object_action.replace("Object", "ObjectVersion");
         let only = |effect, action| rule(effect, &[action], json!({}));
         let mut all_others = statement("Allow", json!({}));
         all_others.as_object_mut().unwrap().remove("Action");
-        all_others["NotAction"] = json!(format!("s3:{of_current}"));
+        all_others["NotAction"] = json!(format!("s3:{object_action}"));
         for statements in [
-            only("Allow", of_current),
+            only("Allow", object_action),
             all_others,
-            json!([only("Allow", "*"), only("Deny", of_current)]),
-            json!([only("Allow", "*"), only("Deny", of_version)]),
+            json!([only("Allow", "*"), only("Deny", object_action)]),
+            json!([only("Allow", "*"), only("Deny", version_action)]),
         ] {
             set_policy(&server, statements.clone()).await;
             assert!(!is_allowed(&server, request.clone()).await, "{statements}");
         }
-        allow(&server, &[of_version]).await;
-        assert!(is_allowed(&server, request).await, "{of_version}");
+        allow(&server, &[version_action]).await;
+        assert!(is_allowed(&server, request).await, "{version_action}");
     }
 }
 

@@ -1,5 +1,7 @@
-use super::super::index::{EmptinessCheck, IndexPage, IndexReport, IndexScan, Occupancy, Totals};
+//! Tests of the index of a K2V bucket, and of the emptiness check that precedes its deletion.
+
 use super::*;
+use crate::causal::index::{EmptinessCheck, IndexPage, IndexReport, IndexScan, Occupancy, Totals};
 use crate::gate::{Emptiness, GateState};
 use crate::stamp::Stamp;
 
@@ -105,11 +107,14 @@ fn partition_is_empty_only_if_a_quorum_has_no_live_value() {
         |node| occupancy(node, CLOSED, false),
         |node| occupancy(node, CLOSED, true),
     );
-    let found = |emptiness| Step::Done(Some(emptiness));
-    assert_eq!(check([empty(0), empty(1)]), found(Emptiness::Empty));
-    assert_eq!(check([empty(0), live(1), empty(2)]), found(Emptiness::Empty));
-    assert_eq!(check([live(0), live(1)]), found(Emptiness::Live));
-    assert_eq!(check([empty(0), live(1), Input::Timeout]), found(Emptiness::Live));
+    let finished_with = |emptiness| Step::Done(Some(emptiness));
+    assert_eq!(check([empty(0), empty(1)]), finished_with(Emptiness::Empty));
+    assert_eq!(check([empty(0), live(1), empty(2)]), finished_with(Emptiness::Empty));
+    assert_eq!(check([live(0), live(1)]), finished_with(Emptiness::Live));
+    assert_eq!(
+        check([empty(0), live(1), Input::Timeout]),
+        finished_with(Emptiness::Live)
+    );
     assert_eq!(check([empty(0), Input::Timeout, Input::Deadline]), Step::Done(None));
     assert_eq!(check([empty(0), Input::View(sets(ALL))]), Step::Done(None));
 }

@@ -1,3 +1,5 @@
+//! Tests of writes to one K2V item: the values that a [`Token`] replaces, and the limits of an item.
+
 use super::*;
 
 /// A client of one item.
@@ -23,11 +25,12 @@ impl Client {
         self.cluster.read(KEY, ALL)
     }
 
+    /// Writes, asserts that a read then returns the `expected` values, and returns the token of that read.
     #[track_caller]
-    fn expect(&mut self, text: Option<&'static str>, token: &Token, shown: &[Option<&str>]) -> Token {
+    fn write_expecting(&mut self, text: Option<&'static str>, token: &Token, expected: &[Option<&str>]) -> Token {
         let siblings = self.write(text, token);
-        let shown: Vec<_> = shown.iter().map(|text| text.map(str::as_bytes)).collect();
-        assert_eq!(siblings.distinct(), shown);
+        let expected: Vec<_> = expected.iter().map(|text| text.map(str::as_bytes)).collect();
+        assert_eq!(siblings.distinct(), expected);
         siblings.token::<Sound>()
     }
 }
@@ -36,15 +39,15 @@ impl Client {
 #[test]
 fn writes_replace_exactly_the_values_in_their_token() {
     let [a, b, c, d, e] = ["A", "B", "C", "D", "E"].map(Some);
-    let (mut client, none) = (Client::new(), Token::default());
-    let first = client.expect(a, &none, &[a]);
-    client.expect(b, &first, &[b]);
-    client.expect(c, &first, &[b, c]);
-    let second = client.expect(None, &first, &[b, c, None]);
-    client.expect(c, &none, &[b, c, None]);
-    let newest = client.expect(d, &second, &[c, d]);
-    client.expect(None, &newest, &[None]);
-    client.expect(e, &first, &[None, e]);
+    let (mut client, no_token) = (Client::new(), Token::default());
+    let first = client.write_expecting(a, &no_token, &[a]);
+    client.write_expecting(b, &first, &[b]);
+    client.write_expecting(c, &first, &[b, c]);
+    let second = client.write_expecting(None, &first, &[b, c, None]);
+    client.write_expecting(c, &no_token, &[b, c, None]);
+    let newest = client.write_expecting(d, &second, &[c, d]);
+    client.write_expecting(None, &newest, &[None]);
+    client.write_expecting(e, &first, &[None, e]);
 }
 
 #[test]
@@ -60,9 +63,9 @@ fn concurrent_writers_with_one_token_are_all_kept() {
 
 #[test]
 fn counts_cover_distinct_live_values() {
-    let (mut client, none) = (Client::new(), Token::default());
+    let (mut client, no_token) = (Client::new(), Token::default());
     let mut counts = |text| {
-        let counts = client.write(text, &none).counts();
+        let counts = client.write(text, &no_token).counts();
         (counts.entries, counts.conflicts, counts.values, counts.bytes)
     };
     assert_eq!(counts(None), (0, 0, 0, 0));
@@ -92,7 +95,7 @@ fn write_does_not_replace_itself() {
 fn assert_rejected(node: &mut Node, value: Value<Bytes>, rejection: Rejection) {
     let before = node.clone();
     assert_eq!(node.serve(KEY, &Request::Write(value)), Response::Rejected(rejection));
-    assert!(*node == before, "a rejected write left a trace");
+    assert!(*node == before, "a rejected write changed the replica");
 }
 
 #[test]

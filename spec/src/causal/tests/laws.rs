@@ -1,4 +1,4 @@
-//! The laws of vectors and of merging, on generated inputs.
+//! Property tests of [`VersionVector`], a set of write identifiers ([`Dot`]), and of merging K2V writes.
 
 use alloc::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use proptest::prelude::{Just, Strategy, any, proptest};
 
 use super::*;
 
-/// Numbers near both ends of their range.
+/// Generates dots whose numbers are near zero or near `u64::MAX`.
 fn any_dot() -> impl Strategy<Value = Dot> {
     (0..3_u64, 0..12_u64).prop_map(|(by, number)| dot(by, number.wrapping_sub(4)))
 }
@@ -18,13 +18,13 @@ fn vector(dots: impl IntoIterator<Item = Dot>) -> VersionVector {
     vector
 }
 
-/// Writes to two items. Each replaces some of the earlier writes of its item.
+/// Generates writes to two items. Each replaces some of the earlier writes of its item.
 fn writes() -> impl Strategy<Value = Vec<(Key, Value<Bytes>)>> {
     vec_of((0..2_u8, any::<u8>()), 1..8).prop_map(|writes| {
-        let write = |(at, (key, seen)): (usize, &(Key, u8))| {
-            let replaces = (0..at).filter(|earlier| writes[*earlier].0 == *key && seen >> earlier & 1 == 1);
+        let write = |(index, (key, replaced_mask)): (usize, &(Key, u8))| {
+            let replaces = (0..index).filter(|earlier| writes[*earlier].0 == *key && replaced_mask >> earlier & 1 == 1);
             let replaces: Vec<u64> = replaces.map(|earlier| earlier as u64 + 1).collect();
-            (*key, value(at as u64 + 1, &replaces))
+            (*key, value(index as u64 + 1, &replaces))
         };
         writes.iter().enumerate().map(write).collect()
     })
@@ -52,7 +52,7 @@ fn join(mut node: Node, source: &Node) -> Node {
 }
 
 proptest! {
-    #![proptest_config(seeded())]
+    #![proptest_config(seeded_config())]
 
     #[test]
     fn vector_is_an_exact_set(a in vec_of(any_dot(), 0..30), b in btree_set(any_dot(), 0..20), probe in any_dot()) {
@@ -78,10 +78,10 @@ proptest! {
     #[test]
     fn vector_and_marker_cover_exactly_their_subsets(
         dots in btree_set(any_dot(), 0..20),
-        kept in any::<u32>(),
+        subset_mask in any::<u32>(),
         extra in any_dot(),
     ) {
-        let subset = dots.iter().enumerate().filter(|(at, _)| kept >> at & 1 == 1);
+        let subset = dots.iter().enumerate().filter(|(index, _)| subset_mask >> index & 1 == 1);
         let (all, mut other) = (vector(dots.clone()), vector(subset.map(|(_, dot)| *dot)));
         let marker = Marker(all.clone());
         assert!(all.contains_all(&other) && marker.covers(&other));
@@ -100,8 +100,8 @@ proptest! {
         let node = node_with(&shuffled, u8::MAX);
         for key in 0..2 {
             let is_replaced = |dot| writes.iter().any(|(_, value)| value.entry.replaces.contains(&dot));
-            let kept = writes.iter().filter(|(of, value)| *of == key && !is_replaced(value.dot));
-            assert_eq!(node.numbers(key), Vec::from_iter(kept.map(|(_, value)| value.dot.number)));
+            let surviving = writes.iter().filter(|(write_key, value)| *write_key == key && !is_replaced(value.dot));
+            assert_eq!(node.numbers(key), Vec::from_iter(surviving.map(|(_, value)| value.dot.number)));
         }
         assert_eq!(state(node), state(node_with(&writes, u8::MAX)));
     }
@@ -122,9 +122,9 @@ proptest! {
             nodes: received.map(|received| node_with(&writes, received)),
             ..Cluster::default()
         };
-        let found = cluster.read(KEY, &[0, 1]);
+        let siblings = cluster.read(KEY, &[0, 1]);
         let offers = cluster.requests.iter().filter(|request| matches!(request, Request::Offer(_)));
         assert!(offers.count() <= 2);
-        assert_eq!(found.values(), node_with(&writes, received[0] | received[1]).rows(KEY).to_values());
+        assert_eq!(siblings.values(), node_with(&writes, received[0] | received[1]).rows(KEY).to_values());
     }
 }

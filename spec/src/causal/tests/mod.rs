@@ -1,4 +1,4 @@
-//! A partition of three replicas in memory, shared by the tests.
+//! The fixture of the K2V tests: a partition of three replicas in memory. The [parent module](super) defines the terms.
 
 mod index;
 mod item;
@@ -29,7 +29,7 @@ type Key = u8;
 const KEY: Key = 0;
 const ALL: &[usize] = &[0, 1, 2];
 
-fn seeded() -> Config {
+fn seeded_config() -> Config {
     Config {
         rng_seed: RngSeed::Fixed(1),
         failure_persistence: None,
@@ -106,7 +106,7 @@ impl Node {
     }
 
     /// Joins the source's next page, which has one item.
-    fn join(&mut self, request: u64, source: &Node, start: Option<Key>) -> SyncStep<Key> {
+    fn join(&mut self, request_id: u64, source: &Node, start: Option<Key>) -> SyncStep<Key> {
         let start = start.unwrap_or(0);
         let mut rows = source.rows.range(start..);
         let page = SourcePage {
@@ -114,9 +114,9 @@ impl Node {
             bound: rows.next().map(|(key, _)| *key),
             generation: source.replica.generation(),
         };
-        let mut own = self.rows.clone();
-        own.retain(|key, _| *key >= start && page.bound.is_none_or(|bound| *key < bound));
-        let (step, batch) = self.replica.on_page::<_, Sound>(request, id(0), &page, &own);
+        let mut local_rows = self.rows.clone();
+        local_rows.retain(|key, _| *key >= start && page.bound.is_none_or(|bound| *key < bound));
+        let (step, batch) = self.replica.on_page::<_, Sound>(request_id, id(0), &page, &local_rows);
         self.commit(batch);
         step
     }
@@ -124,8 +124,10 @@ impl Node {
     /// Runs one request of a sync from `source`, which is node 0.
     fn pull(&mut self, source: &Node, step: SyncStep<Key>) -> SyncStep<Key> {
         match step {
-            SyncStep::Send(request, Pull::Summary) => self.replica.on_summary(request, id(0), source.replica.summary()),
-            SyncStep::Send(request, Pull::Page(start)) => self.join(request, source, start),
+            SyncStep::Send(request_id, Pull::Summary) => {
+                self.replica.on_summary(request_id, id(0), source.replica.summary())
+            }
+            SyncStep::Send(request_id, Pull::Page(start)) => self.join(request_id, source, start),
             SyncStep::Wait | SyncStep::Done => panic!("the sync has no request"),
         }
     }

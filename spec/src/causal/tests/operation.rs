@@ -1,3 +1,5 @@
+//! Tests of the coordinator's operations on one K2V item: write, read, poll and purge.
+
 use super::*;
 
 fn tombstone(number: u64, replaces: u64) -> Value<Bytes> {

@@ -1,19 +1,22 @@
-use super::super::range::{Changes, Page, RangeOutcome, RangeReport, Scanned};
+//! Tests of reading and polling a range of K2V items. A *suspect* is an item on which no quorum agrees, and a
+//! [`Marker`] records the writes that a polling client has already received.
+
 use super::*;
+use crate::causal::range::{Changes, Page, RangeOutcome, RangeReport, Scanned};
 
 /// Scans on the reachable nodes, each of which returns at most two items.
 fn scan(cluster: &Cluster, start: Key, reachable: &[usize]) -> Option<Page<Key, Bytes>> {
     let mut scan = Scan::<_, _, Sound>::new(sets(ALL));
     scan.on(Input::Start);
-    let response = |at: &usize| {
-        let node = &cluster.nodes[*at];
+    let response = |index: &usize| {
+        let node = &cluster.nodes[*index];
         let mut items = node.rows.range(start..).map(|(key, rows)| (*key, rows.to_values()));
         let scanned = Scanned {
             vector: node.replica.vector().clone(),
             items: items.by_ref().take(2).collect(),
             bound: items.next().map(|(key, _)| key),
         };
-        Input::Response(1, id(*at), scanned)
+        Input::Response(1, id(*index), scanned)
     };
     for input in reachable.iter().map(response).chain([Input::Timeout, Input::Deadline]) {
         if let Step::Done(page) = scan.on(input) {
@@ -76,12 +79,12 @@ fn marker_selects_each_change_once() {
 #[test]
 fn range_watch_counts_only_replicas_of_the_current_round() {
     let mut watch = RangeWatch::<Sound>::new(Marker::default(), sets(ALL));
-    let mut on = |input: Input<RangeReport<Key, Bytes>>| watch.on(input);
-    on(Input::Start);
-    on(Input::Response(1, id(0), RangeReport::Watching));
-    assert!(matches!(on(Input::View(sets(ALL))), Step::Send { round: 2, .. }));
-    on(Input::Response(1, id(1), RangeReport::Watching));
-    on(Input::Response(2, id(2), RangeReport::Watching));
+    let mut feed = |input: Input<RangeReport<Key, Bytes>>| watch.on(input);
+    feed(Input::Start);
+    feed(Input::Response(1, id(0), RangeReport::Watching));
+    assert!(matches!(feed(Input::View(sets(ALL))), Step::Send { round: 2, .. }));
+    feed(Input::Response(1, id(1), RangeReport::Watching));
+    feed(Input::Response(2, id(2), RangeReport::Watching));
     let at_deadline = |mut watch: RangeWatch<Sound>| watch.on(Input::<RangeReport<Key, Bytes>>::Deadline);
     assert_eq!(at_deadline(watch.clone()), Step::Done(RangeOutcome::Unavailable));
     watch.on(Input::Response(2, id(0), RangeReport::<Key, Bytes>::Watching));

@@ -1,3 +1,5 @@
+//! Tests of copying K2V items between replicas. An *early dot* identifies a write that was replaced before it arrived.
+
 use super::*;
 
 #[test]
@@ -34,22 +36,22 @@ fn early_dot_that_arrives_during_a_sync_stays_replaced() {
 
 #[test]
 fn lost_rows_are_repaired_rather_than_spread() {
-    let damages: [fn(&mut ItemRows<Bytes>); 4] = [
+    let corruptions: [fn(&mut ItemRows<Bytes>); 4] = [
         |rows| rows.item = Item::default(),
         |rows| rows.values.clear(),
         |rows| _ = rows.values.insert(dot(1, 1), ValueRow::Corrupt),
         |rows| (rows.item, rows.values) = (Item::default(), BTreeMap::from([(dot(1, 1), ValueRow::Corrupt)])),
     ];
-    for damage in damages {
+    for corrupt in corruptions {
         let mut healthy = Node::default();
         healthy.write(KEY, &value(1, &[]));
-        let (mut damaged, mut empty, expected) = (healthy.clone(), Node::default(), healthy.rows.clone());
-        damage(damaged.rows.get_mut(&KEY).unwrap());
-        healthy.repair(&damaged);
-        empty.repair(&damaged);
+        let (mut corrupted, mut empty, expected) = (healthy.clone(), Node::default(), healthy.rows.clone());
+        corrupt(corrupted.rows.get_mut(&KEY).unwrap());
+        healthy.repair(&corrupted);
+        empty.repair(&corrupted);
         empty.repair(&healthy);
-        damaged.repair(&healthy);
-        assert_eq!([&healthy.rows, &empty.rows, &damaged.rows], [&expected; 3]);
+        corrupted.repair(&healthy);
+        assert_eq!([&healthy.rows, &empty.rows, &corrupted.rows], [&expected; 3]);
     }
 }
 
@@ -59,7 +61,7 @@ fn sync_removes_a_value_whose_deletion_was_purged() {
     cluster.put(KEY, &value(1, &[]), ALL);
     cluster.put(KEY, &Value::new(dot(1, 2), &token([1]), None, 2), &[0, 1]);
     assert_eq!(cluster.run(KEY, Command::Purge(3), &[0, 1]), Outcome::Purged);
-    let [source, _, mut behind] = cluster.nodes;
-    behind.repair(&source);
-    assert!(behind.rows.is_empty());
+    let [source, _, mut stale] = cluster.nodes;
+    stale.repair(&source);
+    assert!(stale.rows.is_empty());
 }

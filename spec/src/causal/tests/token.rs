@@ -1,10 +1,12 @@
+//! Tests of the text form of causality tokens and markers.
+
 use alloc::string::String;
 
 use proptest::collection::btree_set;
 use proptest::prelude::{any, proptest};
 
-use super::super::token::encode;
 use super::*;
+use crate::causal::token::encode;
 
 #[test]
 fn text_form_is_stable() {
@@ -28,13 +30,13 @@ fn malformed_text_is_rejected() {
     let marker = Marker::default().encode();
     let duplicate = encode(0x11, &[dot(1, 1), dot(1, 1)]);
     let unsorted = encode(0x11, &[dot(2, 1), dot(1, 1)]);
-    let (padded, garage) = (token([1]).encode() + "=", "AAAAAAAAAC4AAAAAAAAABAAAAAAAAAAq");
+    let (padded, garage_token) = (token([1]).encode() + "=", "AAAAAAAAAC4AAAAAAAAABAAAAAAAAAAq");
     let endless_varint = "_".repeat(64);
     for text in [
         "",
         "A",
         "é",
-        garage,
+        garage_token,
         &marker,
         &duplicate,
         &unsorted,
@@ -55,10 +57,10 @@ fn malformed_text_is_rejected() {
 }
 
 proptest! {
-    #![proptest_config(seeded())]
+    #![proptest_config(seeded_config())]
 
     #[test]
-    fn text_round_trips_and_detects_damage(
+    fn text_round_trips_and_detects_corruption(
         dots in btree_set((0..3_u64, any::<u64>(), 0..64_u32), 0..8),
         has_live_value in any::<bool>(),
         at in any::<u8>(),

@@ -11,6 +11,9 @@
 //!
 //! The prices are the dual solution of the linear program, and the check is complementary slackness. Such prices exist
 //! for every optimal placement by Frank's weight-splitting theorem (*Journal of Algorithms* 2, 1981).
+//!
+//! A *move* is a replica that must be copied to a new node. The *bottleneck* and the *prices* are the two parts of the
+//! placement's [`Proof`](super::Proof).
 
 use alloc::vec;
 use alloc::vec::Vec;

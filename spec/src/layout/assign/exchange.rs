@@ -3,6 +3,9 @@
 //! An *exchange* replaces one node in a partition's set so that the set stays valid. It adds a move, saves a move or
 //! costs nothing. For each pair of nodes, the graph stores only the number of partitions that offer an exchange at each
 //! cost. The partition itself is looked up when the exchange is made.
+//!
+//! A *move* is a replica on a node that did not hold its partition before. Sets of nodes are described in
+//! [`super::problem`].
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -55,7 +58,7 @@ impl<'a> ExchangeGraph<'a> {
     /// [unreachable](Self::is_unreachable) route.
     pub(super) fn routes(&self) -> Vec<Route> {
         let nodes = self.load.len();
-        let at = |node| Route {
+        let initial_route = |node| Route {
             moves: if self.load[node] < self.max_load[node] {
                 0
             } else {
@@ -64,7 +67,7 @@ impl<'a> ExchangeGraph<'a> {
             exchanges: 0,
             next: node,
         };
-        let mut routes: Vec<Route> = (0..nodes).map(at).collect();
+        let mut routes: Vec<Route> = (0..nodes).map(initial_route).collect();
         self.relax_edges(|from, to, moves| {
             let route = Route {
                 moves: moves + routes[to].moves,
@@ -84,11 +87,11 @@ impl<'a> ExchangeGraph<'a> {
     pub(super) fn prices(&self) -> Vec<i64> {
         let mut prices = vec![0; self.load.len()];
         self.relax_edges(|from, to, moves| {
-            let is_more = prices[from] - moves > prices[to];
-            if is_more {
+            let is_higher = prices[from] - moves > prices[to];
+            if is_higher {
                 prices[to] = prices[from] - moves;
             }
-            is_more
+            is_higher
         });
         prices
     }

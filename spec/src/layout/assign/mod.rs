@@ -87,13 +87,18 @@ impl Placement {
 
     /// Returns the assignment in the form that a layout stores: as indices into `members`, which must be in order of
     /// ID. Returns `None` if a replica is not a member.
-    pub fn as_places(&self, members: &[Member]) -> Option<Vec<Vec<u16>>> {
+    pub fn to_member_indices(&self, members: &[Member]) -> Option<Vec<Vec<u16>>> {
         let index = |node: &NodeId| {
             let found = members.binary_search_by_key(node, |member| member.id).ok()?;
             u16::try_from(found).ok()
         };
         let partition = |nodes: &Vec<NodeId>| nodes.iter().map(index).collect();
         self.replicas.iter().map(partition).collect()
+    }
+
+    #[doc(hidden)]
+    pub fn as_places(&self, members: &[Member]) -> Option<Vec<Vec<u16>>> {
+        self.to_member_indices(members)
     }
 }
 

@@ -135,15 +135,15 @@ fn by_zone(nodes_before: &[NodeSpec], nodes: &BTreeMap<NodeId, NodeChange>) -> B
     let zone_before: BTreeMap<NodeId, &String> = nodes_before.iter().map(|spec| (spec.node, &spec.zone)).collect();
     let mut zones: BTreeMap<String, Change> = BTreeMap::new();
     for (node, NodeChange { zone, change }) in nodes {
-        let sum = zones.entry(zone.clone()).or_default();
-        sum.capacity_bytes = sum.capacity_bytes.saturating_add(change.capacity_bytes);
-        sum.after += change.after;
-        sum.gains += change.gains;
-        let left = zones
+        let new_zone = zones.entry(zone.clone()).or_default();
+        new_zone.capacity_bytes = new_zone.capacity_bytes.saturating_add(change.capacity_bytes);
+        new_zone.after += change.after;
+        new_zone.gains += change.gains;
+        let old_zone = zones
             .entry(zone_before.get(node).copied().unwrap_or(zone).clone())
             .or_default();
-        left.before += change.before;
-        left.loses += change.loses;
+        old_zone.before += change.before;
+        old_zone.loses += change.loses;
     }
     zones
 }

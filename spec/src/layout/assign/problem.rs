@@ -240,7 +240,7 @@ fn replicas_and_zones(requirements: &Requirements, nodes: &[Node]) -> Result<(us
         });
     }
     let zones = nodes.iter().map(|node| node.zone).collect::<BTreeSet<_>>().len();
-    let wanted = match requirements.redundancy {
+    let required_zones = match requirements.redundancy {
         ZoneRedundancy::Maximum => zones.min(replicas),
         ZoneRedundancy::AtLeast(zones) if zones == 0 || zones > replication_factor => {
             return Err(AssignError::Redundancy {
@@ -250,8 +250,11 @@ fn replicas_and_zones(requirements: &Requirements, nodes: &[Node]) -> Result<(us
         }
         ZoneRedundancy::AtLeast(zones) => usize::from(zones),
     };
-    if zones < wanted {
-        return Err(AssignError::TooFewZones { zones, wanted });
+    if zones < required_zones {
+        return Err(AssignError::TooFewZones {
+            zones,
+            wanted: required_zones,
+        });
     }
-    Ok((replicas, wanted))
+    Ok((replicas, required_zones))
 }

@@ -5,6 +5,8 @@
 //! shortest path algorithm for minimum-cost flows (Ahuja, Magnanti and Orlin, *Network Flows*, section 9.7) on the
 //! exchange graph. Its invariant is that no placement with the same load on every node has fewer moves. If an
 //! overloaded node has no path, the nodes without a path form the bottleneck.
+//!
+//! A *move* is a replica on a node that did not hold its partition before. [`super::problem`] defines legal sets.
 
 use alloc::vec::Vec;
 
@@ -36,8 +38,8 @@ impl Bottleneck {
     /// The nodes that cannot hold every partition at this size. They still form a bottleneck: omitting a node that can
     /// hold every partition lowers the required replicas by at most as much as it lowers the capacity.
     pub(super) fn limiting_nodes(&self, problem: &Problem, size: u64) -> Vec<usize> {
-        let is_short = |node: &usize| problem.max_load(*node, size) < problem.partitions.len() as u64;
-        self.nodes.iter().copied().filter(is_short).collect()
+        let is_limiting = |node: &usize| problem.max_load(*node, size) < problem.partitions.len() as u64;
+        self.nodes.iter().copied().filter(is_limiting).collect()
     }
 }
 

@@ -59,7 +59,7 @@ impl Role {
 
     /// Returns `Absent` for a storage node that is offline, and `Storage` for one that is online. A gateway is
     /// unchanged.
-    pub fn when(self, is_offline: bool) -> Self {
+    pub fn absent_if(self, is_offline: bool) -> Self {
         match (self, is_offline) {
             (Role::Storage { capacity_bytes } | Role::Absent { capacity_bytes }, true) => {
                 Role::Absent { capacity_bytes }
@@ -69,6 +69,11 @@ impl Role {
             }
             (Role::Gateway, _) => Role::Gateway,
         }
+    }
+
+    #[doc(hidden)]
+    pub fn when(self, is_offline: bool) -> Self {
+        self.absent_if(is_offline)
     }
 
     /// The capacity that is available for placement, in bytes. It is zero for a gateway or an absent node.
@@ -178,8 +183,8 @@ pub fn barred(active: &[Vec<NodeId>]) -> BTreeSet<NodeId> {
     let Some((newest, older)) = active.split_last() else {
         return BTreeSet::new();
     };
-    let held = older.iter().flatten().copied();
-    held.filter(|node| !newest.contains(node)).collect()
+    let former_owners = older.iter().flatten().copied();
+    former_owners.filter(|node| !newest.contains(node)).collect()
 }
 
 impl From<&Member> for NodeSpec {
@@ -236,9 +241,12 @@ impl fmt::Display for AssignError {
                 f,
                 "{replication_factor} replicas cannot be in {zones} zones: specify 1 to {replication_factor} zones"
             ),
-            AssignError::TooFewZones { zones, wanted } => write!(
+            AssignError::TooFewZones {
+                zones,
+                wanted: required,
+            } => write!(
                 f,
-                "partitions cannot be in {wanted} zones, because the storage nodes are in {zones}: add a zone or \
+                "partitions cannot be in {required} zones, because the storage nodes are in {zones}: add a zone or \
                  lower the zone redundancy"
             ),
             AssignError::Stuck(partition) => write!(

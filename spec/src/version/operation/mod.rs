@@ -1,7 +1,10 @@
-//! The coordinator's side of the protocol: one state machine for all operations on a key.
+//! The coordinator's side of the [versioning protocol](super): one state machine for all operations on a key.
 //!
 //! An operation is a sequence of phases. Each phase is a scan, or one attempt of the register protocol on one row. This
 //! file routes events to the attempt in progress, and the submodules decide which phase follows.
+//!
+//! The key's *current row* holds a copy of its current version. A version is *pending* until it is *activated*, which
+//! makes it live.
 
 mod null;
 mod read;
@@ -25,7 +28,8 @@ use crate::quorum::{NodeId, ReplicaSets};
 use crate::register::{self, Accepted, Attempt, Conditional, ConditionalOutcome, OpId, Read, Reply, Value, Write};
 use crate::stamp::Stamp;
 
-/// The number of stamped rows in the first scan for the newest live version.
+/// The number of *stamped rows*, which hold the versions other than the null version, in the first scan for the newest
+/// live version.
 const FIRST_WINDOW: u32 = 8;
 
 /// One operation in flight on its coordinator. It is driven through [`Machine::on`], and can be dropped at any time.
@@ -33,6 +37,7 @@ const FIRST_WINDOW: u32 = 8;
 pub struct Operation<P, C, R> {
     command: Command<P, C>,
     op: OpId,
+    /// The time of the last stamp under which the value may be proposed, in microseconds.
     until: u64,
     sets: ReplicaSets,
     /// The most recent stamp that the driver supplied.
@@ -52,10 +57,11 @@ pub struct Operation<P, C, R> {
     first_window: u32,
     /// The rows of the next scan.
     scope: Scope,
-    /// The version that each proposed deletion removes if it is chosen, by the proposal's base.
+    /// The version that each proposed deletion removes if it is chosen, by the proposal's [base](Accepted::base).
     removed: BTreeMap<Option<Stamp>, Option<Version<P>>>,
     /// The repairs that remain before the next scan.
     repairs: Vec<Repair<P>>,
+    /// The stamps of the attempts that a PUT has abandoned.
     rejected: Vec<Stamp>,
     /// Whether the read in progress has been replaced by settling, because a replica abstained.
     settles_instead: bool,
@@ -83,7 +89,7 @@ enum Phase<P, C, R> {
 /// The information that the responses of the current round carried in addition to the register's replies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Evidence<P> {
-    /// A replica's current row disagrees with its version rows.
+    /// Whether a replica's current row disagrees with its version rows.
     disagrees: bool,
     /// The distinct pairs of ballots that replicas reported for the current row and, in its absence, the null version.
     ballots: BTreeSet<(Stamp, Stamp)>,
@@ -155,8 +161,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     /// Reports that the current round cannot reach a quorum, because replicas have declined to respond.
     ///
     /// A sole replica abstains from reading a row whose inline body is lost, but still
-    /// [promises](register::corrupt::promises_without_body). Reconciliation therefore settles the row, and continues with its
-    /// head. In any other case, the operation finishes as it does at its deadline.
+    /// [promises](register::corrupt::promises_without_body). Reconciliation therefore settles the row, and continues
+    /// with its head. In any other case, the operation finishes as it does at its deadline.
     pub fn on_abstention(&mut self) -> Step<P> {
         let is_repair = matches!(
             self.phase,
@@ -202,7 +208,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             Phase::Starting | Phase::Writing(..) => self.start(),
             Phase::Proposing if matches!(self.command, Command::PutNullIf(..)) => self.reserve_null(),
             Phase::StartingUpdate(row, kind) => self.update(*row, kind.clone()),
-            // `Again` would begin with a read, whose replies neither fence other writers nor count for the lock's clock.
+            // `Again` would begin with a read, whose replies neither fence other writers nor count for the lock's
+            // clock.
             Phase::Updating(..) => self.drive(register::Input::Start(stamp)),
             Phase::Proposing | Phase::Reading(..) => self.drive(register::Input::Again(stamp)),
             Phase::Activating(..) | Phase::ActivatingNull(_) | Phase::Scanning(_) => Step::Wait,
@@ -282,12 +289,12 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     ) -> Step<P> {
         match step {
             register::Step::Wait => Step::Wait,
-            register::Step::Ask(ask) => {
-                self.start_round(ask.round);
+            register::Step::Ask(round_request) => {
+                self.start_round(round_request.round);
                 Step::Send {
                     round: self.round,
-                    audience: ask.audience,
-                    request: Request::Row(row, ask.request),
+                    audience: round_request.audience,
+                    request: Request::Row(row, round_request.request),
                 }
             }
             register::Step::Again { above } => self.need_stamp(above, true),

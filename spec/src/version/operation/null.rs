@@ -7,6 +7,8 @@
 //!
 //! Only the writer activates. A reader that finds the proposal settles the null version's row instead, which either
 //! completes the activation or prevents it. In the latter case, the writer starts again.
+//!
+//! The *current row* holds a copy of the key's current version; see the [protocol](crate::version).
 
 use super::{Operation, Phase, WriteStep};
 use crate::flaw::{Flaw, Rules};
@@ -24,8 +26,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         }
     }
 
-    /// Continues after a quorum has promised the ballot and holds `row`. If the row had to be settled first, that used up
-    /// the ballot.
+    /// Continues after a quorum has promised the ballot and holds `row`. If the row had to be settled first, that used
+    /// up the ballot.
     pub(super) fn on_null_reserved(&mut self, row: Option<&Accepted<Version<P>>>) -> Step<P> {
         match ballot_of(row) < self.stamp {
             true => self.propose(),
@@ -63,8 +65,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         })
     }
 
-    /// Discards the chosen proposal if `row`, which a quorum holds, shows that it never was and never will be activated:
-    /// the row has a higher ballot, and a value that precedes the proposal.
+    /// Discards the chosen proposal if `row`, which a quorum holds, shows that it never was and never will be
+    /// activated: the row has a higher ballot, and a value that precedes the proposal.
     pub(super) fn discard_void_null(&mut self, row: Option<&Accepted<Version<P>>>) {
         let is_void = |(stamp, row): (Stamp, &Accepted<Version<P>>)| {
             let precedes = match &row.content {

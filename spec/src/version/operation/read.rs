@@ -1,4 +1,5 @@
-//! Linearizable reads of one row.
+//! Linearizable reads of one row of a [versioned key](crate::version): its *current row*, which holds a copy of the
+//! current version, or the row of one version.
 
 use super::{Operation, Phase};
 use crate::flaw::Rules;
@@ -47,24 +48,25 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             return Step::Wait;
         };
         let version = version_in(row.as_ref()).cloned();
-        let found = |version| Step::Done(Outcome::Found(version));
+        let finish = |version| Step::Done(Outcome::Found(version));
         match goal {
-            ReadGoal::Current if row.is_some() => found(version.map(|version| version.with_state(State::Live))),
-            // Without a current row, the null version's row decides, provided that the whole quorum holds the same value.
+            ReadGoal::Current if row.is_some() => finish(version.map(|version| version.with_state(State::Live))),
+            // Without a current row, the null version's row decides, provided that the whole quorum holds the same
+            // value.
             ReadGoal::Current if self.evidence.ballots.len() > 1 => self.scan(),
-            ReadGoal::Current => found(version_in(self.evidence.null.as_ref()).cloned()),
-            ReadGoal::Version => found(version.filter(Version::is_live)),
+            ReadGoal::Current => finish(version_in(self.evidence.null.as_ref()).cloned()),
+            ReadGoal::Version => finish(version.filter(Version::is_live)),
             ReadGoal::Repair => self.next_repair(),
             ReadGoal::Confirm(pending) => match version.filter(|chosen| chosen.is_same(&pending)) {
                 Some(chosen) => self.activate(chosen),
                 None => self.next_repair(),
             },
-            ReadGoal::Body(head) => match version.filter(|whole| head.is_copy_of::<R>(whole)) {
-                Some(whole) => found(Some(whole)),
+            ReadGoal::Body(head) => match version.filter(|complete| head.is_copy_of::<R>(complete)) {
+                Some(complete) => finish(Some(complete)),
                 None => self.scan(),
             },
             ReadGoal::SetCurrent(expected) => match version.filter(Version::is_live) {
-                Some(whole) => self.set_current(expected, Some(whole)),
+                Some(complete) => self.set_current(expected, Some(complete)),
                 None => self.scan(),
             },
         }

@@ -1,4 +1,5 @@
-//! Scans, and the repairs that they call for.
+//! Scans of a [window](Window) of a key's versions, and the [repairs](Repair) that they call for. The
+//! [protocol](crate::version) defines the *current row*.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -81,7 +82,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         };
         match plan {
             Plan::Consistent(listed) => self.on_consistent(listed, &snapshots[0]),
-            Plan::Repair(_) if matches!(self.scope, Scope::Older(_, seen) if seen != current) => {
+            Plan::Repair(_) if matches!(self.scope, Scope::Older(_, scanned_ballot) if scanned_ballot != current) => {
                 self.search(None, current)
             }
             Plan::Repair(repairs) => {
@@ -143,8 +144,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         }
     }
 
-    /// Copies a version to the current row. The ballot exceeds the version's stamp, so that every write that the current
-    /// row accepts afterwards is ordered after that version.
+    /// Copies a version to the current row. The ballot exceeds the version's stamp, so that every write that the
+    /// current row accepts afterwards is ordered after that version.
     pub(super) fn set_current(&mut self, expected: Stamp, newest: Option<Version<P>>) -> Step<P> {
         let above = match &newest {
             Some(version) if !R::lacks(Flaw::CurrentRowBelowVersion) => expected.max(version.stamp),

@@ -1,4 +1,5 @@
-//! Compare-and-swap on one row: deletions, lock changes, retractions and repairs.
+//! Compare-and-swap on one row of a [versioned key](crate::version): deletions, lock changes,
+//! [retractions](Command::Retract) and repairs.
 
 use super::{Operation, Phase};
 use crate::flaw::{Flaw, Rules};
@@ -37,20 +38,21 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         self.update_above(attempt, RowId::Version(VersionId::Stamped(attempt)), kind)
     }
 
-    /// Records the clock and the value of a promise for a version row. Returns a step if the promise must be withheld from the attempt.
+    /// Records the clock and the value of a promise for a version row. Returns a step if the promise must be withheld
+    /// from the attempt.
     ///
-    /// A retraction needs a quorum of promises that do not report the version. It discards the others as if they had been
-    /// lost, because the attempt would settle the version that they report, and so make it permanent.
+    /// A retraction needs a quorum of promises that do not report the version. It discards the others as if they had
+    /// been lost, because the attempt would settle the version that they report, and so make it permanent.
     pub(super) fn on_version_promise(
         &mut self,
         from: NodeId,
         row: Option<&Accepted<Version<P>>>,
         clock_ms: u64,
     ) -> Option<Step<P>> {
-        let known_ms = self.evidence.clock_ms.unwrap_or(clock_ms);
+        let earlier_ms = self.evidence.clock_ms.unwrap_or(clock_ms);
         self.evidence.clock_ms = Some(match R::lacks(Flaw::LockUsesLatestClock) {
-            true => known_ms.max(clock_ms),
-            false => known_ms.min(clock_ms),
+            true => earlier_ms.max(clock_ms),
+            false => earlier_ms.min(clock_ms),
         });
         if ballot_of(row) > ballot_of(self.evidence.newest.as_ref()) {
             self.evidence.newest = row.map(Accepted::head);
@@ -75,8 +77,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     pub(super) fn record_removal<O>(&mut self, step: &register::Step<Version<P>, O>) {
         let old = self.evidence.newest.as_ref();
         if matches!(self.command, Command::DeleteVersion(..) | Command::DeleteVersionIf(..))
-            && let register::Step::Ask(ask) = step
-            && let register::Request::Accept(new) = &ask.request
+            && let register::Step::Ask(round_request) = step
+            && let register::Request::Accept(new) = &round_request.request
             && old.is_none_or(|old| old.op != new.op)
         {
             self.removed.insert(new.base, live_head(old));
@@ -103,8 +105,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             // Any other update activates the command's version or reconciles the key.
             (_, live) if !is_final => return self.on_activated(live.map(|version| version.stamp)),
             (UpdateKind::Delete(..), None) => {
-                let own = row.filter(|_| is_written);
-                Outcome::Deleted(own.and_then(|own| self.removed.remove(&own.base)?))
+                let tombstone = row.filter(|_| is_written);
+                Outcome::Deleted(tombstone.and_then(|tombstone| self.removed.remove(&tombstone.base)?))
             }
             (UpdateKind::Delete(_, Some(condition)), Some(version)) if !condition.holds(version.body.object()) => {
                 Outcome::PreconditionFailed(Some(version))

@@ -1,4 +1,7 @@
-//! Unconditional and conditional PUTs.
+//! Unconditional and conditional PUTs to a [versioned key](crate::version).
+//!
+//! A conditional PUT proposes a *pending* version for the key's *current row*. Once the proposal is chosen, it
+//! *activates* the version, which makes it live.
 
 use super::{AttemptInput, Operation, Phase, WriteStep};
 use crate::flaw::{Flaw, Rules};
@@ -10,8 +13,8 @@ use crate::version::command::{Command, Condition, Outcome, Step};
 use crate::version::row::{NewVersion, RowId, State, Version, VersionId, op_id, version_in};
 
 impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
-    /// Starts an attempt of an unconditional PUT. Each attempt writes a new version, because a version that kept the stamp
-    /// of a rejected attempt would be ordered before the version that caused the rejection.
+    /// Starts an attempt of an unconditional PUT. Each attempt writes a new version, because a version that kept the
+    /// stamp of a rejected attempt would be ordered before the version that caused the rejection.
     pub(super) fn put(&mut self, new: &NewVersion<P>, is_null: bool) -> Step<P> {
         let mut stamp = self.stamp;
         if let Phase::Writing(previous, _) = self.phase {
@@ -26,7 +29,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         } else {
             VersionId::Stamped(stamp)
         };
-        let content = Content::Value(new.at(id, stamp, State::Live));
+        let content = Content::Value(new.to_version(id, stamp, State::Live));
         let write = Write::new(WriteMode::Available, self.sets.clone(), self.op, content, self.until);
         self.enter(Phase::Writing(stamp, write));
         self.drive(register::Input::Start(self.stamp))
@@ -65,8 +68,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         self.drive(register::Input::Start(self.stamp))
     }
 
-    /// Passes an event to the conditional PUT. Its condition is evaluated only if all replies of the round report the same
-    /// current row, and that row agrees with the version rows. Otherwise, the key is reconciled first.
+    /// Passes an event to the conditional PUT. Its condition is evaluated only if all replies of the round report the
+    /// same current row, and that row agrees with the version rows. Otherwise, the key is reconciled first.
     pub(super) fn drive_proposal(&mut self, input: AttemptInput<P>) -> Step<P> {
         let Some(proposal) = &mut self.proposal else {
             return Step::Wait;
@@ -78,10 +81,10 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         let is_first = proposal.on_deadline() == ConditionalOutcome::Unreached;
         let (is_null, step) = (proposal.change.is_null, proposal.on(input));
         let needs_agreement = match &step {
-            register::Step::Ask(ask) => match &ask.request {
+            register::Step::Ask(round_request) => match &round_request.request {
                 register::Request::Accept(new) if new.op != self.op => true,
-                // An earlier proposal may have been settled without its row, or its version may have been deleted since.
-                // The activation of a null version checks both on each replica.
+                // An earlier proposal may have been settled without its row, or its version may have been deleted
+                // since. The activation of a null version checks both on each replica.
                 register::Request::Accept(_) => is_first || !(is_null || R::lacks(Flaw::SettledProposalActivated)),
                 register::Request::Read(_)
                 | register::Request::Write(_)
@@ -121,8 +124,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         })
     }
 
-    /// Makes a version live after its proposal was chosen. This takes one round trip unless the row has promised a higher
-    /// ballot, in which case a compare-and-swap decides between activation and abort.
+    /// Makes a version live after its proposal was chosen. This takes one round trip unless the row has promised a
+    /// higher ballot, in which case a compare-and-swap decides between activation and abort.
     pub(super) fn activate(&mut self, version: Version<P>) -> Step<P> {
         let version = version.with_state(State::Live);
         let (stamp, content) = (version.stamp, Content::Value(version.clone()));
@@ -134,8 +137,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     pub(super) fn on_activation_step(&mut self, version: Version<P>, mut step: WriteStep<P>) -> Step<P> {
         let (row, stamp) = (RowId::Version(version.id), version.stamp);
         // The stamp is not new, and several coordinators may send this value, so the request is a write-back.
-        if let register::Step::Ask(ask) = &mut step {
-            ask.request = register::Request::WriteBack(version.initial_row());
+        if let register::Step::Ask(round_request) = &mut step {
+            round_request.request = register::Request::WriteBack(version.initial_row());
         }
         if let register::Step::Again { above } = step {
             let kind = match R::lacks(Flaw::PurgedVersionRestored) {
@@ -151,8 +154,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         })
     }
 
-    /// Continues after an activation. `live` is the version's stamp if the version is now live on a quorum. A version that
-    /// is not live may have been aborted, or may have been activated by a reader and then deleted.
+    /// Continues after an activation. `live` is the version's stamp if the version is now live on a quorum. A version
+    /// that is not live may have been aborted, or may have been activated by a reader and then deleted.
     pub(super) fn on_activated(&mut self, live: Option<Stamp>) -> Step<P> {
         match self.is_chosen {
             true => Step::Done(live.map_or(Outcome::Unknown, Outcome::Written)),

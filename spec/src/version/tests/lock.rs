@@ -1,4 +1,6 @@
-use super::new;
+//! Tests of the Object Lock rules: retention periods and legal holds.
+
+use super::new_version;
 use crate::stamp::Stamp;
 use crate::version::lock::{Bypass, DefaultRetention, Lock, LockChange, Mode, Retention};
 use crate::version::{Body, NewVersion, State, VersionId};
@@ -26,10 +28,10 @@ fn retention_prevents_deletion_until_it_expires() {
 
 #[test]
 fn legal_hold_prevents_deletion_until_it_is_removed() {
-    let held = lock(Mode::Governance).changed(LockChange::LegalHold(true), 0).unwrap();
-    assert!(!held.permits_deletion(u64::MAX, Bypass::Governance));
+    let on_hold = lock(Mode::Governance).changed(LockChange::LegalHold(true), 0).unwrap();
+    assert!(!on_hold.permits_deletion(u64::MAX, Bypass::Governance));
     assert_eq!(
-        held.changed(LockChange::LegalHold(false), 0),
+        on_hold.changed(LockChange::LegalHold(false), 0),
         Some(lock(Mode::Governance))
     );
 }
@@ -70,10 +72,16 @@ fn default_retention_applies_to_objects_without_explicit_retention() {
             default_retention,
             ..new
         };
-        new.at(VersionId::Stamped(stamp), stamp, State::Live).lock
+        new.to_version(VersionId::Stamped(stamp), stamp, State::Live).lock
     };
-    assert_eq!(locked(new("a")).retention, retention(Mode::Compliance, 16));
+    assert_eq!(locked(new_version("a")).retention, retention(Mode::Compliance, 16));
     assert_eq!(locked(NewVersion::unlocked(Body::DeleteMarker)), Lock::default());
     let lock = lock(Mode::Governance);
-    assert_eq!(locked(NewVersion { lock, ..new("a") }), lock);
+    assert_eq!(
+        locked(NewVersion {
+            lock,
+            ..new_version("a")
+        }),
+        lock
+    );
 }

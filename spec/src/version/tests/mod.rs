@@ -1,4 +1,5 @@
-//! Fixtures: a payload with an inline body, and three replicas that respond immediately.
+//! Fixtures for the tests of [versioning](super): a payload with an inline body, and three replicas that respond
+//! immediately.
 
 mod lock;
 mod operation;
@@ -27,7 +28,7 @@ struct Object {
 /// The condition that the current object has this name, or that there is none. As a change, it renames an
 /// object that has another name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Expect(Option<&'static str>);
+struct ExpectName(Option<&'static str>);
 
 struct Cluster {
     replicas: [KeyRows<Object>; 3],
@@ -66,7 +67,7 @@ impl Value for Object {
     }
 }
 
-impl Condition<Object> for Expect {
+impl Condition<Object> for ExpectName {
     fn holds(&self, current: Option<&Object>) -> bool {
         current.map(|object| object.name) == self.0
     }
@@ -81,7 +82,7 @@ fn object(name: &'static str) -> Object {
     Object { name, has_body: true }
 }
 
-fn new(name: &'static str) -> NewVersion<Object> {
+fn new_version(name: &'static str) -> NewVersion<Object> {
     NewVersion::unlocked(Body::Object(object(name)))
 }
 
@@ -107,17 +108,17 @@ impl Cluster {
         }
     }
 
-    fn serve(&mut self, at: usize, mut request: Request<Object>) -> Response<Object> {
-        if let (0, Request::Scan(window)) = (at, &mut request) {
+    fn serve(&mut self, index: usize, mut request: Request<Object>) -> Response<Object> {
+        if let (0, Request::Scan(window)) = (index, &mut request) {
             window.limit = window.limit.min(self.scan_rows_max);
         }
-        self.replicas[at]
-            .serve::<Sound>(Stamp::ZERO, self.clocks_ms[at], &request)
+        self.replicas[index]
+            .serve::<Sound>(Stamp::ZERO, self.clocks_ms[index], &request)
             .response
     }
 
     /// Runs a command. If it is still waiting after a straggler timeout, its deadline passes.
-    fn run(&mut self, command: Command<Object, Expect>) -> Outcome<Object> {
+    fn run(&mut self, command: Command<Object, ExpectName>) -> Outcome<Object> {
         self.operations += 1;
         self.clock_us += 100;
         let sets = ReplicaSets::new(vec![(0..3).map(NodeId).collect()]);
@@ -141,10 +142,10 @@ impl Cluster {
                     assert!(round < 50, "the operation makes no progress");
                     self.rounds = round;
                     let mut next = Step::Wait;
-                    for at in self.reachable.clone() {
-                        let from = NodeId(at as u64);
+                    for index in self.reachable.clone() {
+                        let from = NodeId(index as u64);
                         if audience == Audience::All || audience == Audience::One(from) {
-                            let response = self.serve(at, request.clone());
+                            let response = self.serve(index, request.clone());
                             if next == Step::Wait {
                                 next = operation.on(Input::Response(round, from, response));
                             }

@@ -1,7 +1,9 @@
+//! Tests of complete operations on a versioned key. The [protocol](crate::version) defines the terms.
+
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::{Cluster, Expect, Object, name, new, object};
+use super::{Cluster, ExpectName, Object, name, new_version, object};
 use crate::register::{Accepted, Cell, Content, Fetch, OpId};
 use crate::stamp::Stamp;
 use crate::version::lock::{Bypass, LockChange, Mode, Retention};
@@ -23,7 +25,7 @@ impl Cluster {
         cluster
     }
 
-    pub(super) fn write(&mut self, command: Command<Object, Expect>) -> VersionId {
+    pub(super) fn write(&mut self, command: Command<Object, ExpectName>) -> VersionId {
         let Outcome::Written(stamp) = self.run(command) else {
             panic!("the write was not acknowledged");
         };
@@ -32,7 +34,7 @@ impl Cluster {
     }
 
     /// Runs a read, and checks that an object is returned with its body.
-    pub(super) fn read(&mut self, command: Command<Object, Expect>) -> Option<&'static str> {
+    pub(super) fn read(&mut self, command: Command<Object, ExpectName>) -> Option<&'static str> {
         let Outcome::Found(version) = self.run(command) else {
             panic!("the read failed");
         };
@@ -60,12 +62,12 @@ impl Cluster {
 #[test]
 fn uncontended_operations_take_the_documented_round_trips() {
     let mut cluster = Cluster::new();
-    let first = cluster.write(Command::Put(new("a")));
+    let first = cluster.write(Command::Put(new_version("a")));
     assert_eq!(cluster.rounds, 1);
     assert_eq!((cluster.get(), cluster.rounds), (Some("a"), 1));
-    cluster.write(Command::PutIf(new("b"), Expect(Some("a"))));
+    cluster.write(Command::PutIf(new_version("b"), ExpectName(Some("a"))));
     assert_eq!(cluster.rounds, 3);
-    let failed = cluster.run(Command::PutIf(new("c"), Expect(Some("a"))));
+    let failed = cluster.run(Command::PutIf(new_version("c"), ExpectName(Some("a"))));
     assert!(matches!(failed, Outcome::PreconditionFailed(Some(current)) if name(&current) == "b"));
     assert_eq!(cluster.rounds, 1);
     let by_id = cluster.read(Command::GetVersion(first, Fetch::Full));
@@ -80,7 +82,7 @@ fn uncontended_operations_take_the_documented_round_trips() {
 #[test]
 fn deleting_the_current_version_restores_the_previous_one_with_its_body() {
     let mut cluster = Cluster::new();
-    let first = cluster.write(Command::Put(new("a")));
+    let first = cluster.write(Command::Put(new_version("a")));
     let marker = cluster.write(Command::Put(NewVersion::unlocked(Body::DeleteMarker)));
     assert_eq!(cluster.list(), ["marker", "a"]);
     cluster.delete(marker);
@@ -97,7 +99,7 @@ fn legacy_object_is_current_until_a_version_is_added() {
     assert_eq!((cluster.get(), cluster.rounds), (Some("legacy"), 1));
     assert_eq!(cluster.list(), ["legacy"]);
     assert!(cluster.replicas.iter().all(|rows| rows.current == Cell::default()));
-    let added = cluster.write(Command::PutIf(new("a"), Expect(Some("legacy"))));
+    let added = cluster.write(Command::PutIf(new_version("a"), ExpectName(Some("legacy"))));
     assert_eq!(cluster.list(), ["a", "legacy"]);
     cluster.delete(added);
     assert_eq!(cluster.get(), Some("legacy"));
@@ -106,8 +108,8 @@ fn legacy_object_is_current_until_a_version_is_added() {
 #[test]
 fn suspended_put_replaces_only_the_null_version() {
     let mut cluster = Cluster::with_legacy_object();
-    cluster.write(Command::Put(new("a")));
-    cluster.write(Command::PutNull(new("null")));
+    cluster.write(Command::Put(new_version("a")));
+    cluster.write(Command::PutNull(new_version("null")));
     assert_eq!(cluster.list(), ["null", "a"]);
     assert_eq!(
         cluster.read(Command::GetVersion(VersionId::Null, Fetch::Full)),
@@ -120,9 +122,9 @@ fn rejected_attempt_becomes_a_version_unless_it_is_retracted() {
     for (retracts, expected) in [(true, vec!["b", "a"]), (false, vec!["b", "a", "b"])] {
         let mut cluster = Cluster::new();
         cluster.reachable = vec![1, 2];
-        cluster.write(Command::Put(new("a")));
+        cluster.write(Command::Put(new_version("a")));
         (cluster.reachable, cluster.clock_us) = (vec![0, 1, 2], 0);
-        cluster.write(Command::Put(new("b")));
+        cluster.write(Command::Put(new_version("b")));
         let [attempt] = cluster.rejected[..] else {
             panic!("a slow clock causes one rejection");
         };
@@ -138,7 +140,7 @@ fn rejected_attempt_becomes_a_version_unless_it_is_retracted() {
 #[test]
 fn retention_expires_only_when_every_clock_of_the_quorum_has_passed_it() {
     let mut cluster = Cluster::new();
-    let id = cluster.write(Command::Put(new("a")));
+    let id = cluster.write(Command::Put(new_version("a")));
     let retention = Some(Retention {
         mode: Mode::Compliance,
         until_ms: 100,
@@ -157,24 +159,24 @@ fn retention_expires_only_when_every_clock_of_the_quorum_has_passed_it() {
 #[test]
 fn without_a_quorum_only_a_sent_value_makes_the_outcome_unknown() {
     let mut cluster = Cluster::new();
-    let id = cluster.write(Command::Put(new("a")));
+    let id = cluster.write(Command::Put(new_version("a")));
     cluster.reachable = vec![0];
     assert_eq!(cluster.delete(id), Outcome::Unavailable);
     assert_eq!(
-        cluster.run(Command::PutIf(new("b"), Expect(Some("a")))),
+        cluster.run(Command::PutIf(new_version("b"), ExpectName(Some("a")))),
         Outcome::Unavailable
     );
     assert_eq!(cluster.run(Command::List(Window::newest(100))), Outcome::Unavailable);
-    assert_eq!(cluster.run(Command::Put(new("c"))), Outcome::Unknown);
+    assert_eq!(cluster.run(Command::Put(new_version("c"))), Outcome::Unknown);
 }
 
 #[test]
 fn only_stamps_that_can_create_a_version_are_marked() {
     let mut cluster = Cluster::new();
-    cluster.write(Command::Put(new("a")));
-    let deleted = cluster.write(Command::Put(new("b")));
+    cluster.write(Command::Put(new_version("a")));
+    let deleted = cluster.write(Command::Put(new_version("b")));
     cluster.delete(deleted);
-    cluster.write(Command::PutIf(new("c"), Expect(Some("a"))));
+    cluster.write(Command::PutIf(new_version("c"), ExpectName(Some("a"))));
     assert_eq!(
         cluster.creation_stamps.len(),
         2,
@@ -185,10 +187,10 @@ fn only_stamps_that_can_create_a_version_are_marked() {
 #[test]
 fn conditional_suspended_put_replaces_the_null_version_only_if_the_condition_holds() {
     let mut cluster = Cluster::with_legacy_object();
-    let failed = cluster.run(Command::PutNullIf(new("a"), Expect(None)));
+    let failed = cluster.run(Command::PutNullIf(new_version("a"), ExpectName(None)));
     assert!(matches!(failed, Outcome::PreconditionFailed(Some(current)) if name(&current) == "legacy"));
-    cluster.write(Command::Put(new("b")));
-    cluster.write(Command::PutNullIf(new("c"), Expect(Some("b"))));
+    cluster.write(Command::Put(new_version("b")));
+    cluster.write(Command::PutNullIf(new_version("c"), ExpectName(Some("b"))));
     assert_eq!(cluster.rounds, 4);
     assert_eq!((cluster.get(), cluster.rounds), (Some("c"), 1));
     assert_eq!(cluster.list(), ["c", "b"]);
@@ -197,10 +199,10 @@ fn conditional_suspended_put_replaces_the_null_version_only_if_the_condition_hol
 #[test]
 fn null_version_that_was_chosen_but_not_activated_leaves_the_previous_one() {
     let mut cluster = Cluster::new();
-    cluster.write(Command::PutNull(new("a")));
+    cluster.write(Command::PutNull(new_version("a")));
     cluster.rounds_max = 3;
     assert_eq!(
-        cluster.run(Command::PutNullIf(new("b"), Expect(Some("a")))),
+        cluster.run(Command::PutNullIf(new_version("b"), ExpectName(Some("a")))),
         Outcome::Unknown
     );
     cluster.rounds_max = u32::MAX;
@@ -213,12 +215,12 @@ fn retried_conditional_put_returns_its_version_unless_that_was_deleted() {
     for (put, is_null) in [(Command::PutIf as fn(_, _) -> _, false), (Command::PutNullIf, true)] {
         let mut cluster = Cluster::new();
         cluster.op = Some(OpId([7; 16]));
-        let first = cluster.write(put(new("a"), Expect(None)));
-        assert_eq!(cluster.write(put(new("a"), Expect(None))), first);
+        let first = cluster.write(put(new_version("a"), ExpectName(None)));
+        assert_eq!(cluster.write(put(new_version("a"), ExpectName(None))), first);
         assert_eq!(cluster.list(), ["a"]);
 
         cluster.delete(if is_null { VersionId::Null } else { first });
-        let second = cluster.write(put(new("a"), Expect(None)));
+        let second = cluster.write(put(new_version("a"), ExpectName(None)));
         assert!(second > first);
         assert_eq!(cluster.list(), ["a"]);
         assert_eq!(cluster.read(Command::GetVersion(first, Fetch::Full)), None);
@@ -230,14 +232,14 @@ fn retried_conditional_put_returns_its_version_unless_that_was_deleted() {
 fn repair_carries_no_version_to_a_new_quorum() {
     let on_minority = |cluster: &mut Cluster| {
         cluster.reachable = vec![0];
-        cluster.run(Command::Put(new("lost")));
+        cluster.run(Command::Put(new_version("lost")));
     };
     let pending = |cluster: &mut Cluster| {
         cluster.rounds_max = 2;
-        cluster.run(Command::PutIf(new("lost"), Expect(None)));
+        cluster.run(Command::PutIf(new_version("lost"), ExpectName(None)));
     };
     let without_current_row = |cluster: &mut Cluster| {
-        cluster.write(Command::Put(new("lost")));
+        cluster.write(Command::Put(new_version("lost")));
         (cluster.replicas.iter_mut()).for_each(|rows| rows.current = Cell::default());
     };
     let preparations: [fn(&mut Cluster); 3] = [on_minority, pending, without_current_row];

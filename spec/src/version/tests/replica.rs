@@ -1,4 +1,6 @@
-use super::{Object, new};
+//! Tests of the replica's rule for a versioned key, whose *current row* holds a copy of the current version.
+
+use super::{Object, new_version};
 use crate::flaw::Sound;
 use crate::register::{self, Accepted, Content, OpId, Purpose, Reply};
 use crate::stamp::Stamp;
@@ -24,7 +26,7 @@ fn tombstone(time: u64) -> Row {
 }
 
 fn value(id: VersionId, time: u64, state: State) -> Row {
-    let content = Content::Value(new("a").at(id, stamp(time), state));
+    let content = Content::Value(new_version("a").to_version(id, stamp(time), state));
     Accepted {
         content,
         ..tombstone(time)
@@ -56,7 +58,7 @@ fn is_granted(rows: &mut KeyRows<Object>, request: &Request<Object>) -> bool {
     !is_rejected
 }
 
-fn after(requests: &[Request<Object>]) -> KeyRows<Object> {
+fn rows_after(requests: &[Request<Object>]) -> KeyRows<Object> {
     let mut rows = KeyRows::default();
     for request in requests {
         assert!(is_granted(&mut rows, request), "{request:?}");
@@ -76,15 +78,15 @@ fn put_changes_both_rows_in_one_transaction() {
 #[test]
 fn put_changes_neither_row_if_one_rejects_it() {
     let deleted_null = accept(RowId::Version(VersionId::Null), tombstone(9));
-    assert!(!is_granted(&mut after(&[put(id(7), 7)]), &put(id(5), 5)));
-    assert!(!is_granted(&mut after(&[prepare(id(5), 9)]), &put(id(5), 5)));
-    assert!(!is_granted(&mut after(&[deleted_null]), &put(VersionId::Null, 5)));
+    assert!(!is_granted(&mut rows_after(&[put(id(7), 7)]), &put(id(5), 5)));
+    assert!(!is_granted(&mut rows_after(&[prepare(id(5), 9)]), &put(id(5), 5)));
+    assert!(!is_granted(&mut rows_after(&[deleted_null]), &put(VersionId::Null, 5)));
 }
 
 #[test]
 fn settling_the_current_row_does_not_restore_a_deleted_version() {
-    let settled = accept(RowId::Current, value(id(5), 5, State::Live).under(stamp(9)));
-    let deleted = after(&[
+    let settled = accept(RowId::Current, value(id(5), 5, State::Live).with_ballot(stamp(9)));
+    let deleted = rows_after(&[
         put(id(5), 5),
         accept(RowId::Version(id(5)), tombstone(6)),
         settled.clone(),
@@ -101,7 +103,7 @@ fn settling_the_current_row_does_not_restore_a_deleted_version() {
 
 #[test]
 fn pending_row_is_stored_just_below_its_creation_stamp() {
-    let rows = after(&[accept(RowId::Current, value(id(5), 5, State::Pending))]);
+    let rows = rows_after(&[accept(RowId::Current, value(id(5), 5, State::Pending))]);
     assert_eq!(rows.versions[&id(5)].ballot(), Stamp::new(4, u64::MAX));
     assert!(!rows.agrees::<Sound>());
 }
@@ -109,26 +111,26 @@ fn pending_row_is_stored_just_below_its_creation_stamp() {
 #[test]
 fn current_row_disagrees_with_newer_versions_but_not_with_older_ones() {
     for state in [State::Live, State::Pending] {
-        let with = |time| {
-            after(&[
+        let with_version_at = |time| {
+            rows_after(&[
                 put(id(5), 5),
                 accept(RowId::Version(id(time)), value(id(time), time, state)),
             ])
         };
-        assert!(with(4).agrees::<Sound>());
-        assert!(!with(6).agrees::<Sound>());
+        assert!(with_version_at(4).agrees::<Sound>());
+        assert!(!with_version_at(6).agrees::<Sound>());
     }
 }
 
 #[test]
 fn version_row_rejects_unconditional_writes() {
     let overwrite = Request::Row(RowId::Version(id(5)), register::Request::Write(tombstone(9)));
-    assert!(!is_granted(&mut after(&[put(id(5), 5)]), &overwrite));
+    assert!(!is_granted(&mut rows_after(&[put(id(5), 5)]), &overwrite));
 }
 
 #[test]
 fn promise_for_a_missing_or_null_row_must_exceed_the_current_row() {
-    let mut rows = after(&[put(VersionId::Null, 2), put(id(3), 3), put(id(8), 8)]);
+    let mut rows = rows_after(&[put(VersionId::Null, 2), put(id(3), 3), put(id(8), 8)]);
     for id in [VersionId::Null, id(4)] {
         assert!(!is_granted(&mut rows, &prepare(id, 7)));
         assert!(is_granted(&mut rows, &prepare(id, 9)));

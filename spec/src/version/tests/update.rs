@@ -1,4 +1,6 @@
-use super::{Cluster, Expect, name, new};
+//! Tests of changes to one version: of its payload, of its lock, and conditional deletion.
+
+use super::{Cluster, ExpectName, name, new_version};
 use crate::register::Fetch;
 use crate::version::lock::{Bypass, LockChange};
 use crate::version::{Body, Command, NewVersion, Outcome, VersionId};
@@ -6,18 +8,18 @@ use crate::version::{Body, Command, NewVersion, Outcome, VersionId};
 #[test]
 fn get_returns_the_amended_payload_and_the_changed_lock() {
     let mut versioned = Cluster::new();
-    let id = versioned.write(Command::Put(new("a")));
+    let id = versioned.write(Command::Put(new_version("a")));
     for (mut cluster, id) in [(versioned, id), (Cluster::with_legacy_object(), VersionId::Null)] {
         // The second pass changes a legacy version that has a current row.
-        for (new_name, is_held) in [("b", true), ("c", false)] {
-            let amended = cluster.run(Command::Amend(id, Expect(Some(new_name))));
+        for (new_name, has_hold) in [("b", true), ("c", false)] {
+            let amended = cluster.run(Command::Amend(id, ExpectName(Some(new_name))));
             assert!(matches!(amended, Outcome::Amended(head) if name(&head) == new_name));
             assert_eq!(cluster.get(), Some(new_name));
-            cluster.run(Command::ChangeLock(id, LockChange::LegalHold(is_held)));
+            cluster.run(Command::ChangeLock(id, LockChange::LegalHold(has_hold)));
             let found = cluster.run(Command::Get(Fetch::Head));
-            assert!(matches!(found, Outcome::Found(Some(version)) if version.lock.legal_hold == is_held));
+            assert!(matches!(found, Outcome::Found(Some(version)) if version.lock.legal_hold == has_hold));
             assert_eq!((cluster.get(), cluster.rounds), (Some(new_name), 1));
-            let added = cluster.write(Command::PutIf(new("d"), Expect(Some(new_name))));
+            let added = cluster.write(Command::PutIf(new_version("d"), ExpectName(Some(new_name))));
             cluster.delete(added);
             assert_eq!(cluster.list(), [new_name]);
         }
@@ -27,23 +29,25 @@ fn get_returns_the_amended_payload_and_the_changed_lock() {
 #[test]
 fn amend_fails_for_a_rejected_change_a_delete_marker_and_a_missing_version() {
     let mut cluster = Cluster::new();
-    let object = cluster.write(Command::Put(new("a")));
+    let object = cluster.write(Command::Put(new_version("a")));
     let marker = cluster.write(Command::Put(NewVersion::unlocked(Body::DeleteMarker)));
     for id in [object, marker] {
-        let outcome = cluster.run(Command::Amend(id, Expect(Some("a"))));
+        let outcome = cluster.run(Command::Amend(id, ExpectName(Some("a"))));
         assert!(matches!(outcome, Outcome::PreconditionFailed(Some(version)) if version.id == id));
     }
-    let missing = cluster.run(Command::Amend(VersionId::Null, Expect(Some("b"))));
+    let missing = cluster.run(Command::Amend(VersionId::Null, ExpectName(Some("b"))));
     assert_eq!(missing, Outcome::NoSuchVersion);
 }
 
 #[test]
 fn conditional_deletion_checks_the_addressed_version_and_its_lock() {
     let mut cluster = Cluster::new();
-    let object = cluster.write(Command::Put(new("a")));
+    let object = cluster.write(Command::Put(new_version("a")));
     let marker = cluster.write(Command::Put(NewVersion::unlocked(Body::DeleteMarker)));
-    let delete = |id, expected| Command::DeleteVersionIf(id, Bypass::None, Expect(expected));
-    assert!(matches!(cluster.run(delete(object, None)), Outcome::PreconditionFailed(Some(kept)) if kept.id == object));
+    let delete = |id, expected| Command::DeleteVersionIf(id, Bypass::None, ExpectName(expected));
+    assert!(
+        matches!(cluster.run(delete(object, None)), Outcome::PreconditionFailed(Some(version)) if version.id == object)
+    );
     assert!(matches!(cluster.run(delete(marker, None)), Outcome::Deleted(Some(removed)) if removed.id == marker));
     assert_eq!(cluster.run(delete(marker, Some("a"))), Outcome::Deleted(None));
     cluster.run(Command::ChangeLock(object, LockChange::LegalHold(true)));

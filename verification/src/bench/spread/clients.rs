@@ -1,4 +1,5 @@
-//! The clients of the run. They never retry, and they know the key and the body of every object.
+//! The clients of the [`Spread`](super::Spread) benchmark. They never retry, and they know the key and the body of
+//! every object.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -10,16 +11,16 @@ use hyper::{Method, StatusCode};
 use tokio::sync::{RwLock, RwLockWriteGuard};
 
 use super::Keys;
+use crate::bench::latencies::Latencies;
 use crate::bench::load::body;
 use crate::bench::system::{BUCKET, System};
-use crate::bench::times::Latencies;
 use crate::clock::Clock;
 use crate::history::{Entry, Outcome};
-use crate::s3client::transport::page;
-use crate::s3client::{Connection, Reply, Request, tag_of};
+use crate::s3client::transport::parse_page;
+use crate::s3client::{Connection, Reply, Request, etag_of};
 
 const WRITERS: usize = 32;
-/// The default of the AWS SDK for Python.
+/// The response timeout, which equals the default of the AWS SDK for Python.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const LIGHT_CLIENTS: usize = 2;
 /// The pause of a client of the light load after each round of four requests.
@@ -40,7 +41,7 @@ pub(super) struct Clients {
     sorted: Vec<usize>,
     /// One lock per node, which requests share and a restart holds exclusively.
     nodes: Vec<RwLock<()>>,
-    times: RefCell<Latencies>,
+    latencies: RefCell<Latencies>,
     failures: Cell<u64>,
 }
 
@@ -75,7 +76,7 @@ impl Clients {
             size,
             objects,
             sorted,
-            times: RefCell::default(),
+            latencies: RefCell::default(),
             failures: Cell::new(0),
         }
     }
@@ -86,8 +87,8 @@ impl Clients {
     }
 
     /// The latencies of the requests since the previous call.
-    pub(super) fn take_times(&self) -> Latencies {
-        Latencies::of_all([self.times.take()])
+    pub(super) fn take_latencies(&self) -> Latencies {
+        Latencies::merge([self.latencies.take()])
     }
 
     /// Waits for the requests in flight on a node, and keeps others away from it until the guard is dropped.
@@ -209,7 +210,7 @@ impl Client<'_> {
                     Some(object) if object.key != key => {
                         return shared.fail(&format!("the listing has {key} instead of {}", object.key));
                     }
-                    Some(object) if tag_of(&shared.body(object)) != value => {
+                    Some(object) if etag_of(&shared.body(object)) != value => {
                         shared.fail(&format!("the listing has a wrong ETag for {key}"));
                     }
                     Some(_) => {}
@@ -226,7 +227,7 @@ impl Client<'_> {
 
     /// The entries of a page, and the token of the next one.
     async fn list(&mut self, request: &Request) -> Option<(Vec<Entry>, Option<String>)> {
-        let (outcome, next) = page(&self.send(request).await?, "");
+        let (outcome, next) = parse_page(&self.send(request).await?, "");
         let Outcome::Page { entries, .. } = outcome else {
             self.shared.fail(&format!("{request}: {outcome:?}"));
             return None;
@@ -248,14 +249,14 @@ impl Client<'_> {
         let response = self.connections[self.node].exchange(request, shared.system.credentials(), RESPONSE_TIMEOUT);
         let error = match response.await {
             Ok(reply) if reply.status == StatusCode::OK => {
-                shared.times.borrow_mut().add(Some(clock.elapsed()));
+                shared.latencies.borrow_mut().add(Some(clock.elapsed()));
                 return Some(reply);
             }
             Ok(reply) => reply.describe(),
             Err(failure) => failure.to_string(),
         };
         let (node, elapsed) = (self.node + 1, clock.elapsed());
-        shared.times.borrow_mut().add(None);
+        shared.latencies.borrow_mut().add(None);
         shared.fail(&format!("{request} failed on node {node} after {elapsed:.1?}: {error}"));
         None
     }

@@ -1,4 +1,8 @@
 //! Checks that one bucket of small objects spreads over six nodes, without a failed request or an operator's action.
+//!
+//! A bucket *spreads* when the cluster splits its keys into ranges, called *shards*, and moves them to other nodes
+//! (docs/design/sharding.md). A node's *share* is the number of object rows (metadata records) that it would store if
+//! all were evenly distributed.
 
 mod clients;
 mod report;
@@ -10,13 +14,13 @@ use std::time::Duration;
 
 use trellis_node::cluster::Limits;
 
+use super::latencies::Latencies;
 use super::system::System;
-use super::times::Latencies;
 use crate::clock::Clock;
 use crate::cluster::{Cluster, Harness, Launch, Shape};
 use clients::Clients;
 
-/// All nodes have the same capacity, and therefore the same share.
+/// The number of nodes. All have the same capacity, and therefore the same share.
 const NODES: u16 = 6;
 const ZONES: usize = 3;
 const REPLICATION_FACTOR: u16 = 3;
@@ -52,8 +56,8 @@ pub struct Spread {
     #[arg(long, default_value_t = 900)]
     timeout_s: u64,
     /// A directory in which to keep the nodes' data and logs. The default is a temporary directory.
-    #[arg(long)]
-    folder: Option<PathBuf>,
+    #[arg(long = "folder")]
+    directory: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -69,14 +73,16 @@ impl Spread {
     #[expect(clippy::print_stdout, reason = "this is the command's output")]
     pub async fn run(&self) -> Result<(), Box<dyn Error>> {
         let temporary = tempfile::tempdir()?;
-        let mut cluster = self.start(self.folder.as_deref().unwrap_or(temporary.path())).await?;
+        let mut cluster = self
+            .start(self.directory.as_deref().unwrap_or(temporary.path()))
+            .await?;
         let system = System::started("trellis", &cluster);
         system.create_bucket().await?;
         let clients = Clients::new(system, self.keys, self.objects, self.size);
 
         let clock = Clock::start();
         clients.fill().await;
-        let (seconds, requests) = (clock.elapsed().as_secs_f64(), summary(&clients.take_times()));
+        let (seconds, requests) = (clock.elapsed().as_secs_f64(), summary(&clients.take_latencies()));
         let rate = self.objects as f64 / seconds;
         println!("filled in {seconds:.1} s, {rate:.0} objects/s; {requests}");
 
@@ -85,7 +91,7 @@ impl Spread {
             let (clock, settings) = (Clock::start(), self.settings());
             let upgrade = upgrade::upgrade(&mut cluster, &clients, &settings, self.interval());
             clients.with_light_load(upgrade).await?;
-            let (seconds, requests) = (clock.elapsed().as_secs_f64(), summary(&clients.take_times()));
+            let (seconds, requests) = (clock.elapsed().as_secs_f64(), summary(&clients.take_latencies()));
             println!("upgraded in {seconds:.1} s, with no split before the last node; {requests}");
             event = "the upgrade";
         }
@@ -93,7 +99,7 @@ impl Spread {
         let mut problems = Vec::new();
         let convergence = report::converge(&cluster, self.interval(), Duration::from_secs(self.timeout_s));
         let convergence = clients.with_light_load(convergence).await;
-        let requests = summary(&clients.take_times());
+        let requests = summary(&clients.take_latencies());
         match convergence {
             Ok((elapsed, shards)) => {
                 let seconds = elapsed.as_secs_f64();
@@ -124,11 +130,11 @@ impl Spread {
     }
 
     async fn start(&self, parent: &Path) -> Result<Cluster, Box<dyn Error>> {
-        let folder = std::path::absolute(parent)?.join("spread");
-        if folder.exists() {
-            return Err(format!("{} exists; remove it, or choose another --folder", folder.display()).into());
+        let directory = std::path::absolute(parent)?.join("spread");
+        if directory.exists() {
+            return Err(format!("{} exists; remove it, or choose another --folder", directory.display()).into());
         }
-        std::fs::create_dir_all(&folder)?;
+        std::fs::create_dir_all(&directory)?;
         let mut harness = Harness::default();
         match self.upgrade_from {
             Some(_) => harness.other_binary = Some(self.binary.clone()),
@@ -136,7 +142,7 @@ impl Spread {
         }
         let launch = Launch {
             binary: self.upgrade_from.as_ref().unwrap_or(&self.binary).clone(),
-            folder,
+            directory,
             nodes: NODES,
             shape: Shape::Servers,
             trace: None,
@@ -185,8 +191,8 @@ impl Spread {
     }
 }
 
-fn summary(times: &Latencies) -> String {
-    let [median, p99, max] = [50, 99, 100].map(|percent| times.percentile_ms(percent).unwrap_or(f64::NAN));
-    let (served, failed) = (times.count(), times.failed);
+fn summary(latencies: &Latencies) -> String {
+    let [median, p99, max] = [50, 99, 100].map(|percent| latencies.percentile_ms(percent).unwrap_or(f64::NAN));
+    let (served, failed) = (latencies.count(), latencies.failed);
     format!("{served} requests served (median {median:.1} ms, p99 {p99:.1} ms, max {max:.0} ms), {failed} failed")
 }

@@ -1,4 +1,7 @@
-//! Follows the planner's progress. Its figures decide when the nodes are measured, but do not replace that measurement.
+//! Follows the progress of the *planner*, the background task that splits a bucket into shards (key ranges) and moves
+//! them between nodes (docs/design/sharding.md).
+//!
+//! The planner's figures decide when the nodes are measured, but do not replace that measurement.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,12 +14,14 @@ use crate::clock::Clock;
 use crate::cluster::Cluster;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// No move is in progress between two moves either, so the shards must stay the same for this many planning intervals.
+/// The number of planning intervals for which the shards must stay the same. That no move is in progress is not enough,
+/// because this is also true between two moves.
 const STABLE_INTERVALS: u32 = 2;
 /// The message that a node logs when it starts a stage of a move.
 const STAGE_MESSAGE: &str = "moving a range between shards";
 
-/// Waits until the bucket stays balanced. Returns when that state began and the number of shards, or else the last state.
+/// Waits until the bucket stays balanced. Returns when that state began and the number of shards, or else the last
+/// state.
 pub(super) async fn converge(
     cluster: &Cluster,
     interval: Duration,

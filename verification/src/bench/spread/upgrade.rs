@@ -1,4 +1,6 @@
-//! The rolling upgrade of a cluster that has a bucket to spread.
+//! The rolling upgrade of a cluster whose bucket is due to be split into shards (key ranges).
+//!
+//! docs/design/sharding.md describes the planner, the shard map and fences.
 
 use std::cmp::Reverse;
 use std::error::Error;
@@ -40,7 +42,7 @@ pub(super) async fn upgrade(
         }
         let _drained = clients.drain(node).await;
         cluster.add_settings(node, settings)?;
-        cluster.exchange(node).await?;
+        cluster.switch_binary(node).await?;
         cluster.wait_until_ready(node).await?;
         wait_until_connected(cluster, node).await?;
     }
@@ -50,12 +52,13 @@ pub(super) async fn upgrade(
 fn formats(cluster: &Cluster) -> Result<Vec<String>, Box<dyn Error>> {
     let mut formats = Vec::new();
     for node in 0..cluster.len() {
-        formats.push(std::fs::read_to_string(cluster.data_folder(node)?.join("format"))?);
+        formats.push(std::fs::read_to_string(cluster.data_directory(node)?.join("format"))?);
     }
     Ok(formats)
 }
 
-/// A node serves as soon as it reaches a majority, but the next restart needs it in every quorum.
+/// Waits until a node is connected to all its peers. A node serves as soon as it reaches a majority, but the next
+/// restart needs it in every quorum.
 async fn wait_until_connected(cluster: &Cluster, node: usize) -> Result<(), Box<dyn Error>> {
     let clock = Clock::start();
     loop {

@@ -1,8 +1,9 @@
-//! Checks the history of one K2V item against claims K1 to K5.
+//! Checks the history of one K2V item against claims K1 to K5 (docs/design/k2v.md).
 //!
-//! Tokens are opaque, so a write carries the [`View`] of the response that its token came from. Every value is written
-//! once, and therefore identifies its write. Tombstones are indistinguishable: a response that shows one may show any
-//! delete that is not known to have been replaced.
+//! An item can have several concurrent values. A read returns a *causality token*, and a write with that token replaces
+//! the values that the read returned. Tokens are opaque, so a write carries the [`View`] of the response that its token
+//! came from. Every value is written once, and therefore identifies its write. Tombstones are indistinguishable: a
+//! response that shows one may show any delete that is not known to have been replaced.
 
 #[cfg(test)]
 mod tests;
@@ -30,7 +31,7 @@ pub struct View {
 pub enum Poll {
     /// A poll of the item, with a token.
     Item,
-    /// A poll of a range that includes the item, with a marker.
+    /// A poll of a range that includes the item, with a marker, which records what earlier polls returned.
     Range,
 }
 
@@ -45,7 +46,7 @@ pub enum Operation {
         value: Option<u64>,
         /// The response that the token came from.
         token: Option<View>,
-        /// If not, the write may take effect at any later time, or never.
+        /// Whether the write was acknowledged. If not, it may take effect at any later time, or never.
         is_acknowledged: bool,
     },
     /// A read, a page or a poll that returned the item or showed its absence.
@@ -80,7 +81,8 @@ pub enum Rule {
     UnexplainedTombstone,
     /// An acknowledged write is missing, and so is every write whose token covered it (K1, K5).
     LostWrite,
-    /// The same for an unacknowledged write that an earlier read returned (K3, K5).
+    /// An unacknowledged write that an earlier read returned is missing, and so is every write whose token covered it
+    /// (K3, K5).
     LostReturnedValue,
     /// A value was returned after an acknowledged write had replaced it (K2).
     ReplacedValueReturned,
@@ -116,27 +118,27 @@ pub fn check(operations: &[Operation], purge_age: u64) -> Vec<Violation> {
     operations.iter().enumerate().filter_map(violation).collect()
 }
 
-/// A write, and the times from which responses must reflect its fate.
+/// A write, and the times from which responses must show it or must no longer show it.
 struct Write<'a> {
     start: u64,
     value: Option<u64>,
     token: Option<&'a View>,
-    acknowledged: u64,
+    acknowledged_at: u64,
     /// When it was first acknowledged or returned.
-    established: u64,
+    established_at: u64,
     /// When a write that replaced it was first acknowledged.
-    replaced: u64,
+    replaced_at: u64,
     /// When a read first showed that it had been replaced.
-    seen_replaced: u64,
+    seen_replaced_at: u64,
     /// The earliest time at which its tombstone can be purged.
-    purgeable: u64,
+    purgeable_at: u64,
 }
 
 impl Write<'_> {
     /// Whether the response proves that this write had arrived, so that the response shows it unless it was replaced.
     /// A tombstone that is being purged can disappear and return.
     fn precedes(&self, view: &View) -> bool {
-        self.established < view.span.start && view.span.end < self.purgeable
+        self.established_at < view.span.start && view.span.end < self.purgeable_at
     }
 
     /// Whether a write with the token of this response certainly replaces this write.
@@ -150,17 +152,17 @@ impl Write<'_> {
     fn may_be_shown_by(&self, view: &View) -> bool {
         match self.value {
             Some(value) => view.values.contains(&value),
-            None => view.has_tombstone && self.start <= view.span.end && !self.is_gone_before(view.span.start),
+            None => view.has_tombstone && self.start <= view.span.end && !self.is_replaced_before(view.span.start),
         }
     }
 
-    fn is_gone_before(&self, time: u64) -> bool {
-        self.replaced.min(self.seen_replaced) < time
+    fn is_replaced_before(&self, time: u64) -> bool {
+        self.replaced_at.min(self.seen_replaced_at) < time
     }
 }
 
 struct Checker<'a> {
-    /// By start time, so every write comes after those that it replaces.
+    /// The writes, sorted by start time, so that every write comes after those that it replaces.
     writes: Vec<Write<'a>>,
 }
 
@@ -178,11 +180,11 @@ impl<'a> Checker<'a> {
                     start: span.start,
                     value: *value,
                     token: token.as_ref(),
-                    acknowledged: if *is_acknowledged { span.end } else { NEVER },
-                    established: NEVER,
-                    replaced: NEVER,
-                    seen_replaced: NEVER,
-                    purgeable: value.map_or(span.start.saturating_add(purge_age), |_| NEVER),
+                    acknowledged_at: if *is_acknowledged { span.end } else { NEVER },
+                    established_at: NEVER,
+                    replaced_at: NEVER,
+                    seen_replaced_at: NEVER,
+                    purgeable_at: value.map_or(span.start.saturating_add(purge_age), |_| NEVER),
                 }),
                 Operation::Read(view) => reads.push(view),
                 Operation::Unchanged { .. } => {}
@@ -195,21 +197,21 @@ impl<'a> Checker<'a> {
         };
         for write in &mut writes {
             let returned = first_read(&|view| write.value.is_some_and(|value| view.values.contains(&value)));
-            write.established = write.acknowledged.min(returned);
+            write.established_at = write.acknowledged_at.min(returned);
             let is_missing = |view: &View| {
                 write
                     .value
                     .map_or(!view.has_tombstone, |value| !view.values.contains(&value))
             };
-            write.seen_replaced = first_read(&|view| write.precedes(view) && is_missing(view));
+            write.seen_replaced_at = first_read(&|view| write.precedes(view) && is_missing(view));
         }
         for index in 0..writes.len() {
             let (earlier, later) = writes.split_at_mut(index + 1);
             let write = &mut earlier[index];
             for successor in later {
                 if successor.token.is_some_and(|token| write.is_covered_by(token)) {
-                    write.replaced = write.replaced.min(successor.acknowledged);
-                    write.seen_replaced = write.seen_replaced.min(successor.established);
+                    write.replaced_at = write.replaced_at.min(successor.acknowledged_at);
+                    write.seen_replaced_at = write.seen_replaced_at.min(successor.established_at);
                 }
             }
         }
@@ -225,8 +227,8 @@ impl<'a> Checker<'a> {
             let rule = match shown.iter().find(|write| write.value == Some(value)) {
                 None => Rule::UnwrittenValue,
                 Some(write) if write.start > view.span.end => Rule::UnwrittenValue,
-                Some(write) if write.replaced < view.span.start => Rule::ReplacedValueReturned,
-                Some(write) if write.seen_replaced < view.span.start => Rule::ValueReappeared,
+                Some(write) if write.replaced_at < view.span.start => Rule::ReplacedValueReturned,
+                Some(write) if write.seen_replaced_at < view.span.start => Rule::ValueReappeared,
                 Some(_) if shown.iter().any(is_successor) => Rule::ValueReappeared,
                 Some(_) => continue,
             };
@@ -236,27 +238,27 @@ impl<'a> Checker<'a> {
             return Some((Rule::UnexplainedTombstone, None));
         }
         let lost = self.missing_from(view, view.span)?;
-        match lost.acknowledged < view.span.start {
+        match lost.acknowledged_at < view.span.start {
             true => Some((Rule::LostWrite, lost.value)),
             false => Some((Rule::LostReturnedValue, lost.value)),
         }
     }
 
     fn check_unchanged(&self, span: Span, poll: Poll, view: &View) -> Option<(Rule, Option<u64>)> {
-        // Only a poll of the item notices that a value is gone when the tombstone has already been purged.
+        // Only a poll of the item detects that a value was deleted when the tombstone has already been purged.
         let is_outdated = |write: &&Write<'_>| {
             poll == Poll::Item
                 && write.value.is_some()
                 && write.may_be_shown_by(view)
-                && write.is_gone_before(span.start)
+                && write.is_replaced_before(span.start)
         };
         let missed = self.missing_from(view, span);
         let missed = missed.or_else(|| self.writes.iter().find(is_outdated))?;
         Some((Rule::MissedChange, missed.value))
     }
 
-    /// Finds a write that was established before `span`, and that `view` does not account for. It accounts for the writes
-    /// that it shows, for tombstones that can be purged by the end of `span`, and for all that those replaced.
+    /// Finds a write that was established before `span`, and that `view` does not account for. It accounts for the
+    /// writes that it shows, for tombstones that can be purged by the end of `span`, and for all that those replaced.
     fn missing_from(&self, view: &View, span: Span) -> Option<&Write<'a>> {
         let (mut replaced, mut tombstones_replaced_until) = (BTreeSet::new(), None);
         for write in self.writes.iter().rev() {
@@ -264,13 +266,13 @@ impl<'a> Checker<'a> {
                 Some(value) => replaced.contains(&value),
                 None => tombstones_replaced_until >= Some(write.start),
             };
-            if is_replaced || write.may_be_shown_by(view) || write.purgeable <= span.end {
+            if is_replaced || write.may_be_shown_by(view) || write.purgeable_at <= span.end {
                 if let Some(token) = write.token {
                     replaced.extend(token.values.iter().copied());
                     let until = token.has_tombstone.then_some(token.span.end);
                     tombstones_replaced_until = tombstones_replaced_until.max(until);
                 }
-            } else if write.established < span.start {
+            } else if write.established_at < span.start {
                 return Some(write);
             }
         }

@@ -1,3 +1,5 @@
+//! Valid histories of a K2V item, and violations of each rule of the [checker](super).
+
 use super::{Operation, Poll, Rule, Span, View, check};
 
 const PURGE_AGE: u64 = 1_000;
@@ -62,8 +64,11 @@ impl History {
     #[track_caller]
     fn assert_last_breaks(&self, rule: Rule) {
         let violations = check(&self.operations, PURGE_AGE);
-        let found: Vec<_> = violations.iter().map(|found| (found.rule, found.operation)).collect();
-        assert_eq!(found, [(rule, self.operations.len() - 1)]);
+        let broken: Vec<_> = violations
+            .iter()
+            .map(|violation| (violation.rule, violation.operation))
+            .collect();
+        assert_eq!(broken, [(rule, self.operations.len() - 1)]);
     }
 
     #[track_caller]
@@ -187,7 +192,7 @@ fn a_replaced_value_must_not_be_returned() {
 }
 
 #[test]
-fn a_value_that_was_gone_must_not_reappear() {
+fn a_value_that_a_read_found_replaced_must_not_reappear() {
     for successor in [2, TOMBSTONE] {
         let (mut history, token) = with_one_value();
         history.write_unacknowledged(successor, Some(&token));

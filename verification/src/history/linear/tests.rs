@@ -20,10 +20,10 @@ fn step() -> impl Strategy<Value = Step> {
         1 => guard.clone().prop_map(|guard| if guard == Guard::Always { Guard::Absent } else { guard }).prop_map(Effect::Refuted),
         4 => (state, guard).prop_map(|(to, guard)| Effect::Write { to, guard }),
     ];
-    (0_u64..12, 0_u64..6, effect, 0..5).prop_map(|(call, length, effect, fate)| Step {
+    (0_u64..12, 0_u64..6, effect, 0..5).prop_map(|(call, length, effect, outcome_roll)| Step {
         operation: 0,
         call,
-        end: (fate > 0 || !matches!(effect, Effect::Write { .. })).then_some(call + length),
+        end: (outcome_roll > 0 || !matches!(effect, Effect::Write { .. })).then_some(call + length),
         effect,
     })
 }
@@ -31,15 +31,15 @@ fn step() -> impl Strategy<Value = Step> {
 /// Histories of a correct register: each effect has a point in time and a random interval around it. At most one
 /// response is forged.
 fn register_history() -> impl Strategy<Value = Vec<Step>> {
-    let one = (0_u64..25, 0_u64..25, 0..8, 0_u32..8, 0..6);
+    let planned_step = (0_u64..25, 0_u64..25, 0..8, 0_u32..8, 0..6);
     (
-        proptest::collection::vec(one, 1..9),
+        proptest::collection::vec(planned_step, 1..9),
         proptest::option::of((0_usize..9, 0_u32..8)),
     )
         .prop_map(|(plan, forged)| {
             let mut state = State::Absent;
             let mut steps = Vec::new();
-            for (index, (before, after, kind, value, fate)) in plan.into_iter().enumerate() {
+            for (index, (before, after, kind, value, outcome_roll)) in plan.into_iter().enumerate() {
                 let (value, point) = (State::Value(value), 100 + 10 * index as u64);
                 let guard = match state {
                     State::Value(current) => Guard::Is(current),
@@ -56,7 +56,7 @@ fn register_history() -> impl Strategy<Value = Vec<Step>> {
                 if let Effect::Write { to, .. } = effect {
                     state = to;
                 }
-                let is_known = fate > 0 || !matches!(effect, Effect::Write { .. });
+                let is_known = outcome_roll > 0 || !matches!(effect, Effect::Write { .. });
                 steps.push(Step {
                     operation: 0,
                     call: point - before,
@@ -64,8 +64,8 @@ fn register_history() -> impl Strategy<Value = Vec<Step>> {
                     effect,
                 });
             }
-            if let Some((place, value)) = forged
-                && let Some(step) = steps.get_mut(place)
+            if let Some((position, value)) = forged
+                && let Some(step) = steps.get_mut(position)
                 && let Effect::Observed(state) = &mut step.effect
             {
                 *state = State::Value(value);
@@ -74,15 +74,15 @@ fn register_history() -> impl Strategy<Value = Vec<Step>> {
         })
 }
 
-fn agree(steps: &[Step]) -> Result<(), TestCaseError> {
+fn assert_checkers_agree(steps: &[Step]) -> Result<(), TestCaseError> {
     let expected = brute::is_linearizable(steps);
-    let found = check(steps);
-    prop_assert_ne!(found, Linearizability::Undecided);
+    let verdict = check(steps);
+    prop_assert_ne!(verdict, Linearizability::Undecided);
     prop_assert_eq!(
-        found == Linearizability::Linearizable,
+        verdict == Linearizability::Linearizable,
         expected,
         "{:?} of {:#?}",
-        found,
+        verdict,
         steps
     );
     Ok(())
@@ -93,12 +93,12 @@ proptest! {
 
     #[test]
     fn agrees_with_brute_force_on_arbitrary_steps(steps in proptest::collection::vec(step(), 0..8)) {
-        agree(&steps)?;
+        assert_checkers_agree(&steps)?;
     }
 
     #[test]
     fn agrees_with_brute_force_on_register_histories(steps in register_history()) {
-        agree(&steps)?;
+        assert_checkers_agree(&steps)?;
     }
 }
 
@@ -110,10 +110,10 @@ fn generators_produce_valid_and_invalid_histories() {
         proptest::collection::vec(step(), 0..8).boxed(),
         register_history().boxed(),
     ] {
-        let good = (0..400)
+        let valid = (0..400)
             .filter(|_| brute::is_linearizable(&strategy.new_tree(&mut runner).unwrap().current()))
             .count();
-        assert!((20..=380).contains(&good), "{good} of 400 are good");
+        assert!((20..=380).contains(&valid), "{valid} of 400 are valid");
     }
 }
 
@@ -134,12 +134,12 @@ fn a_long_run_of_unknown_outcomes_stays_cheap() {
         steps.push(write(3 * round, Guard::Always, Some(call + 3)));
         steps.push(write(3 * round + 1, Guard::Always, None));
         steps.push(write(3 * round + 2, Guard::Is(3 * round), None));
-        let seen = 3 * round + u32::from(round % 7 == 0);
+        let observed = 3 * round + u32::from(round % 7 == 0);
         steps.push(Step {
             operation: 0,
             call: call + 5,
             end: Some(call + 6),
-            effect: Effect::Observed(State::Value(seen)),
+            effect: Effect::Observed(State::Value(observed)),
         });
     }
     assert_eq!(check(&steps), Linearizability::Linearizable);

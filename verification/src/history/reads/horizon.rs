@@ -1,4 +1,5 @@
-//! Moves the start of each local read back to its horizon.
+//! Moves the start of each local read back to its *horizon*, the earliest time whose state it may return. The [parent
+//! module](super) explains the read modes and the claims.
 
 use std::collections::BTreeMap;
 
@@ -10,19 +11,20 @@ use crate::history::{Action, Operation, Outcome};
 type State<'a> = (&'a str, Option<&'a str>);
 
 /// The result of [`apply`].
-pub(super) struct Moved {
+pub(super) struct AdjustedHistory {
     /// An ordinary history with the same indices.
     pub(super) operations: Vec<Operation>,
-    /// Session reads of a state that was replaced before the operation that returned their token. The ordinary history does not
-    /// show these, because such a read overlaps that operation once its start has moved.
+    /// Session reads of a state that was replaced before the operation that returned their token. The ordinary history
+    /// does not show these, because such a read overlaps that operation once its start has moved.
     pub(super) older_than_token: Vec<Finding>,
 }
 
 /// The writes that may have taken effect, by the state that they produce.
 struct Writes<'a>(BTreeMap<State<'a>, Vec<&'a Operation>>);
 
-/// Moves the local reads as far as the claims up to `claim` allow, and removes the results that those claims do not cover.
-pub(super) fn apply(history: &History, claim: Claim) -> Moved {
+/// Moves the local reads as far as the claims up to `claim` allow, and removes the results that those claims do not
+/// cover.
+pub(super) fn apply(history: &History, claim: Claim) -> AdjustedHistory {
     let writes = Writes::of(&history.operations);
     let (mut operations, mut older_than_token) = (history.operations.clone(), Vec::new());
     for index in &history.searches {
@@ -34,16 +36,16 @@ pub(super) fn apply(history: &History, claim: Claim) -> Moved {
         let Some(state) = state_after(original) else { continue };
         let mut horizon = horizon(original.call, read, claim);
         if let Mode::Session { after: Some(after) } = read.mode
-            && let Some(seen) = state_after(&operations[after]).filter(|_| claim >= Claim::L4)
+            && let Some(token_state) = state_after(&operations[after]).filter(|_| claim >= Claim::L4)
         {
-            let seen_since = operations[after].call.max(writes.earliest(seen));
-            horizon = horizon.max(seen_since).min(original.call);
-            if state != seen && writes.during(state, seen_since, original).next().is_none() {
+            let token_time = operations[after].call.max(writes.earliest(token_state));
+            horizon = horizon.max(token_time).min(original.call);
+            if state != token_state && writes.during(state, token_time, original).next().is_none() {
                 older_than_token.push(history.finding(Kind::OlderThanToken, vec![after, index]));
             }
         }
         let is_ignored = match read.mode {
-            // Such a write may be on a minority, and a quorum may never return it.
+            // An unconditional write may have reached only a minority, and a quorum may never return it.
             Mode::Offline => claim < Claim::L3 || writes.during(state, horizon, original).any(is_unconditional),
             Mode::Bounded | Mode::Session { .. } | Mode::ContentAddressed => claim < Claim::L1,
         };
@@ -52,7 +54,7 @@ pub(super) fn apply(history: &History, claim: Claim) -> Moved {
             ignore(&mut operations[index]);
         }
     }
-    Moved {
+    AdjustedHistory {
         operations,
         older_than_token,
     }
@@ -71,8 +73,8 @@ fn horizon(start: u64, read: &LocalRead, claim: Claim) -> u64 {
 
 /// Removes the result of a read, so that it constrains nothing.
 pub(super) fn ignore(read: &mut Operation) {
-    let why = "not a linearizable read".to_owned();
-    read.outcome = Outcome::Unknown { why };
+    let reason = "not a linearizable read".to_owned();
+    read.outcome = Outcome::Unknown { reason };
 }
 
 /// The state that a read returned, or that an acknowledged write produced.
@@ -118,9 +120,9 @@ impl<'a> Writes<'a> {
 
     /// The writes of a state that can take effect between `from` and the end of a read.
     fn during(&self, state: State<'a>, from: u64, read: &Operation) -> impl Iterator<Item = &'a Operation> {
-        let (writes, until) = (self.0.get(&state), read.answer.unwrap_or(u64::MAX));
+        let (writes, until) = (self.0.get(&state), read.response_time.unwrap_or(u64::MAX));
         writes.into_iter().flatten().copied().filter(move |write| {
-            let end = write.answer.filter(|_| write.outcome == Outcome::Done);
+            let end = write.response_time.filter(|_| write.outcome == Outcome::Done);
             write.call <= until && end.is_none_or(|end| end >= from)
         })
     }

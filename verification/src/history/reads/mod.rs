@@ -1,8 +1,9 @@
 //! The checker for [local reads](trellis_spec::local) (claims L1 to L4 and A2) and searches (Q1).
 //!
-//! A local read must return a state that its key had at some time between a *horizon* and the response. It is therefore a
-//! linearizable read whose start is moved back to the horizon, and [`check`](super::check) decides the rest. The end of the
-//! read does not move, so a later linearizable read must not return anything older, but a later local read may.
+//! A *local read* is served by one replica instead of a quorum (docs/design/local-reads.md). It must return a state
+//! that its key had at some time between a *horizon* and the response. It is therefore a linearizable read whose start
+//! is moved back to the horizon, and [`check`](super::check) decides the rest. The end of the read does not move, so a
+//! later linearizable read must not return anything older, but a later local read may.
 //!
 //! | Read | Horizon |
 //! |---|---|
@@ -24,7 +25,7 @@ use super::anomaly::{Finding, Kind};
 use super::report::FindingReport;
 use super::{Action, Operation};
 
-/// A replica measures its staleness in whole milliseconds.
+/// The resolution of a reported staleness, which a replica measures in whole milliseconds.
 pub const STALENESS_RESOLUTION_NS: u64 = 1_000_000;
 
 /// A history in which some reads were local. Times and durations are in nanoseconds.
@@ -54,16 +55,16 @@ pub struct LocalRead {
 /// The guarantee of a local read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// L1 and L2.
+    /// The read may be stale up to a bound (L1 and L2).
     Bounded,
-    /// L2 and L3: a bounded read that may have been served without a quorum.
+    /// A bounded read that may have been served without a quorum (L2 and L3).
     Offline,
-    /// L1, L2 and L4.
+    /// A bounded read that is no older than the operation that returned its session token (L1, L2 and L4).
     Session {
         /// The index of the operation that returned the token, if the read had one.
         after: Option<usize>,
     },
-    /// A2: a read in a content-addressed bucket without deletion.
+    /// A read in a content-addressed bucket without deletion (A2).
     ContentAddressed,
 }
 
@@ -122,25 +123,25 @@ impl History {
 
     /// Checks all claims.
     pub fn check(&self) -> Verdict {
-        let moved = horizon::apply(self, Claim::A2);
-        let checked = super::check(&moved.operations);
+        let adjusted = horizon::apply(self, Claim::A2);
+        let result = super::check(&adjusted.operations);
         let mut verdict = Verdict {
             violations: Vec::new(),
-            keys: checked.keys,
-            undecided: checked.undecided.into_iter().collect(),
+            keys: result.keys,
+            undecided: result.undecided.into_iter().collect(),
         };
-        if !checked.findings.is_empty() {
+        if !result.findings.is_empty() {
             for claim in [Claim::Linearizability, Claim::L1, Claim::L3, Claim::L2, Claim::L4] {
                 verdict.add(claim, super::check(&horizon::apply(self, claim).operations).findings);
             }
         }
-        verdict.add(Claim::A2, checked.findings);
+        verdict.add(Claim::A2, result.findings);
         verdict.add(Claim::L2, self.reads_beyond_bound());
-        verdict.add(Claim::L4, moved.older_than_token);
+        verdict.add(Claim::L4, adjusted.older_than_token);
         if !self.searches.is_empty() {
-            let checked = super::check(&search::project(self));
-            verdict.add(Claim::Q1, checked.findings);
-            verdict.undecided.extend(checked.undecided);
+            let result = super::check(&search::project(self));
+            verdict.add(Claim::Q1, result.findings);
+            verdict.undecided.extend(result.undecided);
         }
         verdict
     }
@@ -166,7 +167,11 @@ impl History {
 impl Verdict {
     fn add(&mut self, claim: Claim, findings: Vec<Finding>) {
         for finding in findings {
-            if self.violations.iter().all(|known| known.finding.key != finding.key) {
+            if self
+                .violations
+                .iter()
+                .all(|violation| violation.finding.key != finding.key)
+            {
                 self.violations.push(Violation { claim, finding });
             }
         }

@@ -1,13 +1,14 @@
-//! Turns searches into listings.
+//! Turns searches, which are listings with a filter (docs/design/search.md), into plain listings.
 //!
-//! A search cannot distinguish an object that does not match from a missing one. If every such object is replaced by its absence,
-//! a linearization of the history remains one, and a search becomes a listing.
+//! A search cannot distinguish an object that does not match from a missing one. If every such object is replaced by
+//! its absence, a linearization of the history remains one, and a search becomes a listing.
 
 use super::History;
 use super::horizon::ignore;
 use crate::history::{Action, Condition, Operation, Outcome};
 
-/// The history as the filter shows it, with the same indices. Conditions are removed, because they can depend on hidden objects.
+/// The history as the filter shows it, with the same indices. Conditions are removed, because they can depend on hidden
+/// objects.
 pub(super) fn project(history: &History) -> Vec<Operation> {
     let matches = |value: &String| history.matching.contains(value);
     let mut operations = history.operations.clone();
@@ -24,8 +25,8 @@ pub(super) fn project(history: &History) -> Vec<Operation> {
             Outcome::Found { value } if !matches(value) => operation.outcome = Outcome::NotFound,
             Outcome::Page { entries, .. } => entries.retain(|entry| matches(&entry.value)),
             Outcome::Refused => {
-                let why = "the condition failed".to_owned();
-                operation.outcome = Outcome::Failed { why };
+                let reason = "the condition failed".to_owned();
+                operation.outcome = Outcome::Failed { reason };
             }
             Outcome::Found { .. } | Outcome::NotFound | Outcome::Done => {}
             Outcome::Failed { .. } | Outcome::Unknown { .. } => {}

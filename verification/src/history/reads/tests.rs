@@ -16,7 +16,7 @@ impl History {
         self.operations.push(Operation {
             client: 1,
             call: span.start * SECOND,
-            answer: Some(span.end * SECOND),
+            response_time: Some(span.end * SECOND),
             action,
             outcome,
         });
@@ -36,32 +36,32 @@ impl History {
         self.write_if(span, value, Condition::Always, Outcome::Done)
     }
 
-    fn read(&mut self, at: u64, value: &str) -> usize {
+    fn read(&mut self, start_s: u64, value: &str) -> usize {
         let (key, value, condition) = (KEY.to_owned(), value.to_owned(), Condition::Always);
         let outcome = match value.as_str() {
             NONE => Outcome::NotFound,
             _ => Outcome::Found { value },
         };
-        self.push(at..at + 1, Action::Get { key, condition }, outcome)
+        self.push(start_s..start_s + 1, Action::Get { key, condition }, outcome)
     }
 
-    fn read_with_staleness(&mut self, at: u64, value: &str, mode: Mode, staleness_s: u64) -> usize {
-        let (index, bound, staleness) = (self.read(at, value), BOUND_S * SECOND, staleness_s * SECOND);
+    fn read_with_staleness(&mut self, start_s: u64, value: &str, mode: Mode, staleness_s: u64) -> usize {
+        let (index, bound, staleness) = (self.read(start_s, value), BOUND_S * SECOND, staleness_s * SECOND);
         self.local_reads.insert(index, LocalRead { mode, bound, staleness });
         index
     }
 
-    fn read_locally(&mut self, at: u64, value: &str, mode: Mode) -> usize {
-        self.read_with_staleness(at, value, mode, BOUND_S)
+    fn read_locally(&mut self, start_s: u64, value: &str, mode: Mode) -> usize {
+        self.read_with_staleness(start_s, value, mode, BOUND_S)
     }
 
-    /// The filter matches only the value "red".
-    fn search(&mut self, at: u64, value: &str) {
+    /// Adds a search that returns this value. The filter matches only the value "red".
+    fn search(&mut self, start_s: u64, value: &str) {
         let (key, value) = (KEY.to_owned(), value.to_owned());
         let entries = (value != NONE).then_some(Entry { key, value }).into_iter().collect();
         let (prefix, after, until) = (String::new(), String::new(), None);
         let index = self.push(
-            at..at + 1,
+            start_s..start_s + 1,
             Action::List { prefix, after },
             Outcome::Page { entries, until },
         );
@@ -69,14 +69,14 @@ impl History {
         self.matching.insert("red".to_owned());
     }
 
-    fn violated(&self) -> Option<Claim> {
+    fn violated_claim(&self) -> Option<Claim> {
         let verdict = self.check();
         assert!(verdict.undecided.is_empty());
         verdict.violations.first().map(|violation| violation.claim)
     }
 }
 
-/// "old" is written at the start.
+/// A history in which the value "old" is written at the start.
 fn history() -> History {
     let mut history = History::default();
     history.write(1..2, "old");
@@ -84,8 +84,8 @@ fn history() -> History {
 }
 
 fn unknown() -> Outcome {
-    let why = "timeout".to_owned();
-    Outcome::Unknown { why }
+    let reason = "timeout".to_owned();
+    Outcome::Unknown { reason }
 }
 
 fn session(after: usize) -> Mode {
@@ -97,7 +97,7 @@ fn a_quorum_read_must_be_linearizable() {
     let mut history = history();
     history.write(20..21, "new");
     history.read(22, "old");
-    assert_eq!(history.violated(), Some(Claim::Linearizability));
+    assert_eq!(history.violated_claim(), Some(Claim::Linearizability));
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn bounded_reads_may_go_back_and_do_not_delay_a_write() {
     history.read_locally(24, "old", Mode::Bounded);
     history.read(26, "new");
     history.read_locally(28, "old", Mode::Bounded);
-    assert_eq!(history.violated(), None);
+    assert_eq!(history.violated_claim(), None);
 }
 
 #[test]
@@ -120,9 +120,9 @@ fn only_an_offline_read_may_return_an_unconditional_write_that_was_not_chosen() 
             let mut history = history();
             history.write_if(20..21, value, Condition::Always, unknown());
             history.read_locally(22, value, mode);
-            assert_eq!(history.violated(), None);
+            assert_eq!(history.violated_claim(), None);
             history.read(24, "old");
-            assert_eq!(history.violated(), expected, "{mode:?} {value}");
+            assert_eq!(history.violated_claim(), expected, "{mode:?} {value}");
         }
     }
 }
@@ -135,7 +135,7 @@ fn no_read_may_return_a_conditional_write_that_was_not_chosen() {
             history.write_if(20..21, "loser", condition, outcome);
             history.read_locally(22, "loser", mode);
             history.read(24, "old");
-            assert_eq!(history.violated(), Some(expected));
+            assert_eq!(history.violated_claim(), Some(expected));
         }
     }
 }
@@ -145,13 +145,13 @@ fn an_offline_read_may_not_return_a_write_that_has_not_started() {
     let mut history = history();
     history.read_locally(10, "new", Mode::Offline);
     history.write(20..21, "new");
-    assert_eq!(history.violated(), Some(Claim::L3));
+    assert_eq!(history.violated_claim(), Some(Claim::L3));
 }
 
 #[test]
 fn a_read_must_be_within_the_bound_and_the_reported_staleness() {
     for mode in [Mode::Bounded, Mode::Offline, Mode::Session { after: None }] {
-        for (at, staleness_s, expected) in [
+        for (start_s, staleness_s, expected) in [
             (30, BOUND_S, None),
             (32, BOUND_S, Some(Claim::L2)),
             (25, 5, None),
@@ -162,8 +162,12 @@ fn a_read_must_be_within_the_bound_and_the_reported_staleness() {
                 let mut history = History::default();
                 history.write(1..2, before);
                 history.write(20..21, after);
-                history.read_with_staleness(at, before, mode, staleness_s);
-                assert_eq!(history.violated(), expected, "{mode:?} at {at}, {staleness_s} s");
+                history.read_with_staleness(start_s, before, mode, staleness_s);
+                assert_eq!(
+                    history.violated_claim(),
+                    expected,
+                    "{mode:?} at {start_s}, {staleness_s} s"
+                );
             }
         }
     }
@@ -171,13 +175,13 @@ fn a_read_must_be_within_the_bound_and_the_reported_staleness() {
 
 #[test]
 fn a_session_reads_its_own_write_or_a_later_one() {
-    for own in ["own", NONE] {
-        for (value, expected) in [(own, None), ("later", None), ("old", Some(Claim::L4))] {
+    for own_value in ["own", NONE] {
+        for (value, expected) in [(own_value, None), ("later", None), ("old", Some(Claim::L4))] {
             let mut history = history();
-            let token = history.write(20..21, own);
+            let token = history.write(20..21, own_value);
             history.write(22..23, "later");
             history.read_locally(24, value, session(token));
-            assert_eq!(history.violated(), expected, "{own} {value}");
+            assert_eq!(history.violated_claim(), expected, "{own_value} {value}");
         }
     }
 }
@@ -187,7 +191,7 @@ fn a_session_does_not_miss_the_object_that_it_created() {
     let mut history = History::default();
     let token = history.write(2..3, "own");
     history.read_locally(4, NONE, session(token));
-    assert_eq!(history.violated(), Some(Claim::L4));
+    assert_eq!(history.violated_claim(), Some(Claim::L4));
 }
 
 #[test]
@@ -199,9 +203,9 @@ fn session_reads_may_be_stale_but_do_not_go_back() {
         let second = history.read_locally(24, "old", session(first));
         let third = history.read_locally(26, new, session(second));
         history.read_locally(28, "old", session(second));
-        assert_eq!(history.violated(), None);
+        assert_eq!(history.violated_claim(), None);
         history.read_locally(29, "old", session(third));
-        assert_eq!(history.violated(), Some(Claim::L4), "{new}");
+        assert_eq!(history.violated_claim(), Some(Claim::L4), "{new}");
     }
 }
 
@@ -211,7 +215,7 @@ fn a_session_may_return_a_write_that_was_concurrent_with_its_own() {
     history.write(19..21, "other");
     let token = history.write(20..22, "own");
     history.read_locally(23, "other", session(token));
-    assert_eq!(history.violated(), None);
+    assert_eq!(history.violated_claim(), None);
 }
 
 #[test]
@@ -219,9 +223,9 @@ fn a_content_addressed_read_finds_every_acknowledged_object() {
     let mut history = history();
     history.write(3..4, "old");
     history.read_locally(5, "old", Mode::ContentAddressed);
-    assert_eq!(history.violated(), None);
+    assert_eq!(history.violated_claim(), None);
     history.read_locally(7, NONE, Mode::ContentAddressed);
-    assert_eq!(history.violated(), Some(Claim::A2));
+    assert_eq!(history.violated_claim(), Some(Claim::A2));
 }
 
 #[test]
@@ -230,7 +234,7 @@ fn a_content_addressed_object_does_not_disappear() {
     history.write_if(1..2, "body", Condition::Always, unknown());
     history.read_locally(3, "body", Mode::ContentAddressed);
     history.read(5, NONE);
-    assert_eq!(history.violated(), Some(Claim::L1));
+    assert_eq!(history.violated_claim(), Some(Claim::L1));
 }
 
 #[test]
@@ -250,7 +254,7 @@ fn a_search_returns_exactly_the_current_match() {
         history.write(7..8, current);
         history.read(9, current);
         history.search(11, found);
-        assert_eq!(history.violated(), expected, "{current} {found}");
+        assert_eq!(history.violated_claim(), expected, "{current} {found}");
     }
 }
 
@@ -260,7 +264,7 @@ fn successive_searches_do_not_go_back() {
     history.write_if(3..4, "red", Condition::Always, unknown());
     history.search(5, NONE);
     history.search(7, "red");
-    assert_eq!(history.violated(), None);
+    assert_eq!(history.violated_claim(), None);
     history.search(9, NONE);
-    assert_eq!(history.violated(), Some(Claim::Q1));
+    assert_eq!(history.violated_claim(), Some(Claim::Q1));
 }

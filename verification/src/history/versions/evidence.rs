@@ -1,4 +1,5 @@
-//! What the operations on a key show about its versions, and which writes and deletions can explain that.
+//! What the operations on a key show about its versions, and which writes and deletions can explain that. A version's
+//! *stamp* is the number in its ID, which orders the versions.
 
 use std::collections::BTreeMap;
 
@@ -183,11 +184,13 @@ impl<'a> Evidence<'a> {
             let Some(id) = operation.target() else { continue };
             let registers = self.attributes.entry(id).or_default();
             match &operation.action {
-                Action::SetTags(_, tags) => change(&mut registers.tags, Some(tags.clone()), operation),
+                Action::SetTags(_, tags) => add_change(&mut registers.tags, Some(tags.clone()), operation),
                 Action::ChangeLock(_, LockChange::Retention(new, _)) => {
-                    change(&mut registers.retention, *new, operation)
+                    add_change(&mut registers.retention, *new, operation)
                 }
-                Action::ChangeLock(_, LockChange::LegalHold(new)) => change(&mut registers.legal_hold, *new, operation),
+                Action::ChangeLock(_, LockChange::LegalHold(new)) => {
+                    add_change(&mut registers.legal_hold, *new, operation)
+                }
                 _ => {}
             }
         }
@@ -212,7 +215,7 @@ impl<'a> Evidence<'a> {
         let (Some(registers), now) = (self.attributes.get(&id), self.latest_clock(span)) else {
             return true;
         };
-        let permits = |retention: &Option<Retention>| retained(*retention).check_delete(now, bypass).is_ok();
+        let permits = |retention: &Option<Retention>| retention_lock(*retention).check_delete(now, bypass).is_ok();
         registers.legal_hold.may_hold(span, |is_held| !is_held) && registers.retention.may_hold(span, permits)
     }
 
@@ -263,21 +266,21 @@ impl<'a> Evidence<'a> {
         let age = (self.history.noncurrent_expiry?).saturating_sub(2 * self.history.clock_error);
         let version = &self.versions[&stamp];
         let newer = self.created_after.range(stamp + 1..).map(|(_, start)| *start);
-        // The positions of these versions are unknown.
-        let unplaced = self.writes().filter(|write| match write.outcome {
+        // The positions of these writes' versions in the order of versions are unknown.
+        let unordered = self.writes().filter(|write| match write.outcome {
             Outcome::Written(Id::Null, _) | Outcome::Unknown(_) => true,
             _ => matches!(write.action, Action::Write(_, _, None)),
         });
-        let successors = newer.chain(unplaced.map(|write| write.span.start));
+        let successors = newer.chain(unordered.map(|write| write.span.start));
         let noncurrent = successors.min().map(|start| start + age);
 
         // A current delete marker expires only after the versions that it hid.
         let created_after = *self.created_after.get(&stamp)?;
         let hidden = self.versions.range(..stamp).map(|(_, older)| older);
         let hidden = hidden.filter(|older| older.created_by.0 < created_after);
-        let alone = hidden.map(|older| older.last_seen.0).fold(created_after, u64::max);
-        let as_marker = (version.content == Some(&Content::Marker)).then_some(alone);
-        noncurrent.into_iter().chain(as_marker).min()
+        let last_version_since = hidden.map(|older| older.last_seen.0).fold(created_after, u64::max);
+        let marker_expiry = (version.content == Some(&Content::Marker)).then_some(last_version_since);
+        noncurrent.into_iter().chain(marker_expiry).min()
     }
 }
 
@@ -290,7 +293,7 @@ pub(super) fn may_leave_attempt(write: &Operation) -> bool {
 }
 
 /// A lock with only this retention.
-pub(super) fn retained(retention: Option<Retention>) -> Lock {
+pub(super) fn retention_lock(retention: Option<Retention>) -> Lock {
     let legal_hold = false;
     Lock { retention, legal_hold }
 }
@@ -313,7 +316,7 @@ pub(super) fn null_content(operation: &Operation) -> Option<Option<Content>> {
     }
 }
 
-fn change<V: Clone + PartialEq>(register: &mut Register<V>, value: V, operation: &Operation) {
+fn add_change<V: Clone + PartialEq>(register: &mut Register<V>, value: V, operation: &Operation) {
     match operation.outcome {
         Outcome::Done => register.write(value, operation.span),
         // The version may have been deleted between the change and the read that describes it.

@@ -1,4 +1,5 @@
-//! The bounds on the creation and the deletion of each version other than the null version.
+//! The bounds on the creation and the deletion of each version other than the null version. A version's *stamp* is the
+//! number in its ID, which orders the versions.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! The checker for histories of versioned keys (claims V1 to V5 of [`trellis_spec::version`]).
 //!
-//! Each response bounds the times at which a version was created and deleted, and the checker reports bounds that contradict
-//! each other. These are necessary conditions for linearizability, so a valid history is never rejected.
+//! Each response bounds the times at which a version was created and deleted, and the checker reports bounds that
+//! contradict each other. These are necessary conditions for linearizability, so a valid history is never rejected.
 //!
 //! A history must end with a listing of each key, and each body must be uploaded only once.
 
@@ -27,8 +27,8 @@ use super::Condition;
 pub struct KeyHistory {
     /// The operations, in any order.
     pub operations: Vec<Operation>,
-    /// If a lifecycle rule expires the key's noncurrent versions and its last delete marker, the nanoseconds for which a
-    /// version must have been noncurrent.
+    /// If a lifecycle rule expires the key's noncurrent versions and its last delete marker, the nanoseconds for which
+    /// a version must have been noncurrent.
     pub noncurrent_expiry: Option<u64>,
     /// The Unix time at which the history starts, in milliseconds.
     pub start_ms: u64,

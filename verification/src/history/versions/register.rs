@@ -1,4 +1,4 @@
-//! The values that a register can have held during an interval.
+//! The values that a register, here one variable such as the tags of a version, can have held during an interval.
 
 use super::Span;
 
@@ -7,13 +7,13 @@ pub(super) struct Register<V> {
     /// The writes that may have taken effect.
     writes: Vec<(V, Span)>,
     /// The values that the register certainly held at some time during a span.
-    facts: Vec<(V, Span)>,
+    observations: Vec<(V, Span)>,
 }
 
 impl<V> Default for Register<V> {
     fn default() -> Self {
-        let (writes, facts) = (Vec::new(), Vec::new());
-        Register { writes, facts }
+        let (writes, observations) = (Vec::new(), Vec::new());
+        Register { writes, observations }
     }
 }
 
@@ -30,18 +30,20 @@ impl<V: Clone + PartialEq> Register<V> {
     }
 
     pub(super) fn read(&mut self, value: V, span: Span) {
-        self.facts.push((value, span));
+        self.observations.push((value, span));
     }
 
     /// Whether a write that satisfies `accepts` can be the latest one at some time during `span`.
     pub(super) fn may_show(&self, span: Span, accepts: impl Fn(&V, Span) -> bool) -> bool {
-        let is_replaced = |value: &V, written: Span| {
-            let mut facts = self.facts.iter();
-            facts.any(|(other, seen)| written.end < seen.start && seen.end < span.start && other != value)
+        let is_replaced = |value: &V, written_during: Span| {
+            let mut observations = self.observations.iter();
+            observations.any(|(other, observed_during)| {
+                written_during.end < observed_during.start && observed_during.end < span.start && other != value
+            })
         };
         let mut writes = self.writes.iter();
-        writes.any(|(value, written)| {
-            written.start < span.end && accepts(value, *written) && !is_replaced(value, *written)
+        writes.any(|(value, written_during)| {
+            written_during.start < span.end && accepts(value, *written_during) && !is_replaced(value, *written_during)
         })
     }
 

@@ -1,9 +1,10 @@
-//! The rules that the evidence about a key must satisfy.
+//! The rules that the evidence about a key must satisfy. A version's *stamp* is the number in its ID, which orders the
+//! versions.
 
 use trellis_s3api::object::lock::LockChange;
 use trellis_s3api::settings::versioning::Versioning;
 
-use super::evidence::{Evidence, may_leave_attempt, null_content, retained};
+use super::evidence::{Evidence, may_leave_attempt, null_content, retention_lock};
 use super::lifetime::Lifetime;
 use super::{Action, Attributes, Content, Id, Operation, Outcome, Rule, Span, Violation, Window};
 
@@ -73,7 +74,8 @@ impl Evidence<'_> {
         is_as_requested && operation.sightings().into_iter().all(is_known)
     }
 
-    /// Claim V3. A version that has been deleted no longer has a position.
+    /// Whether a write created a version that is newer than all that existed before it started (claim V3). A version
+    /// that has been deleted no longer has a position.
     fn is_in_order(&self, operation: &Operation) -> bool {
         let Outcome::Written(Id::Stamped(stamp), _) = operation.outcome else {
             return true;
@@ -115,7 +117,7 @@ impl Evidence<'_> {
     /// Whether an acceptable version can have been current when the operation took effect.
     fn may_be_current(&self, operation: &Operation, accepts: Accepts<'_>) -> bool {
         let span = operation.span;
-        let own = match operation.outcome {
+        let written_stamp = match operation.outcome {
             Outcome::Written(Id::Stamped(stamp), _) => Some(stamp),
             _ => None,
         };
@@ -126,18 +128,19 @@ impl Evidence<'_> {
         let null_writes = null_writes.filter(|write| write.span.end < span.start && !null_may_be_missing);
         let null_written_after = null_writes.map(|write| write.span.start).max().unwrap_or(0);
 
-        for (stamp, version) in self.versions.range(..own.unwrap_or(u128::MAX)).rev() {
+        for (stamp, version) in self.versions.range(..written_stamp.unwrap_or(u128::MAX)).rev() {
             let may_exist = self.created_after.get(stamp).is_none_or(|after| *after < span.end)
-                && version.deleted_by.is_none_or(|(by, _)| by > span.start);
-            let is_behind_null = version.created_by.0 < null_written_after;
+                && version.deleted_by.is_none_or(|(time, _)| time > span.start);
+            let is_older_than_null = version.created_by.0 < null_written_after;
             let is_accepted = version
                 .content
                 .is_some_and(|content| accepts(Some((Id::Stamped(*stamp), content))));
-            if may_exist && !is_behind_null && is_accepted {
+            if may_exist && !is_older_than_null && is_accepted {
                 return true;
             }
             // An acknowledged version was created before a newer one, even if their writes were concurrent.
-            let existed = version.created_by.0 < span.start || (own.is_some() && version.acknowledged.is_some());
+            let existed =
+                version.created_by.0 < span.start || (written_stamp.is_some() && version.acknowledged.is_some());
             if existed && self.outlives(*stamp, span) {
                 // This version hides all older ones, and any null version that was complete before its write started.
                 let started = version.acknowledged.map_or(0, |write| write.span.start);
@@ -150,7 +153,8 @@ impl Evidence<'_> {
             .may_hold(span, |null| accepts(null.as_ref().map(|null| (Id::Null, null))))
     }
 
-    /// Whether an attempt with an acceptable ETag can have been current, and have expired before any response named its ID.
+    /// Whether an attempt with an acceptable ETag can have been current, and have expired before any response named its
+    /// ID.
     fn may_be_unobserved(&self, span: Span, accepts: &dyn Fn(Option<&str>) -> bool) -> bool {
         let may_be_current = |write: &Operation| match write.outcome {
             // The acknowledged version is newer than the other attempts of its write.
@@ -169,9 +173,9 @@ impl Evidence<'_> {
             return true;
         };
         let (registers, span) = (&self.attributes[id], operation.span);
-        registers.tags.may_hold(span, |held| held == tags)
-            && registers.retention.may_hold(span, |held| *held == lock.retention)
-            && registers.legal_hold.may_hold(span, |held| *held == lock.legal_hold)
+        registers.tags.may_hold(span, |value| value == tags)
+            && registers.retention.may_hold(span, |value| *value == lock.retention)
+            && registers.legal_hold.may_hold(span, |value| *value == lock.legal_hold)
     }
 
     /// Whether an acknowledged change of a retention was permitted by a retention that it can have replaced.
@@ -184,7 +188,7 @@ impl Evidence<'_> {
         let (span, now) = (operation.span, self.latest_clock(operation.span));
         let retention = &self.attributes[id].retention;
         retention.may_show(span, |old, written| {
-            written != span && retained(*old).changed(*change, now).is_ok()
+            written != span && retention_lock(*old).changed(*change, now).is_ok()
         })
     }
 
@@ -200,10 +204,11 @@ impl Evidence<'_> {
         match operation.action {
             Action::Delete(_, bypass) => {
                 registers.legal_hold.may_hold(span, |is_held| *is_held)
-                    || (registers.retention).may_hold(span, |held| retained(*held).check_delete(now, bypass).is_err())
+                    || (registers.retention)
+                        .may_hold(span, |value| retention_lock(*value).check_delete(now, bypass).is_err())
             }
             Action::ChangeLock(_, change) => {
-                (registers.retention).may_hold(span, |held| retained(*held).changed(change, now).is_err())
+                (registers.retention).may_hold(span, |value| retention_lock(*value).changed(change, now).is_err())
             }
             _ => false,
         }

@@ -1,3 +1,5 @@
+//! Valid histories of a versioned key, and violations of each rule of the [checker](super).
+
 use trellis_s3api::object::Timestamp;
 use trellis_s3api::object::lock::{Mode, Retention};
 
@@ -12,7 +14,7 @@ fn id(number: u128) -> Id {
     if number == 0 { Id::Null } else { Id::Stamped(number) }
 }
 
-/// The empty ETag stands for a delete marker.
+/// The content with this ETag. The empty ETag stands for a delete marker.
 fn content(etag: &str) -> Content {
     match etag {
         "" => Content::Marker,
@@ -93,33 +95,33 @@ fn first_violation(history: &KeyHistory) -> Option<Rule> {
 }
 
 #[track_caller]
-fn rejects(rule: Rule, steps: &[Step]) {
+fn assert_violates(rule: Rule, steps: &[Step]) {
     assert_eq!(first_violation(&sequential(steps)), Some(rule));
 }
 
 #[track_caller]
-fn accepts(steps: &[Step]) {
+fn assert_valid(steps: &[Step]) {
     assert_eq!(check(&sequential(steps)), []);
 }
 
 #[test]
 fn versions_stay_until_they_are_deleted_and_never_return() {
-    accepts(&[
+    assert_valid(&[
         put(1, "a"),
         put(2, "b"),
         delete(2, Bypass::None),
         get(1, "a"),
         list(&[(1, "a")]),
     ]);
-    rejects(Rule::LostVersion, &[put(1, "a"), put(2, "b"), list(&[(2, "b")])]);
-    rejects(Rule::LostVersion, &[put(1, "a"), put(2, "b"), get(1, "a")]);
-    rejects(
+    assert_violates(Rule::LostVersion, &[put(1, "a"), put(2, "b"), list(&[(2, "b")])]);
+    assert_violates(Rule::LostVersion, &[put(1, "a"), put(2, "b"), get(1, "a")]);
+    assert_violates(
         Rule::DeletedVersionReturned,
         &[put(1, "a"), delete(1, Bypass::None), get(1, "a")],
     );
     let undecided = [put(1, "a"), unknown(delete(1, Bypass::None))];
-    accepts(&[&undecided[..], &[get(1, "a"), list(&[])]].concat());
-    rejects(
+    assert_valid(&[&undecided[..], &[get(1, "a"), list(&[])]].concat());
+    assert_violates(
         Rule::DeletedVersionReturned,
         &[&undecided[..], &[list(&[]), get(1, "a")]].concat(),
     );
@@ -127,35 +129,35 @@ fn versions_stay_until_they_are_deleted_and_never_return() {
 
 #[test]
 fn only_unconditional_writes_and_unknown_outcomes_explain_extra_versions() {
-    accepts(&[put(2, "a"), list(&[(2, "a")]), list(&[(2, "a"), (1, "a")])]);
-    accepts(&[
+    assert_valid(&[put(2, "a"), list(&[(2, "a")]), list(&[(2, "a"), (1, "a")])]);
+    assert_valid(&[
         put(2, "a"),
         unknown(put(1, "b")),
         get(2, "a"),
         list(&[(2, "a"), (1, "b")]),
     ]);
-    rejects(Rule::LostVersion, &[unknown(put(1, "a")), get(1, "a"), list(&[])]);
-    rejects(
+    assert_violates(Rule::LostVersion, &[unknown(put(1, "a")), get(1, "a"), list(&[])]);
+    assert_violates(
         Rule::UnwrittenVersion,
         &[put_if(2, "a", Condition::Absent), list(&[(2, "a"), (1, "a")])],
     );
-    rejects(Rule::UnwrittenVersion, &[put(1, "a"), put(2, "b"), get(2, "a")]);
+    assert_violates(Rule::UnwrittenVersion, &[put(1, "a"), put(2, "b"), get(2, "a")]);
 }
 
 #[test]
 fn acknowledged_versions_are_in_real_time_order() {
-    rejects(Rule::OutOfOrder, &[put(2, "a"), put(1, "b")]);
+    assert_violates(Rule::OutOfOrder, &[put(2, "a"), put(1, "b")]);
     let mut concurrent = sequential(&[put(2, "a"), put(1, "b"), list(&[(2, "a"), (1, "b")])]);
     concurrent.operations[1].span.start = 0;
     assert_eq!(first_violation(&concurrent), None);
-    rejects(
+    assert_violates(
         Rule::MalformedPage,
         &[put(1, "a"), put(2, "b"), list(&[(1, "a"), (2, "b")])],
     );
 }
 
 #[test]
-fn a_listing_is_one_instant() {
+fn a_listing_shows_all_versions_at_one_instant() {
     let mut history = sequential(&[put(1, "a"), put(2, "b"), list(&[(2, "b")])]);
     history.operations[2].span.start = 0;
     assert_eq!(first_violation(&history), Some(Rule::LostVersion));
@@ -163,23 +165,23 @@ fn a_listing_is_one_instant() {
 
 #[test]
 fn conditions_and_object_listings_use_the_current_version() {
-    let is = |etag: &str| Condition::Is(etag.to_owned());
-    accepts(&[
+    let if_match = |etag: &str| Condition::Is(etag.to_owned());
+    assert_valid(&[
         put(1, "a"),
-        put_if(2, "b", is("a")),
+        put_if(2, "b", if_match("a")),
         put(3, ""),
         put_if(4, "c", Condition::Absent),
     ]);
-    rejects(
+    assert_violates(
         Rule::WrongCurrentVersion,
-        &[put(1, "a"), put(2, "b"), put_if(3, "c", is("a"))],
+        &[put(1, "a"), put(2, "b"), put_if(3, "c", if_match("a"))],
     );
-    rejects(
+    assert_violates(
         Rule::WrongCurrentVersion,
-        &[put(1, "a"), (write("b", is("a"), ENABLED), Outcome::Refused)],
+        &[put(1, "a"), (write("b", if_match("a"), ENABLED), Outcome::Refused)],
     );
     let listed = (Action::ListObjects, Outcome::Current(Some("a".to_owned())));
-    rejects(Rule::WrongCurrentVersion, &[put(1, "a"), put(2, ""), listed]);
+    assert_violates(Rule::WrongCurrentVersion, &[put(1, "a"), put(2, ""), listed]);
     let mut race = sequential(&[put_if(1, "a", Condition::Absent), put_if(2, "b", Condition::Absent)]);
     race.operations[1].span.start = 0;
     assert_eq!(first_violation(&race), Some(Rule::WrongCurrentVersion));
@@ -187,12 +189,12 @@ fn conditions_and_object_listings_use_the_current_version() {
 
 #[test]
 fn the_null_version_is_replaced_and_has_a_position() {
-    accepts(&[put(0, "a"), put(1, "b"), put(0, "c"), list(&[(0, "c"), (1, "b")])]);
-    rejects(Rule::WrongNullVersion, &[put(0, "a"), put(0, "b"), get(0, "a")]);
-    rejects(Rule::WrongNullVersion, &[put(0, "a"), put(1, "b"), list(&[(1, "b")])]);
-    rejects(Rule::WrongCurrentVersion, &[put(0, "a"), put(1, "b"), get(0, "a")]);
-    rejects(Rule::WrongCurrentVersion, &[put(1, "a"), put(0, "b"), get(1, "a")]);
-    rejects(
+    assert_valid(&[put(0, "a"), put(1, "b"), put(0, "c"), list(&[(0, "c"), (1, "b")])]);
+    assert_violates(Rule::WrongNullVersion, &[put(0, "a"), put(0, "b"), get(0, "a")]);
+    assert_violates(Rule::WrongNullVersion, &[put(0, "a"), put(1, "b"), list(&[(1, "b")])]);
+    assert_violates(Rule::WrongCurrentVersion, &[put(0, "a"), put(1, "b"), get(0, "a")]);
+    assert_violates(Rule::WrongCurrentVersion, &[put(1, "a"), put(0, "b"), get(1, "a")]);
+    assert_violates(
         Rule::WrongVersioningState,
         &[(write("a", Condition::Always, ENABLED), put(0, "a").1)],
     );
@@ -201,18 +203,18 @@ fn the_null_version_is_replaced_and_has_a_position() {
 #[test]
 fn locks_prevent_deletion_while_they_apply() {
     let (plain, bypass) = (delete(1, Bypass::None), delete(1, Bypass::Governance));
-    accepts(&[put(1, "a"), retain(1, Mode::Compliance, 25), plain.clone()]);
-    accepts(&[put(1, "a"), retain(1, Mode::Governance, 99), bypass.clone()]);
-    accepts(&[put(1, "a"), hold(1, true), hold(1, false), plain.clone()]);
-    rejects(
+    assert_valid(&[put(1, "a"), retain(1, Mode::Compliance, 25), plain.clone()]);
+    assert_valid(&[put(1, "a"), retain(1, Mode::Governance, 99), bypass.clone()]);
+    assert_valid(&[put(1, "a"), hold(1, true), hold(1, false), plain.clone()]);
+    assert_violates(
         Rule::LockIgnored,
         &[put(1, "a"), retain(1, Mode::Governance, 99), plain.clone()],
     );
-    rejects(
+    assert_violates(
         Rule::LockIgnored,
         &[put(1, "a"), retain(1, Mode::Compliance, 99), bypass.clone()],
     );
-    rejects(
+    assert_violates(
         Rule::LockIgnored,
         &[put(1, "a"), hold(1, true), unknown(bypass), list(&[])],
     );
@@ -221,9 +223,9 @@ fn locks_prevent_deletion_while_they_apply() {
         retain(1, Mode::Compliance, 99),
         retain(1, Mode::Compliance, 98),
     ];
-    rejects(Rule::LockIgnored, &shortened);
-    rejects(Rule::DeniedWithoutLock, &[put(1, "a"), (plain.0, Outcome::Locked)]);
-    rejects(
+    assert_violates(Rule::LockIgnored, &shortened);
+    assert_violates(Rule::DeniedWithoutLock, &[put(1, "a"), (plain.0, Outcome::Locked)]);
+    assert_violates(
         Rule::WrongNullVersion,
         &[
             put(0, "a"),
@@ -242,9 +244,9 @@ fn reads_return_the_latest_attributes() {
         Outcome::Found(id(1), content("a"), Some(Attributes::default())),
     );
     let tag = (Action::SetTags(id(1), "k=v".to_owned()), Outcome::Done);
-    accepts(&[put(1, "a"), unknown(tag.clone()), read.clone()]);
-    rejects(Rule::WrongAttributes, &[put(1, "a"), tag, read.clone()]);
-    rejects(Rule::WrongAttributes, &[put(1, "a"), hold(1, true), read]);
+    assert_valid(&[put(1, "a"), unknown(tag.clone()), read.clone()]);
+    assert_violates(Rule::WrongAttributes, &[put(1, "a"), tag, read.clone()]);
+    assert_violates(Rule::WrongAttributes, &[put(1, "a"), hold(1, true), read]);
 }
 
 #[test]
@@ -262,6 +264,6 @@ fn lifecycle_rules_delete_only_eligible_versions() {
     assert_eq!(with_rule(5, &[put(1, "a"), put(2, ""), list(&[])]), None);
     let uncovered = [put(1, "a"), put(2, ""), list(&[(1, "a")]), get(1, "a")];
     assert_eq!(with_rule(5, &uncovered), Some(Rule::LostVersion));
-    let held = [put(1, "a"), hold(1, true), put(2, "b"), list(&[(2, "b")])];
-    assert_eq!(with_rule(5, &held), Some(Rule::LockIgnored));
+    let with_legal_hold = [put(1, "a"), hold(1, true), put(2, "b"), list(&[(2, "b")])];
+    assert_eq!(with_rule(5, &with_legal_hold), Some(Rule::LockIgnored));
 }

@@ -1,4 +1,7 @@
 //! The setup before the faults, and the checks of the recovery phase after them.
+//!
+//! The [simulation module](crate::simulation) describes the phases. *Strict mode* is the setting [`WriteMode::Strict`]
+//! for unconditional writes.
 
 use std::time::Duration;
 
@@ -17,14 +20,16 @@ use crate::simulation::{World, shards};
 /// The number of the client that runs the setup and the checks. Other clients are numbered from one.
 const INSPECTOR: u32 = 0;
 /// The attempts of an operation that can need a retry even without faults.
-const TRIES_MAX: usize = 5;
+const ATTEMPTS_MAX: usize = 5;
 /// The delay between two attempts.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// Longer than the largest clock skew. Only after this time is a row from a clock that was far ahead certain to be
-/// overwritten, and an interrupted completion of an upload treated as abandoned.
+/// The delay before keys are overwritten in a run with large clock skew. It exceeds the largest skew. Only after this
+/// time is a row from a clock that was far ahead certain to be overwritten, and an interrupted completion of an upload
+/// treated as abandoned.
 const LARGE_SKEW_RECOVERY_TIME: Duration = Duration::from_secs(40 * 60);
-/// The number of existing keys that are overwritten, and below it the number of new keys that are written.
+/// The maximum number of existing keys that are overwritten.
 const REWRITTEN_MAX: usize = 12;
+/// The number of new keys that are written.
 const NEW_KEYS: usize = 6;
 /// If a run has more keys, only a sample of this size is read. All keys are listed.
 const KEYS_READ_MAX: usize = 200;
@@ -32,7 +37,7 @@ const KEYS_READ_MAX: usize = 200;
 /// Creates the main bucket, which no client deletes.
 pub(crate) async fn set_up(world: &World) {
     let session = Session::new(INSPECTOR, world, WaitMode::Forever);
-    for _ in 0..TRIES_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         let created = session.create_bucket(0, MAIN_BUCKET).await;
         // In strict mode, a write has an unknown outcome if anti-entropy repair settles it before it finishes.
         if created != Outcome::Done {
@@ -59,7 +64,7 @@ pub(crate) async fn verify(world: &World) {
     inspector.list_everywhere(&bucket).await;
     redundancy::verify(world).await;
     shards::verify(world).await;
-    inspector.read_without_each(&paths).await;
+    inspector.read_with_each_node_down(&paths).await;
     inspector.write_new_keys(&bucket).await;
     if world.params.clocks == ClockSkew::Large {
         world.sim.sleep(LARGE_SKEW_RECOVERY_TIME).await;
@@ -82,9 +87,9 @@ impl Inspector<'_> {
     fn paths(&self, bucket: &BucketInfo) -> Vec<ObjectPath> {
         let scope = scope(bucket);
         let keys = self.world.journal.keys();
-        let within: Vec<&str> = keys.iter().filter_map(|key| key.strip_prefix(&scope)).collect();
-        let step = within.len().div_ceil(KEYS_READ_MAX).max(1);
-        within
+        let bucket_keys: Vec<&str> = keys.iter().filter_map(|key| key.strip_prefix(&scope)).collect();
+        let step = bucket_keys.len().div_ceil(KEYS_READ_MAX).max(1);
+        bucket_keys
             .into_iter()
             .step_by(step)
             .map(|key| ObjectPath {
@@ -94,49 +99,49 @@ impl Inspector<'_> {
             .collect()
     }
 
-    fn fail(&self, path: &ObjectPath, what: &str) {
+    fn fail(&self, path: &ObjectPath, problem: &str) {
         self.world
             .journal
-            .fail_key(path.name(), format!("without faults, {what}"));
+            .fail_key(path.name(), format!("without faults, {problem}"));
     }
 
     /// Reads every key through every node. The history checker decides whether the results agree, because any read may
     /// return an unacknowledged write that only a few disks hold.
     async fn read_everywhere(&self, paths: &[ObjectPath]) {
         for path in paths {
-            for at in 0..self.nodes() {
-                self.read(at, path).await;
+            for node in 0..self.nodes() {
+                self.read(node, path).await;
             }
         }
     }
 
-    async fn read(&self, at: usize, path: &ObjectPath) -> Outcome {
-        let outcome = self.session.get(at, path).await;
-        if let Outcome::Unknown { why } = &outcome {
-            self.fail(path, &format!("node {at} cannot read it: {why}"));
+    async fn read(&self, node: usize, path: &ObjectPath) -> Outcome {
+        let outcome = self.session.get(node, path).await;
+        if let Outcome::Unknown { reason } = &outcome {
+            self.fail(path, &format!("node {node} cannot read it: {reason}"));
         }
         outcome
     }
 
     async fn list_everywhere(&self, bucket: &BucketInfo) {
-        for at in 0..self.nodes() {
-            let last = self.session.list_all_pages(at, bucket, 1_000).await;
+        for node in 0..self.nodes() {
+            let last = self.session.list_all_pages(node, bucket, 1_000).await;
             if !matches!(last, Outcome::Page { .. }) {
                 let name = bucket.name.as_str();
-                let failure = format!("without faults, {name} cannot be listed, starting at node {at}: {last:?}");
+                let failure = format!("without faults, {name} cannot be listed, starting at node {node}: {last:?}");
                 self.world.journal.fail(failure);
             }
         }
     }
 
     /// Reads every key with each node down in turn. Every value that was read must be on a majority, with its blocks.
-    async fn read_without_each(&self, paths: &[ObjectPath]) {
+    async fn read_with_each_node_down(&self, paths: &[ObjectPath]) {
         if relayout::replicas(self.world) < 3 {
             return;
         }
         for offline in 0..self.nodes() {
             self.world.cluster.node(offline).crash();
-            let others: Vec<usize> = (0..self.nodes()).filter(|at| *at != offline).collect();
+            let others: Vec<usize> = (0..self.nodes()).filter(|node| *node != offline).collect();
             for (number, path) in paths.iter().enumerate() {
                 self.read(others[number % others.len()], path).await;
             }
@@ -147,66 +152,76 @@ impl Inspector<'_> {
     /// Checks that every kind of write has a definite outcome on keys that were used during the faults.
     async fn overwrite_keys(&self, paths: &[ObjectPath]) {
         for (number, path) in paths.iter().rev().take(REWRITTEN_MAX).enumerate() {
-            let at = |offset: usize| (number + offset) % self.nodes();
-            self.write(at(0), path, Condition::Always, &[Outcome::Done]).await;
-            self.write(at(1), path, Condition::Absent, &[Outcome::Refused, Outcome::Done])
+            let nth_node = |offset: usize| (number + offset) % self.nodes();
+            self.write(nth_node(0), path, Condition::Always, &[Outcome::Done]).await;
+            self.write(nth_node(1), path, Condition::Absent, &[Outcome::Refused, Outcome::Done])
                 .await;
-            self.write(at(2), path, Condition::Present, &[Outcome::Refused, Outcome::Done])
-                .await;
-            self.delete(at(0), path).await;
+            self.write(
+                nth_node(2),
+                path,
+                Condition::Present,
+                &[Outcome::Refused, Outcome::Done],
+            )
+            .await;
+            self.delete(nth_node(0), path).await;
         }
     }
 
     /// Checks that every kind of write has the expected outcome on new keys.
     async fn write_new_keys(&self, bucket: &BucketInfo) {
         for number in 0..NEW_KEYS {
-            let at = |offset: usize| (number + offset) % self.nodes();
+            let nth_node = |offset: usize| (number + offset) % self.nodes();
             let path = ObjectPath {
                 bucket: bucket.clone(),
                 key: format!("peace/{number}"),
             };
-            self.write(at(0), &path, Condition::Absent, &[Outcome::Done]).await;
-            self.write(at(1), &path, Condition::Absent, &[Outcome::Refused]).await;
-            let Outcome::Found { value } = self.read(at(2), &path).await else {
+            self.write(nth_node(0), &path, Condition::Absent, &[Outcome::Done])
+                .await;
+            self.write(nth_node(1), &path, Condition::Absent, &[Outcome::Refused])
+                .await;
+            let Outcome::Found { value } = self.read(nth_node(2), &path).await else {
                 self.fail(&path, "the object is missing after it was written");
                 continue;
             };
-            self.write(at(1), &path, Condition::Is(value.clone()), &[Outcome::Done])
+            self.write(nth_node(1), &path, Condition::Is(value.clone()), &[Outcome::Done])
                 .await;
-            self.write(at(2), &path, Condition::Is(value), &[Outcome::Refused])
+            self.write(nth_node(2), &path, Condition::Is(value), &[Outcome::Refused])
                 .await;
-            self.delete(at(0), &path).await;
-            self.write(at(2), &path, Condition::Present, &[Outcome::Refused]).await;
-            self.write(at(1), &path, Condition::Always, &[Outcome::Done]).await;
+            self.delete(nth_node(0), &path).await;
+            self.write(nth_node(2), &path, Condition::Present, &[Outcome::Refused])
+                .await;
+            self.write(nth_node(1), &path, Condition::Always, &[Outcome::Done])
+                .await;
         }
     }
 
-    /// In strict mode, a write that encounters a newer stamp has an unknown outcome. Its retry uses a higher stamp.
-    async fn write(&self, at: usize, path: &ObjectPath, condition: Condition, expected: &[Outcome]) {
+    /// Writes a key, and checks that the outcome is one of `expected`. In strict mode, a write that encounters a newer
+    /// stamp has an unknown outcome, so it is retried once, with a higher stamp.
+    async fn write(&self, node: usize, path: &ObjectPath, condition: Condition, expected: &[Outcome]) {
         let size = if self.world.sim.percent(50) {
             Size::Large
         } else {
             Size::Small
         };
-        let mut outcome = self.session.put(at, path, size, condition.clone()).await;
+        let mut outcome = self.session.put(node, path, size, condition.clone()).await;
         if condition.is_always() && self.is_strict() && matches!(outcome, Outcome::Unknown { .. }) {
-            outcome = self.session.put(at, path, size, condition.clone()).await;
+            outcome = self.session.put(node, path, size, condition.clone()).await;
         }
         if !expected.contains(&outcome) {
             self.fail(
                 path,
-                &format!("a write at node {at} with {condition:?} returned {outcome:?}, not {expected:?}"),
+                &format!("a write at node {node} with {condition:?} returned {outcome:?}, not {expected:?}"),
             );
         }
     }
 
-    async fn delete(&self, at: usize, path: &ObjectPath) {
-        let mut outcome = self.session.delete(at, path, Condition::Always).await;
+    async fn delete(&self, node: usize, path: &ObjectPath) {
+        let mut outcome = self.session.delete(node, path, Condition::Always).await;
         if self.is_strict() && matches!(outcome, Outcome::Unknown { .. }) {
-            outcome = self.session.delete(at, path, Condition::Always).await;
+            outcome = self.session.delete(node, path, Condition::Always).await;
         }
         if outcome != Outcome::Done {
-            self.fail(path, &format!("deleting it at node {at} ended with {outcome:?}"));
+            self.fail(path, &format!("deleting it at node {node} ended with {outcome:?}"));
         }
     }
 
@@ -217,17 +232,17 @@ impl Inspector<'_> {
     /// Checks that transient buckets can still be created and deleted, and that deleted buckets stay empty.
     async fn delete_buckets(&self) {
         for (number, name) in transient::NAMES.into_iter().enumerate() {
-            let at = number % self.nodes();
+            let node = number % self.nodes();
             self.world.sim.sleep(RETRY_DELAY).await;
-            self.remove(at, name).await;
-            let created = self.session.create_bucket(at, name).await;
+            self.remove_bucket(node, name).await;
+            let created = self.session.create_bucket(node, name).await;
             // An earlier creation with an unknown outcome may still take effect.
             if !matches!(created, Outcome::Done | Outcome::Refused) {
                 self.world
                     .journal
                     .fail(format!("without faults, creating {name} ended with {created:?}"));
             }
-            self.remove((at + 1) % self.nodes(), name).await;
+            self.remove_bucket((node + 1) % self.nodes(), name).await;
         }
         for bucket in self.world.journal.buckets() {
             if bucket.name.as_str() != MAIN_BUCKET {
@@ -236,12 +251,12 @@ impl Inspector<'_> {
         }
     }
 
-    async fn remove(&self, at: usize, name: &str) {
+    async fn remove_bucket(&self, node: usize, name: &str) {
         let mut last = None;
-        for _ in 0..TRIES_MAX {
-            match self.session.find_bucket(at, name).await {
+        for _ in 0..ATTEMPTS_MAX {
+            match self.session.find_bucket(node, name).await {
                 Some(BucketLookup::Missing) => return,
-                Some(BucketLookup::Bucket(bucket)) => last = Some(self.session.empty_and_delete(at, &bucket).await),
+                Some(BucketLookup::Bucket(bucket)) => last = Some(self.session.empty_and_delete(node, &bucket).await),
                 None => {}
             }
             if last == Some(Outcome::Done) {
@@ -250,7 +265,7 @@ impl Inspector<'_> {
             self.world.sim.sleep(RETRY_DELAY).await;
         }
         self.world.journal.fail(format!(
-            "without faults, deleting {name} at node {at} ended with {last:?}"
+            "without faults, deleting {name} at node {node} ended with {last:?}"
         ));
     }
 }

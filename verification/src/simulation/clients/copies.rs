@@ -11,9 +11,9 @@ use crate::simulation::cluster::Response;
 
 impl Session {
     /// Copies an object to another key.
-    pub(crate) async fn copy(&self, at: usize, from: &ObjectPath, to: &ObjectPath, condition: Condition) {
+    pub(crate) async fn copy(&self, node: usize, from: &ObjectPath, to: &ObjectPath, condition: Condition) {
         let call = self.world.journal.now();
-        let Some(source) = self.open(at, from).await else {
+        let Some(source) = self.open(node, from).await else {
             return;
         };
         self.record(
@@ -30,14 +30,14 @@ impl Session {
             // The copy of a multipart object may be written as a single part, and then has a different ETag.
             return;
         }
-        self.copy_opened(at, source, to, condition).await;
+        self.copy_opened(node, source, to, condition).await;
     }
 
     /// Opens the source of a copy.
-    pub(crate) async fn open(&self, at: usize, from: &ObjectPath) -> Option<OpenObject> {
+    pub(crate) async fn open(&self, node: usize, from: &ObjectPath) -> Option<OpenObject> {
         let (bucket, key) = (from.bucket.clone(), key(from));
         let opened = self
-            .send(at, |store| async move { store.get_object(&bucket, &key).await })
+            .send(node, |store| async move { store.get_object(&bucket, &key).await })
             .await;
         match opened {
             Response::Received(Ok(source)) => Some(source),
@@ -48,7 +48,7 @@ impl Session {
     /// Copies an object that was opened earlier, even if its key has been overwritten since.
     pub(crate) async fn copy_opened(
         &self,
-        at: usize,
+        node: usize,
         source: OpenObject,
         to: &ObjectPath,
         condition: Condition,
@@ -64,7 +64,7 @@ impl Session {
             annotations: AnnotationDirective::Copy,
         };
         let response = self
-            .send(at, |store| async move {
+            .send(node, |store| async move {
                 store.copy_object(&origin, source, &bucket, &key, copy).await
             })
             .await;

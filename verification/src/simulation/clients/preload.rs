@@ -22,9 +22,9 @@ pub(crate) async fn fill(world: &World) {
         async move {
             for number in (writer..world.params.keys).step_by(WRITERS) {
                 let (bucket, key) = (bucket.clone(), world.key(number));
-                let at = number % world.cluster.len();
+                let node = number % world.cluster.len();
                 session
-                    .put(at, &ObjectPath { bucket, key }, Size::Small, Condition::Always)
+                    .put(node, &ObjectPath { bucket, key }, Size::Small, Condition::Always)
                     .await;
             }
         }
@@ -34,18 +34,18 @@ pub(crate) async fn fill(world: &World) {
 
 impl Session {
     /// Requests all pages of a listing, each through the next node. Returns the last page, or the first error.
-    pub(crate) async fn list_all_pages(&self, at: usize, bucket: &BucketInfo, limit: usize) -> Outcome {
-        let (mut at, nodes, bucket) = (at, self.world.cluster.len(), bucket.clone());
+    pub(crate) async fn list_all_pages(&self, node: usize, bucket: &BucketInfo, limit: usize) -> Outcome {
+        let (mut node, nodes, bucket) = (node, self.world.cluster.len(), bucket.clone());
         let (scope, key) = (scope(&bucket), String::new());
         let mut from = ObjectPath { bucket, key };
         loop {
-            let page = self.list(at, &from, "", limit).await;
+            let page = self.list(node, &from, "", limit).await;
             let Outcome::Page { until: Some(until), .. } = &page else {
                 return page;
             };
             self.world.counters.count("a listing had another page");
             from.key = until.strip_prefix(&scope).unwrap_or(until).to_owned();
-            at = (at + 1) % nodes;
+            node = (node + 1) % nodes;
         }
     }
 }

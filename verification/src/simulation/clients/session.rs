@@ -34,7 +34,7 @@ pub(crate) struct Session {
     pub(crate) number: u32,
     pub(crate) world: World,
     wait_mode: WaitMode,
-    bodies: AtomicU64,
+    body_count: AtomicU64,
 }
 
 /// Whether a client waits for every response.
@@ -75,12 +75,12 @@ impl Session {
             number,
             world: world.clone(),
             wait_mode,
-            bodies: AtomicU64::new(0),
+            body_count: AtomicU64::new(0),
         }
     }
 
-    /// Runs `work` on the store of node `at`.
-    pub(crate) async fn send<T, F>(&self, at: usize, work: impl FnOnce(ClusterStore) -> F) -> Response<T>
+    /// Runs `work` on the store of the node with this index.
+    pub(crate) async fn send<T, F>(&self, node: usize, work: impl FnOnce(ClusterStore) -> F) -> Response<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
@@ -88,7 +88,7 @@ impl Session {
         let sim = &self.world.sim;
         let may_abandon = self.wait_mode == WaitMode::MayAbandon && sim.percent(ABANDON_PERCENT);
         let timeout = may_abandon.then(|| sim.up_to(TIMEOUT_MAX));
-        self.world.cluster.send(at, timeout, work).await
+        self.world.cluster.send(node, timeout, work).await
     }
 
     pub(crate) fn record(&self, call: u64, action: Action, outcome: Outcome) {
@@ -104,11 +104,11 @@ impl Session {
     }
 
     /// Reads an object, and compares its bytes with those that were written under its ETag.
-    pub(crate) async fn get(&self, at: usize, path: &ObjectPath) -> Outcome {
+    pub(crate) async fn get(&self, node: usize, path: &ObjectPath) -> Outcome {
         let call = self.world.journal.now();
         let (bucket, key) = (path.bucket.clone(), key(path));
         let response = self
-            .send(at, |store| async move {
+            .send(node, |store| async move {
                 let (info, bytes) = download(store.get_object(&bucket, &key).await?).await?;
                 Ok((info.etag.as_str().to_owned(), bytes))
             })
@@ -130,16 +130,16 @@ impl Session {
     }
 
     /// Writes an object.
-    pub(crate) async fn put(&self, at: usize, path: &ObjectPath, size: Size, condition: Condition) -> Outcome {
-        self.put_body(at, path, self.body(size), condition).await
+    pub(crate) async fn put(&self, node: usize, path: &ObjectPath, size: Size, condition: Condition) -> Outcome {
+        self.put_body(node, path, self.body(size), condition).await
     }
 
-    /// Writes the given body, which comes with its ETag.
+    /// Writes a body whose ETag the caller has computed.
     pub(crate) async fn put_body(
         &self,
-        at: usize,
+        node: usize,
         path: &ObjectPath,
-        (body, tag): (Bytes, String),
+        (body, etag): (Bytes, String),
         condition: Condition,
     ) -> Outcome {
         let chunks = self.chunks(&body);
@@ -151,14 +151,14 @@ impl Session {
             Condition::Is(_) | Condition::Always | Condition::Absent | Condition::Present | Condition::IsNot(_) => 1,
         };
         let invocation = format!("{}-{call}", self.number);
-        let (mut at, mut outcome) = (at, Outcome::Unknown { why: String::new() });
+        let (mut node, mut outcome) = (node, Outcome::Unknown { reason: String::new() });
         for attempt in 0..attempts {
             let origin = self.origin((attempts > 1).then(|| invocation.clone()));
             let response = self
-                .put_once(at, origin, path, chunks.clone(), body.len(), &condition)
+                .put_once(node, origin, path, chunks.clone(), body.len(), &condition)
                 .await;
-            let again = self.write_outcome(response, &condition);
-            outcome = match (attempt, again) {
+            let attempt_outcome = self.write_outcome(response, &condition);
+            outcome = match (attempt, attempt_outcome) {
                 (0, outcome) => outcome,
                 (_, Outcome::Done) => {
                     self.world.counters.count("a retried conditional write succeeded");
@@ -170,11 +170,11 @@ impl Session {
             if !matches!(outcome, Outcome::Unknown { .. }) {
                 break;
             }
-            at = self.world.sim.below(self.world.cluster.len());
+            node = self.world.sim.below(self.world.cluster.len());
         }
         let action = Action::Put {
             key: path.name(),
-            value: tag,
+            value: etag,
             condition,
         };
         self.record(call, action, outcome.clone());
@@ -183,7 +183,7 @@ impl Session {
 
     async fn put_once(
         &self,
-        at: usize,
+        node: usize,
         origin: Origin,
         path: &ObjectPath,
         chunks: Vec<Bytes>,
@@ -195,7 +195,7 @@ impl Session {
             metadata: Metadata::default(),
             condition,
         };
-        self.send(at, |store| async move {
+        self.send(node, |store| async move {
             let body = Body::from_stream(stream_of(chunks), size as u64);
             store.put_object(&origin, &bucket, &key, put, body).await
         })
@@ -203,12 +203,12 @@ impl Session {
     }
 
     /// Sends only half of an object's body. The object must never appear.
-    pub(crate) async fn put_truncated(&self, at: usize, path: &ObjectPath) -> Outcome {
-        let (body, tag) = self.body(Size::Large);
+    pub(crate) async fn put_truncated(&self, node: usize, path: &ObjectPath) -> Outcome {
+        let (body, etag) = self.body(Size::Large);
         let call = self.world.journal.now();
         let chunks = self.chunks(&body.slice(..body.len() / 2));
         let response = self
-            .put_once(at, self.origin(None), path, chunks, body.len(), &Condition::Always)
+            .put_once(node, self.origin(None), path, chunks, body.len(), &Condition::Always)
             .await;
         let outcome = match response {
             Response::Received(Ok(_)) => {
@@ -219,7 +219,7 @@ impl Session {
             }
             Response::Received(Err(_)) | Response::NotSent | Response::Crashed | Response::Abandoned => {
                 Outcome::Failed {
-                    why: "the body was truncated".to_owned(),
+                    reason: "the body was truncated".to_owned(),
                 }
             }
         };
@@ -227,7 +227,7 @@ impl Session {
             call,
             Action::Put {
                 key: path.name(),
-                value: tag,
+                value: etag,
                 condition: Condition::Always,
             },
             outcome.clone(),
@@ -236,12 +236,12 @@ impl Session {
     }
 
     /// Deletes an object.
-    pub(crate) async fn delete(&self, at: usize, path: &ObjectPath, condition: Condition) -> Outcome {
+    pub(crate) async fn delete(&self, node: usize, path: &ObjectPath, condition: Condition) -> Outcome {
         let call = self.world.journal.now();
         let (bucket, key, origin) = (path.bucket.clone(), key(path), self.origin(None));
         let precondition = write_condition(&condition);
         let response = self
-            .send(at, |store| async move {
+            .send(node, |store| async move {
                 store.delete_object(&origin, &bucket, &key, precondition).await
             })
             .await;
@@ -258,7 +258,7 @@ impl Session {
     }
 
     /// Requests one page of a listing, starting after `from`.
-    pub(crate) async fn list(&self, at: usize, from: &ObjectPath, prefix: &str, limit: usize) -> Outcome {
+    pub(crate) async fn list(&self, node: usize, from: &ObjectPath, prefix: &str, limit: usize) -> Outcome {
         let call = self.world.journal.now();
         let bucket = from.bucket.clone();
         let start = if from.key.is_empty() {
@@ -272,7 +272,7 @@ impl Session {
             limit,
         };
         let response = self
-            .send(at, |store| async move { store.scan(&bucket, scan).await })
+            .send(node, |store| async move { store.scan(&bucket, scan).await })
             .await;
         let scope = scope(&from.bucket);
         let outcome = match response {
@@ -302,19 +302,21 @@ impl Session {
 
     /// Generates a body that is unique within the run, and returns it with its ETag.
     pub(crate) fn body(&self, size: Size) -> (Bytes, String) {
-        let number = self.bodies.fetch_add(1, Ordering::Relaxed);
+        let number = self.body_count.fetch_add(1, Ordering::Relaxed);
         let limits = &self.world.params.limits;
         let length = match size {
             Size::Small => self.world.sim.below(200),
             Size::Large => limits.inline_max_bytes + self.world.sim.below(3 * limits.block_bytes),
         };
         let mut body = format!("{}-{number} ", self.number).into_bytes();
-        let head = body.len();
-        body.extend((head..length).map(|at| b'a' + u8::try_from((at * 7 + at / 251) % 26).unwrap_or(0)));
+        let prefix_len = body.len();
+        body.extend(
+            (prefix_len..length).map(|offset| b'a' + u8::try_from((offset * 7 + offset / 251) % 26).unwrap_or(0)),
+        );
         let body = Bytes::from(body);
-        let tag = Etag::of_md5(Md5::digest(&body).into()).as_str().to_owned();
-        self.world.journal.add_body(&tag, &body);
-        (body, tag)
+        let etag = Etag::of_md5(Md5::digest(&body).into()).as_str().to_owned();
+        self.world.journal.add_body(&etag, &body);
+        (body, etag)
     }
 
     /// Splits a body into chunks of a random size.
@@ -350,13 +352,15 @@ impl Session {
                 self.world.counters.count_failed(condition);
                 Outcome::Refused
             }
-            Response::Received(Err(StoreError::Body(error))) => Outcome::Failed { why: error.to_string() },
+            Response::Received(Err(StoreError::Body(error))) => Outcome::Failed {
+                reason: error.to_string(),
+            },
             Response::Received(Err(error)) => {
                 self.count_error(&error);
                 unknown(&error.to_string())
             }
             Response::NotSent => Outcome::Failed {
-                why: "the node was down".to_owned(),
+                reason: "the node was down".to_owned(),
             },
             Response::Crashed | Response::Abandoned => unknown("no response"),
         }
@@ -370,7 +374,7 @@ impl Session {
                 .world
                 .journal
                 .fail(format!("a valid list of parts was rejected: {error}")),
-            StoreError::Internal(what) => self.world.journal.fail(format!("internal error: {what}")),
+            StoreError::Internal(message) => self.world.journal.fail(format!("internal error: {message}")),
             StoreError::ConditionalConflict => counters.count("a conditional write ended in a conflict"),
             StoreError::OutcomeUnknown => counters.count("an outcome was unknown"),
             StoreError::Unavailable(_) => counters.count("the store was unavailable"),
@@ -400,13 +404,13 @@ impl Session {
 }
 
 impl<T> Response<T> {
-    pub(crate) fn map<U>(self, change: impl FnOnce(T) -> U) -> Response<U> {
-        self.and_then(|value| Ok(change(value)))
+    pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> U) -> Response<U> {
+        self.and_then(|value| Ok(convert(value)))
     }
 
-    pub(crate) fn and_then<U>(self, change: impl FnOnce(T) -> Result<U, StoreError>) -> Response<U> {
+    pub(crate) fn and_then<U>(self, convert: impl FnOnce(T) -> Result<U, StoreError>) -> Response<U> {
         match self {
-            Response::Received(answer) => Response::Received(answer.and_then(change)),
+            Response::Received(result) => Response::Received(result.and_then(convert)),
             Response::NotSent => Response::NotSent,
             Response::Crashed => Response::Crashed,
             Response::Abandoned => Response::Abandoned,
@@ -423,8 +427,10 @@ pub(crate) async fn download(reader: OpenObject) -> Result<(ObjectInfo, Vec<u8>)
     Ok((info, bytes))
 }
 
-pub(crate) fn unknown(why: &str) -> Outcome {
-    Outcome::Unknown { why: why.to_owned() }
+pub(crate) fn unknown(reason: &str) -> Outcome {
+    Outcome::Unknown {
+        reason: reason.to_owned(),
+    }
 }
 
 /// The access key that all clients use.
@@ -436,21 +442,21 @@ pub(crate) fn key(path: &ObjectPath) -> ObjectKey {
     ObjectKey::parse(path.key.clone()).expect("keys of the workload are short")
 }
 
-fn entry(scope: &str, key: &str, tag: &Etag) -> Entry {
+fn entry(scope: &str, key: &str, etag: &Etag) -> Entry {
     Entry {
         key: format!("{scope}{key}"),
-        value: tag.as_str().to_owned(),
+        value: etag.as_str().to_owned(),
     }
 }
 
 pub(crate) fn write_condition(condition: &Condition) -> WriteCondition {
-    let of = |tag: &String| Some(EtagSet::Of(vec![Etag::parse(tag)]));
+    let etag_set = |etag: &String| Some(EtagSet::Of(vec![Etag::parse(etag)]));
     let (if_match, if_none_match) = match condition {
         Condition::Always => (None, None),
         Condition::Absent => (None, Some(EtagSet::Any)),
         Condition::Present => (Some(EtagSet::Any), None),
-        Condition::Is(tag) => (of(tag), None),
-        Condition::IsNot(tag) => (None, of(tag)),
+        Condition::Is(etag) => (etag_set(etag), None),
+        Condition::IsNot(etag) => (None, etag_set(etag)),
     };
     WriteCondition {
         if_match,

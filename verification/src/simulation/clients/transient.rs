@@ -2,7 +2,7 @@
 //!
 //! The history models buckets in two ways. A bucket's *name* is a register, which a creation writes if it is empty and
 //! a deletion clears. An acknowledged *deletion* is also an empty listing: the bucket had no key at some instant during
-//! the request, and never has one afterwards (claim C12).
+//! the request, and never has one afterwards (claim C12 in docs/design/claims.md).
 
 use std::time::Duration;
 
@@ -24,28 +24,28 @@ const EXISTS: &str = "exists";
 /// The number of keys in a transient bucket.
 const KEYS: usize = 3;
 /// The most keys that a client deletes in one attempt to empty a bucket.
-const SWEEP_MAX: usize = 10;
+const DELETES_MAX: usize = 10;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 impl Session {
     /// Performs a random operation on a transient bucket or one of its objects.
-    pub(crate) async fn use_transient_bucket(&self, at: usize) {
+    pub(crate) async fn use_transient_bucket(&self, node: usize) {
         let (sim, name) = (&self.world.sim, *self.world.sim.pick(&NAMES));
         if sim.percent(10) {
-            return self.list_buckets(at).await;
+            return self.list_buckets(node).await;
         }
-        match self.find_bucket(at, name).await {
+        match self.find_bucket(node, name).await {
             Some(BucketLookup::Bucket(bucket)) => {
                 let key = random_key(sim);
                 let path = ObjectPath { bucket, key };
                 match sim.below(100) {
-                    0..35 => drop(self.put(at, &path, Size::Small, Condition::Always).await),
-                    35..42 => drop(self.put(at, &path, Size::Large, Condition::Absent).await),
-                    42..60 => drop(self.get(at, &path).await),
-                    60..70 => drop(self.delete(at, &path, Condition::Always).await),
+                    0..35 => drop(self.put(node, &path, Size::Small, Condition::Always).await),
+                    35..42 => drop(self.put(node, &path, Size::Large, Condition::Absent).await),
+                    42..60 => drop(self.get(node, &path).await),
+                    60..70 => drop(self.delete(node, &path, Condition::Always).await),
                     70..75 => drop(
                         self.list(
-                            at,
+                            node,
                             &ObjectPath {
                                 key: String::new(),
                                 ..path
@@ -55,20 +55,20 @@ impl Session {
                         )
                         .await,
                     ),
-                    75..80 => self.upload(at, &path, Condition::Always).await,
-                    80..85 => drop(self.remove_bucket(at, &path.bucket).await),
-                    _ => drop(self.empty_and_delete(at, &path.bucket).await),
+                    75..80 => self.upload(node, &path, Condition::Always).await,
+                    80..85 => drop(self.remove_bucket(node, &path.bucket).await),
+                    _ => drop(self.empty_and_delete(node, &path.bucket).await),
                 }
             }
-            Some(BucketLookup::Missing) => drop(self.create_bucket(at, name).await),
+            Some(BucketLookup::Missing) => drop(self.create_bucket(node, name).await),
             None => {}
         }
     }
 
     /// Looks up a bucket at a node. The result may be stale. Returns `None` if the request fails.
-    pub(crate) async fn find_bucket(&self, at: usize, name: &str) -> Option<BucketLookup> {
+    pub(crate) async fn find_bucket(&self, node: usize, name: &str) -> Option<BucketLookup> {
         let name = bucket_name(name);
-        match self.send(at, |store| async move { store.bucket(&name).await }).await {
+        match self.send(node, |store| async move { store.bucket(&name).await }).await {
             Response::Received(Ok(bucket)) => {
                 self.world.journal.add_bucket(&bucket);
                 Some(BucketLookup::Bucket(bucket))
@@ -79,11 +79,14 @@ impl Session {
     }
 
     /// Creates a bucket.
-    pub(crate) async fn create_bucket(&self, at: usize, name: &str) -> Outcome {
+    pub(crate) async fn create_bucket(&self, node: usize, name: &str) -> Outcome {
         let call = self.world.journal.now();
-        let (parsed, origin) = (bucket_name(name), self.origin(None));
+        let (parsed_name, origin) = (bucket_name(name), self.origin(None));
         let response = self
-            .send(at, |store| async move { store.create_bucket(&origin, &parsed).await })
+            .send(
+                node,
+                |store| async move { store.create_bucket(&origin, &parsed_name).await },
+            )
             .await;
         let outcome = match response {
             Response::Received(Ok(bucket)) => {
@@ -96,15 +99,16 @@ impl Session {
                 unknown(&error.to_string())
             }
             Response::NotSent => Outcome::Failed {
-                why: "the node was down".to_owned(),
+                reason: "the node was down".to_owned(),
             },
             Response::Crashed | Response::Abandoned => unknown("no response"),
         };
-        self.record(call, name_written(name, Some(EXISTS)), outcome.clone());
+        self.record(call, name_write(name, Some(EXISTS)), outcome.clone());
         outcome
     }
 
-    /// Retries a change of settings until it is acknowledged or the time is up, and returns whether it was acknowledged.
+    /// Retries a change of settings until it is acknowledged or the time is up, and returns whether it was
+    /// acknowledged.
     pub(crate) async fn change_settings(&self, bucket: &BucketInfo, change: SettingsChange, until: Duration) -> bool {
         let sim = &self.world.sim;
         while sim.now() < until {
@@ -121,16 +125,16 @@ impl Session {
     }
 
     /// Empties a bucket, then deletes it.
-    pub(crate) async fn empty_and_delete(&self, at: usize, bucket: &BucketInfo) -> Outcome {
+    pub(crate) async fn empty_and_delete(&self, node: usize, bucket: &BucketInfo) -> Outcome {
         let start = ObjectPath {
             bucket: bucket.clone(),
             key: String::new(),
         };
-        if let Outcome::Page { entries, .. } = self.list(at, &start, "", SWEEP_MAX).await {
+        if let Outcome::Page { entries, .. } = self.list(node, &start, "", DELETES_MAX).await {
             for Entry { key, .. } in entries {
                 let key = key.trim_start_matches(&scope(bucket)).to_owned();
                 self.delete(
-                    at,
+                    node,
                     &ObjectPath {
                         bucket: bucket.clone(),
                         key,
@@ -140,16 +144,16 @@ impl Session {
                 .await;
             }
         }
-        self.abort_uploads(at, bucket).await;
-        self.remove_bucket(at, bucket).await
+        self.abort_uploads(node, bucket).await;
+        self.remove_bucket(node, bucket).await
     }
 
     /// Deletes a bucket, which must be empty.
-    pub(crate) async fn remove_bucket(&self, at: usize, bucket: &BucketInfo) -> Outcome {
+    pub(crate) async fn remove_bucket(&self, node: usize, bucket: &BucketInfo) -> Outcome {
         let call = self.world.journal.now();
-        let (gone, origin) = (bucket.clone(), self.origin(None));
+        let (target, origin) = (bucket.clone(), self.origin(None));
         let response = self
-            .send(at, |store| async move { store.delete_bucket(&origin, &gone).await })
+            .send(node, |store| async move { store.delete_bucket(&origin, &target).await })
             .await;
         let outcome = match response {
             Response::Received(Ok(())) => {
@@ -160,13 +164,13 @@ impl Session {
             Response::Received(Err(StoreError::BucketNotEmpty)) => {
                 self.world.counters.count("a bucket was not empty");
                 Outcome::Failed {
-                    why: "the bucket is not empty".to_owned(),
+                    reason: "the bucket is not empty".to_owned(),
                 }
             }
             Response::Received(Err(StoreError::NoSuchBucket)) => {
                 self.record_empty_since(call, bucket);
                 Outcome::Failed {
-                    why: "the bucket did not exist".to_owned(),
+                    reason: "the bucket did not exist".to_owned(),
                 }
             }
             Response::Received(Err(error)) => {
@@ -175,11 +179,11 @@ impl Session {
                 unknown(&error.to_string())
             }
             Response::NotSent => Outcome::Failed {
-                why: "the node was down".to_owned(),
+                reason: "the node was down".to_owned(),
             },
             Response::Crashed | Response::Abandoned => unknown("no response"),
         };
-        self.record(call, name_written(bucket.name.as_str(), None), outcome.clone());
+        self.record(call, name_write(bucket.name.as_str(), None), outcome.clone());
         outcome
     }
 
@@ -202,10 +206,10 @@ impl Session {
     }
 
     /// Lists the buckets, and records the result as a read of each name's register.
-    pub(crate) async fn list_buckets(&self, at: usize) {
+    pub(crate) async fn list_buckets(&self, node: usize) {
         let call = self.world.journal.now();
         let Response::Received(Ok(listed)) = self
-            .send(at, |store| async move { store.list_buckets(&caller()).await })
+            .send(node, |store| async move { store.list_buckets(&caller()).await })
             .await
         else {
             return;
@@ -221,7 +225,7 @@ impl Session {
             self.record(
                 call,
                 Action::Get {
-                    key: register(name),
+                    key: register_key(name),
                     condition: Condition::Always,
                 },
                 outcome,
@@ -241,12 +245,13 @@ pub(crate) fn random_key(sim: &SimHandle) -> String {
     format!("fleeting/{}", sim.below(KEYS))
 }
 
-fn register(name: &str) -> String {
+fn register_key(name: &str) -> String {
     format!("bucket {name}")
 }
 
-fn name_written(name: &str, value: Option<&str>) -> Action {
-    let key = register(name);
+/// The history action that sets the register of a bucket name, or with `None` clears it.
+fn name_write(name: &str, value: Option<&str>) -> Action {
+    let key = register_key(name);
     match value {
         Some(value) => Action::Put {
             key,

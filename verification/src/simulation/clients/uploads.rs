@@ -18,9 +18,9 @@ use crate::history::{Action, Condition, Outcome};
 use crate::simulation::cluster::Response;
 
 /// The most attempts of a step that gets no successful response.
-const TRIES: usize = 3;
+const ATTEMPTS_MAX: usize = 3;
 /// The possible numbers of parts in an upload.
-const PARTS: [u16; 4] = [1, 2, 3, 4];
+const PART_COUNTS: [u16; 4] = [1, 2, 3, 4];
 
 /// A part that was acknowledged.
 struct UploadedPart {
@@ -32,14 +32,14 @@ struct UploadedPart {
 
 impl Session {
     /// Runs a multipart upload. The parts are sent concurrently, each through a random node.
-    pub(crate) async fn upload(&self, at: usize, path: &ObjectPath, condition: Condition) {
+    pub(crate) async fn upload(&self, node: usize, path: &ObjectPath, condition: Condition) {
         let (sim, counters) = (&self.world.sim, &self.world.counters);
-        let Some(upload) = self.create_upload(at, path).await else {
+        let Some(upload) = self.create_upload(node, path).await else {
             return;
         };
-        let count = *sim.pick(&PARTS);
-        let sent = join_all((1..=count).map(|number| self.send_part(path, &upload, number))).await;
-        let Some(mut parts) = sent.into_iter().collect::<Option<Vec<UploadedPart>>>() else {
+        let count = *sim.pick(&PART_COUNTS);
+        let uploaded = join_all((1..=count).map(|number| self.send_part(path, &upload, number))).await;
+        let Some(mut parts) = uploaded.into_iter().collect::<Option<Vec<UploadedPart>>>() else {
             return;
         };
         if parts.len() > 1 && sim.percent(20) {
@@ -48,39 +48,47 @@ impl Session {
             counters.count("an uploaded part was left out of the completion");
         }
         if sim.percent(10) {
-            return self.abort(at, path, &upload, &parts).await;
+            return self.abort(node, path, &upload, &parts).await;
         }
         if sim.percent(20) {
-            self.complete_invalid(at, path, &upload, &parts).await;
+            self.complete_invalid(node, path, &upload, &parts).await;
         }
-        self.complete(at, path, &upload, &parts, condition).await;
+        self.complete(node, path, &upload, &parts, condition).await;
     }
 
-    /// Starts an upload and sends its parts. Also returns the ETag of the object that they make.
+    /// Starts an upload and sends its parts. Also returns the ETag of the object that they form.
     pub(crate) async fn upload_parts(
         &self,
-        at: usize,
+        node: usize,
         path: &ObjectPath,
     ) -> Option<(UploadId, Vec<NamedPart>, String)> {
-        let (upload, count) = (self.create_upload(at, path).await?, *self.world.sim.pick(&PARTS[..2]));
-        let sent = join_all((1..=count).map(|number| self.send_part(path, &upload, number))).await;
-        let parts: Vec<UploadedPart> = sent.into_iter().collect::<Option<_>>()?;
-        Some((upload, names(&parts), self.value_of(&parts)))
+        let (upload, count) = (
+            self.create_upload(node, path).await?,
+            *self.world.sim.pick(&PART_COUNTS[..2]),
+        );
+        let uploaded = join_all((1..=count).map(|number| self.send_part(path, &upload, number))).await;
+        let parts: Vec<UploadedPart> = uploaded.into_iter().collect::<Option<_>>()?;
+        Some((upload, named_parts(&parts), self.multipart_etag(&parts)))
     }
 
     /// Aborts every upload that is open in a bucket.
-    pub(crate) async fn abort_uploads(&self, at: usize, bucket: &BucketInfo) {
+    pub(crate) async fn abort_uploads(&self, node: usize, bucket: &BucketInfo) {
         let mut next = Some(UploadBound::Key(Bound::Unbounded));
         while let Some(from) = next.take() {
-            let (listed, scan) = (bucket.clone(), all_uploads(from));
+            let (scanned_bucket, scan) = (bucket.clone(), all_uploads(from));
             let response = self
-                .send(at, |store| async move { store.scan_uploads(&listed, scan).await })
+                .send(
+                    node,
+                    |store| async move { store.scan_uploads(&scanned_bucket, scan).await },
+                )
                 .await;
             let Response::Received(Ok(page)) = response else { return };
-            for open in page.entries {
+            for upload_entry in page.entries {
                 let (bucket, origin) = (bucket.clone(), self.origin(None));
-                self.send(at, |store| async move {
-                    store.abort_upload(&origin, &bucket, &open.key, &open.id).await
+                self.send(node, |store| async move {
+                    store
+                        .abort_upload(&origin, &bucket, &upload_entry.key, &upload_entry.id)
+                        .await
                 })
                 .await;
             }
@@ -88,10 +96,10 @@ impl Session {
         }
     }
 
-    async fn create_upload(&self, at: usize, path: &ObjectPath) -> Option<UploadId> {
+    async fn create_upload(&self, node: usize, path: &ObjectPath) -> Option<UploadId> {
         let (bucket, key, origin) = (path.bucket.clone(), key(path), self.origin(None));
         let created = self
-            .send(at, |store| async move {
+            .send(node, |store| async move {
                 store.create_upload(&origin, &bucket, &key, NewUpload::default()).await
             })
             .await;
@@ -117,10 +125,10 @@ impl Session {
 
     /// Uploads a part, with retries.
     async fn put_part(&self, path: &ObjectPath, upload: &UploadId, number: u16) -> Option<UploadedPart> {
-        let (body, tag) = self.body(*self.world.sim.pick(&[Size::Small, Size::Large]));
-        let etag = Etag::parse(&tag);
-        for _ in 0..TRIES {
-            let at = self.world.sim.below(self.world.cluster.len());
+        let (body, etag_text) = self.body(*self.world.sim.pick(&[Size::Small, Size::Large]));
+        let etag = Etag::parse(&etag_text);
+        for _ in 0..ATTEMPTS_MAX {
+            let node = self.world.sim.below(self.world.cluster.len());
             let (bucket, origin, bytes) = (path.bucket.clone(), self.origin(None), body.clone());
             let target = PartTarget {
                 key: key(path),
@@ -128,7 +136,7 @@ impl Session {
                 number,
             };
             let stored = self
-                .send(at, |store| async move {
+                .send(node, |store| async move {
                     store.put_part(&origin, &bucket, &target, Body::from_bytes(bytes)).await
                 })
                 .await;
@@ -154,48 +162,50 @@ impl Session {
     }
 
     /// Returns the ETag of the object that consists of these parts, and records its body in the journal.
-    fn value_of(&self, parts: &[UploadedPart]) -> String {
+    fn multipart_etag(&self, parts: &[UploadedPart]) -> String {
         let (mut digests, mut body) = (Md5::new(), Vec::new());
         for part in parts {
             digests.update(part.named.etag.md5().unwrap_or_default());
             body.extend_from_slice(&part.body);
         }
-        let tag = Etag::of_parts(digests.finalize().into(), parts.len());
-        self.world.journal.add_body(tag.as_str(), &Bytes::from(body));
-        tag.as_str().to_owned()
+        let etag = Etag::of_parts(digests.finalize().into(), parts.len());
+        self.world.journal.add_body(etag.as_str(), &Bytes::from(body));
+        etag.as_str().to_owned()
     }
 
     /// Completes the upload, and retries if the outcome is unknown. A conditional completion is not retried, because
     /// the retry would be a separate write if the object had been deleted in between.
     async fn complete(
         &self,
-        at: usize,
+        node: usize,
         path: &ObjectPath,
         upload: &UploadId,
         parts: &[UploadedPart],
         condition: Condition,
     ) {
-        let (tries, mut at) = (if condition.is_always() { TRIES } else { 1 }, at);
-        let value = self.value_of(parts);
+        let (attempts, mut node) = (if condition.is_always() { ATTEMPTS_MAX } else { 1 }, node);
+        let value = self.multipart_etag(parts);
         let call = self.world.journal.now();
-        let mut outcome = Outcome::Unknown { why: String::new() };
-        for _ in 0..tries {
-            let response = self.send_completion(at, path, upload, names(parts), &condition).await;
-            if let Response::Received(Ok(made)) = &response
-                && made.etag.as_str() != value
+        let mut outcome = Outcome::Unknown { reason: String::new() };
+        for _ in 0..attempts {
+            let response = self
+                .send_completion(node, path, upload, named_parts(parts), &condition)
+                .await;
+            if let Response::Received(Ok(object)) = &response
+                && object.etag.as_str() != value
             {
                 self.world
                     .journal
-                    .fail_key(path.name(), format!("completed as {}, not as {value}", made.etag));
+                    .fail_key(path.name(), format!("completed as {}, not as {value}", object.etag));
             }
             outcome = self.write_outcome(response, &condition);
             if !matches!(outcome, Outcome::Unknown { .. } | Outcome::Failed { .. }) {
                 break;
             }
             outcome = Outcome::Unknown {
-                why: "no definite response".to_owned(),
+                reason: "no definite response".to_owned(),
             };
-            at = self.world.sim.below(self.world.cluster.len());
+            node = self.world.sim.below(self.world.cluster.len());
         }
         self.world.counters.count("the completion of an upload was requested");
         if outcome == Outcome::Done && parts.len() > 1 {
@@ -214,9 +224,11 @@ impl Session {
 
     /// Sends an invalid completion, which must have no effect. The upload can still be completed afterwards. If the
     /// object were created, a reader would see an ETag that no write in the history has.
-    async fn complete_invalid(&self, at: usize, path: &ObjectPath, upload: &UploadId, parts: &[UploadedPart]) {
+    async fn complete_invalid(&self, node: usize, path: &ObjectPath, upload: &UploadId, parts: &[UploadedPart]) {
         let (named, expected) = self.invalid_parts(parts);
-        let response = self.send_completion(at, path, upload, named, &Condition::Always).await;
+        let response = self
+            .send_completion(node, path, upload, named, &Condition::Always)
+            .await;
         match response {
             Response::Received(Ok(_)) => self
                 .world
@@ -232,14 +244,14 @@ impl Session {
 
     /// Returns an invalid list of parts, and the error that it must cause.
     fn invalid_parts(&self, parts: &[UploadedPart]) -> (Vec<NamedPart>, StoreError) {
-        let (sim, mut named) = (&self.world.sim, names(parts));
+        let (sim, mut named) = (&self.world.sim, named_parts(parts));
         let replaced = parts.iter().find_map(|part| part.replaced.as_ref());
         if let Some(old) = replaced
             && sim.percent(50)
         {
             let number = old.number;
-            let theirs = named.iter_mut().filter(|part| part.number == number);
-            theirs.for_each(|part| *part = old.clone());
+            let same_number = named.iter_mut().filter(|part| part.number == number);
+            same_number.for_each(|part| *part = old.clone());
             return (named, StoreError::InvalidPart { number });
         }
         if named.len() > 1 && sim.percent(50) {
@@ -257,7 +269,7 @@ impl Session {
 
     async fn send_completion(
         &self,
-        at: usize,
+        node: usize,
         path: &ObjectPath,
         upload: &UploadId,
         parts: Vec<NamedPart>,
@@ -269,7 +281,7 @@ impl Session {
             parts,
             ..Completion::default()
         };
-        self.send(at, |store| async move {
+        self.send(node, |store| async move {
             store
                 .complete_upload(&origin, &bucket, &key, &upload, completion, precondition)
                 .await
@@ -278,11 +290,11 @@ impl Session {
     }
 
     /// Aborts an upload instead of completing it. Its object must never appear.
-    async fn abort(&self, at: usize, path: &ObjectPath, upload: &UploadId, parts: &[UploadedPart]) {
-        let value = self.value_of(parts);
+    async fn abort(&self, node: usize, path: &ObjectPath, upload: &UploadId, parts: &[UploadedPart]) {
+        let value = self.multipart_etag(parts);
         let call = self.world.journal.now();
         let (bucket, key, origin, upload) = (path.bucket.clone(), key(path), self.origin(None), upload.clone());
-        self.send(at, |store| async move {
+        self.send(node, |store| async move {
             store.abort_upload(&origin, &bucket, &key, &upload).await
         })
         .await;
@@ -295,13 +307,13 @@ impl Session {
             call,
             action,
             Outcome::Failed {
-                why: "the upload was aborted".to_owned(),
+                reason: "the upload was aborted".to_owned(),
             },
         );
     }
 }
 
-fn names(parts: &[UploadedPart]) -> Vec<NamedPart> {
+fn named_parts(parts: &[UploadedPart]) -> Vec<NamedPart> {
     parts.iter().map(|part| part.named.clone()).collect()
 }
 

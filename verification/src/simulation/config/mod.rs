@@ -1,5 +1,6 @@
 //! The configuration of a run: the setup that the user chooses, and the parameters that are drawn from its seed.
 
+mod limits;
 pub(super) mod params;
 pub(super) mod setup;
 pub(super) mod shrink;

@@ -38,23 +38,25 @@ pub enum FaultProfile {
     /// Crashes and network faults, while files of one node are corrupted, truncated and lost. Requires at least three
     /// nodes.
     Decay,
-    /// Clients use versions, Object Lock and lifecycle rules. The seed selects the faults of `varied`, `storm` or `decay`.
+    /// Clients use versions, Object Lock and lifecycle rules. The seed selects the faults of `varied`, `storm` or
+    /// `decay`.
     Versions,
     /// Clients use K2V items. The seed selects the faults of `varied`, `storm` or `decay`.
     K2v,
-    /// Shards are split and merged, with more nodes than replicas. Every third seed uses the workload of `versions`. The seed
-    /// selects the faults of `varied`, `storm` or `decay`.
+    /// Shards are split and merged, with more nodes than replicas. Every third seed uses the workload of `versions`.
+    /// The seed selects the faults of `varied`, `storm` or `decay`.
     Shards,
-    /// Clients use local reads and searches. Odd seeds also split and merge shards, and every third seed adds bounded reads to
-    /// the workload of `versions`. The seed selects the faults of `varied`, `storm` or `decay`.
+    /// Clients use local reads and searches. Odd seeds also split and merge shards, and every third seed adds bounded
+    /// reads to the workload of `versions`. The seed selects the faults of `varied`, `storm` or `decay`.
     Reads,
-    /// A minority of the clocks is wrong by years, also while other nodes are down. Nothing may be deleted early, and every
-    /// key must be writable afterwards.
+    /// A minority of the clocks is wrong by years, also while other nodes are down. Nothing may be deleted early, and
+    /// every key must be writable afterwards.
     Dates,
-    /// One node is restored from an old snapshot, and restarts while its peers are up or down. Requires at least three nodes.
+    /// One node is restored from an old snapshot, and restarts while its peers are up or down. Requires at least three
+    /// nodes.
     Snapshots,
-    /// Large objects, repairs and rebalances on uplinks as slow as 2 Mbit/s. No transfer may fail before the faults of `varied`
-    /// start, or after they end.
+    /// Large objects, repairs and rebalances on uplinks as slow as 2 Mbit/s. No transfer may fail before the faults of
+    /// `varied` start, or after they end.
     Uplinks,
 }
 
@@ -66,9 +68,9 @@ pub struct Scale {
     /// The maximum number of keys in concurrent use.
     pub keys_max: usize,
     /// The maximum duration of the fault phase, in seconds.
-    pub safety_max_s: u64,
+    pub fault_time_max_s: u64,
     /// The classes of faults that are disabled.
-    pub spared: BTreeSet<FaultClass>,
+    pub disabled_faults: BTreeSet<FaultClass>,
 }
 
 /// A class of faults.
@@ -100,55 +102,55 @@ impl Setup {
 
     /// A run with the `storm` profile.
     pub fn storm(seed: u64, nodes: usize) -> Self {
-        Setup::under(FaultProfile::Storm, seed, nodes)
+        Setup::with_profile(FaultProfile::Storm, seed, nodes)
     }
 
     /// A run with thousands of keys.
     pub fn plenty(seed: u64, nodes: usize) -> Self {
-        Setup::under(FaultProfile::Plenty, seed, nodes)
+        Setup::with_profile(FaultProfile::Plenty, seed, nodes)
     }
 
     /// A run in which the files of one node are corrupted.
     pub fn decay(seed: u64, nodes: usize) -> Self {
-        Setup::under(FaultProfile::Decay, seed, nodes)
+        Setup::with_profile(FaultProfile::Decay, seed, nodes)
     }
 
     /// A run with the workload for versioned buckets.
     pub fn versions(seed: u64, nodes: usize) -> Self {
-        Setup::under(FaultProfile::Versions, seed, nodes)
+        Setup::with_profile(FaultProfile::Versions, seed, nodes)
     }
 
     /// A run with the K2V workload.
     pub fn k2v(seed: u64, nodes: usize) -> Self {
-        Setup::under(FaultProfile::K2v, seed, nodes)
+        Setup::with_profile(FaultProfile::K2v, seed, nodes)
     }
 
     /// A run in which shards are split and merged.
     pub fn shards(seed: u64, nodes: usize) -> Self {
-        Setup::under(FaultProfile::Shards, seed, nodes)
+        Setup::with_profile(FaultProfile::Shards, seed, nodes)
     }
 
     /// A run with local reads.
     pub fn reads(seed: u64, nodes: usize) -> Self {
-        Setup::under(FaultProfile::Reads, seed, nodes)
+        Setup::with_profile(FaultProfile::Reads, seed, nodes)
     }
 
     /// A run with clocks that are wrong by years.
     pub fn dates(seed: u64, nodes: usize) -> Self {
-        Setup::under(FaultProfile::Dates, seed, nodes)
+        Setup::with_profile(FaultProfile::Dates, seed, nodes)
     }
 
     /// A run in which a node is restored from a snapshot.
     pub fn snapshots(seed: u64, nodes: usize) -> Self {
-        Setup::under(FaultProfile::Snapshots, seed, nodes)
+        Setup::with_profile(FaultProfile::Snapshots, seed, nodes)
     }
 
     /// A run with large objects on slow uplinks.
     pub fn uplinks(seed: u64, nodes: usize) -> Self {
-        Setup::under(FaultProfile::Uplinks, seed, nodes)
+        Setup::with_profile(FaultProfile::Uplinks, seed, nodes)
     }
 
-    fn under(profile: FaultProfile, seed: u64, nodes: usize) -> Self {
+    fn with_profile(profile: FaultProfile, seed: u64, nodes: usize) -> Self {
         Setup {
             profile,
             scale: profile.scale(),
@@ -160,7 +162,7 @@ impl Setup {
 impl FaultProfile {
     /// The largest parameters that any seed generates with this profile.
     pub fn scale(self) -> Scale {
-        let (clients_max, keys_max, safety_max_s) = match self {
+        let (clients_max, keys_max, fault_time_max_s) = match self {
             FaultProfile::Varied | FaultProfile::Decay | FaultProfile::Shards => (9, 7, 30),
             FaultProfile::Storm => (10, 3, 6),
             FaultProfile::Versions => (9, 3, 30),
@@ -172,8 +174,8 @@ impl FaultProfile {
         Scale {
             clients_max,
             keys_max,
-            safety_max_s,
-            spared: BTreeSet::new(),
+            fault_time_max_s,
+            disabled_faults: BTreeSet::new(),
         }
     }
 }
@@ -190,13 +192,13 @@ impl Scale {
     pub fn smaller(&self) -> Vec<Scale> {
         let mut smaller: Vec<Scale> = FaultClass::value_variants()
             .iter()
-            .filter(|class| !self.spared.contains(class))
-            .map(|class| self.sparing(*class))
+            .filter(|class| !self.disabled_faults.contains(class))
+            .map(|class| self.without(*class))
             .collect();
         let (clients_max, keys_max) = (self.clients_max.div_ceil(2), self.keys_max.div_ceil(2));
-        let safety_max_s = self.safety_max_s.div_ceil(2);
+        let fault_time_max_s = self.fault_time_max_s.div_ceil(2);
         smaller.push(Scale {
-            safety_max_s,
+            fault_time_max_s,
             ..self.clone()
         });
         smaller.push(Scale {
@@ -212,13 +214,13 @@ impl Scale {
     }
 
     /// The maximum duration of the fault phase.
-    pub(crate) fn safety_max(&self) -> Duration {
-        Duration::from_secs(self.safety_max_s)
+    pub(crate) fn fault_time_max(&self) -> Duration {
+        Duration::from_secs(self.fault_time_max_s)
     }
 
-    fn sparing(&self, class: FaultClass) -> Scale {
+    fn without(&self, class: FaultClass) -> Scale {
         let mut scale = self.clone();
-        scale.spared.insert(class);
+        scale.disabled_faults.insert(class);
         scale
     }
 }
@@ -256,7 +258,7 @@ impl Display for FaultProfile {
 impl Display for Setup {
     /// Formats the arguments of `simulate` that reproduce the run.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let (scale, full) = (&self.scale, self.profile.scale());
+        let (scale, full_scale) = (&self.scale, self.profile.scale());
         write!(
             f,
             "--seed {} --nodes {} --profile {}",
@@ -265,15 +267,18 @@ impl Display for Setup {
         if self.sabotage != Sabotage::None {
             write!(f, " --sabotage {}", self.sabotage)?;
         }
-        if scale.clients_max != full.clients_max {
+        if scale.clients_max != full_scale.clients_max {
             write!(f, " --clients-max {}", scale.clients_max)?;
         }
-        if scale.keys_max != full.keys_max {
+        if scale.keys_max != full_scale.keys_max {
             write!(f, " --keys-max {}", scale.keys_max)?;
         }
-        if scale.safety_max_s != full.safety_max_s {
-            write!(f, " --safety-max-s {}", scale.safety_max_s)?;
+        if scale.fault_time_max_s != full_scale.fault_time_max_s {
+            write!(f, " --safety-max-s {}", scale.fault_time_max_s)?;
         }
-        scale.spared.iter().try_for_each(|class| write!(f, " --spare {class}"))
+        scale
+            .disabled_faults
+            .iter()
+            .try_for_each(|class| write!(f, " --spare {class}"))
     }
 }

@@ -9,34 +9,35 @@ const RUNS_MAX: usize = 200;
 /// appear only with another seed.
 const SEEDS_PER_SCALE: u64 = 6;
 
-/// Returns the smallest run found that fails in the same way as `bad`, or `None` if no smaller run does.
-pub fn shrink(bad: &Run) -> Option<Run> {
-    let (mut smallest, mut scale, mut runs_left) = (None, bad.setup.scale.clone(), RUNS_MAX);
-    while let Some(run) = smaller(bad, &scale, &mut runs_left) {
+/// Returns the smallest run found that fails in the same way as `failed`, or `None` if no smaller run does.
+pub fn shrink(failed: &Run) -> Option<Run> {
+    let (mut smallest, mut scale, mut runs_left) = (None, failed.setup.scale.clone(), RUNS_MAX);
+    while let Some(run) = find_smaller(failed, &scale, &mut runs_left) {
         scale = run.setup.scale.clone();
         smallest = Some(run);
     }
     smallest
 }
 
-/// Whether `tried` fails in the same way as `bad`.
-fn is_alike(bad: &Run, tried: &Run) -> bool {
-    let shows_the_same = bad.kinds.is_empty() == tried.kinds.is_empty() && bad.kinds.is_superset(&tried.kinds);
-    !tried.is_good() && tried.ending == bad.ending && shows_the_same
+/// Whether `candidate` fails in the same way as `failed`.
+fn fails_in_same_way(failed: &Run, candidate: &Run) -> bool {
+    let has_same_anomalies =
+        failed.kinds.is_empty() == candidate.kinds.is_empty() && failed.kinds.is_superset(&candidate.kinds);
+    !candidate.is_good() && candidate.ending == failed.ending && has_same_anomalies
 }
 
-fn smaller(bad: &Run, scale: &Scale, runs_left: &mut usize) -> Option<Run> {
+fn find_smaller(failed: &Run, scale: &Scale, runs_left: &mut usize) -> Option<Run> {
     for scale in scale.smaller() {
         for number in 0..SEEDS_PER_SCALE {
             *runs_left = runs_left.checked_sub(1)?;
-            let (seed, scale) = (bad.setup.seed.wrapping_add(number), scale.clone());
-            let tried = run(Setup {
+            let (seed, scale) = (failed.setup.seed.wrapping_add(number), scale.clone());
+            let candidate = run(Setup {
                 seed,
                 scale,
-                ..bad.setup.clone()
+                ..failed.setup.clone()
             });
-            if is_alike(bad, &tried) {
-                return Some(tried);
+            if fails_in_same_way(failed, &candidate) {
+                return Some(candidate);
             }
         }
     }

@@ -24,24 +24,24 @@ impl SimHandle {
         usize::try_from(drawn).expect("the number is below a usize bound")
     }
 
-    /// A random number from `least` to `most`, inclusive.
-    pub(crate) fn between(&self, least: u64, most: u64) -> u64 {
-        least + self.0.draw(most - least)
+    /// A random number from `min` to `max`, inclusive.
+    pub(crate) fn between(&self, min: u64, max: u64) -> u64 {
+        min + self.0.draw(max - min)
     }
 
-    /// A random element of `all`.
-    pub(crate) fn pick<'a, T>(&self, all: &'a [T]) -> &'a T {
-        &all[self.below(all.len())]
+    /// A random element of `options`.
+    pub(crate) fn pick<'a, T>(&self, options: &'a [T]) -> &'a T {
+        &options[self.below(options.len())]
     }
 
-    /// A random duration up to `longest`.
-    pub(crate) fn up_to(&self, longest: Duration) -> Duration {
-        self.0.draw_duration(longest)
+    /// A random duration up to `max`.
+    pub(crate) fn up_to(&self, max: Duration) -> Duration {
+        self.0.draw_duration(max)
     }
 
-    /// Sleeps for a random duration up to `longest`.
-    pub(crate) async fn sleep_up_to(&self, longest: Duration) {
-        self.0.sleep(self.up_to(longest)).await;
+    /// Sleeps for a random duration up to `max`.
+    pub(crate) async fn sleep_up_to(&self, max: Duration) {
+        self.0.sleep(self.up_to(max)).await;
     }
 
     /// Sleeps for exactly `duration`.

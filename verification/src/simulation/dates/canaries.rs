@@ -1,4 +1,7 @@
-//! Data that a date years ahead would expire, and that must all exist at the end of a run.
+//! *Canaries*: objects, versions and uploads that a node would delete if it trusted a clock that is years ahead.
+//!
+//! Lifecycle rules, upload expiry or the end of a retention period would remove each of them by that date. None is due
+//! by the correct time, so all must still exist at the end of a run.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -19,7 +22,7 @@ use trellis_s3api::store::scan::UploadId;
 use trellis_s3api::store::versions::{DeleteObject, ObjectVersion};
 use trellis_s3api::store::{NewUpload, ObjectStore, Origin, PartTarget, PutObject};
 
-use super::{CANARY_WRITER, WRITE_TRIES, fail_early_deletion};
+use super::{CANARY_WRITER, WRITE_ATTEMPTS, fail_early_deletion};
 use crate::simulation::World;
 use crate::simulation::clients::session::{Session, Size, WaitMode, caller, download};
 use crate::simulation::cluster::Response;
@@ -72,7 +75,7 @@ pub(super) struct Canaries {
     session: Session,
     pub(super) plain: BucketInfo,
     versioned: BucketInfo,
-    keys: Cell<u32>,
+    next_key: Cell<u32>,
     stored: RefCell<Vec<Canary>>,
 }
 
@@ -89,7 +92,7 @@ impl Canaries {
             plain: create_bucket(&session, "expiring", &[lifecycle(PLAIN_RULE)]).await,
             versioned: create_bucket(&session, "locked", &versioned).await,
             session,
-            keys: Cell::new(0),
+            next_key: Cell::new(0),
             stored: RefCell::default(),
         };
         for kind in KINDS {
@@ -125,8 +128,11 @@ impl Canaries {
     }
 
     async fn add(&self, kind: Kind) {
-        let (world, at) = (self.world(), self.any_node());
-        let key = format!("{kind:?}-{}-through-{at}", self.keys.replace(self.keys.get() + 1));
+        let (world, node) = (self.world(), self.any_node());
+        let key = format!(
+            "{kind:?}-{}-through-{node}",
+            self.next_key.replace(self.next_key.get() + 1)
+        );
         let canary = Canary {
             kind,
             bucket: match kind {
@@ -139,7 +145,7 @@ impl Canaries {
             upload: None,
         };
         let (now_ms, start) = (world.cluster.correct_time_us() / 1000, world.sim.now());
-        let response = self.session.send(at, |store| canary.write(store, now_ms)).await;
+        let response = self.session.send(node, |store| canary.write(store, now_ms)).await;
         if let Response::Received(Ok(canary)) = response {
             world
                 .journal
@@ -174,7 +180,9 @@ impl Canaries {
         for canary in stored {
             let read = self.session.send(self.any_node(), |store| canary.clone().read(store));
             match read.await {
-                Response::Received(Ok(bytes)) if bytes == canary.body => world.counters.count(canary.kind.survival()),
+                Response::Received(Ok(bytes)) if bytes == canary.body => {
+                    world.counters.count(canary.kind.survival_event())
+                }
                 Response::Received(Err(
                     error @ (StoreError::NoSuchKey | StoreError::NoSuchVersion | StoreError::NoSuchUpload),
                 )) => fail_early_deletion(world, &format!("{}: {error}", canary.key)),
@@ -188,17 +196,18 @@ impl Canaries {
     }
 
     async fn overwrite(&self, canary: &Canary) {
-        let at = self.any_node();
-        for tries in 1..=WRITE_TRIES {
+        let node = self.any_node();
+        for attempt in 1..=WRITE_ATTEMPTS {
             let mut next = canary.clone();
             next.body = self.session.body(Size::Large).0;
-            let response = self
-                .session
-                .send(at, |store| async move { next.put(&store, PutObject::default()).await });
+            let response = self.session.send(
+                node,
+                |store| async move { next.put(&store, PutObject::default()).await },
+            );
             let Response::Received(Err(error)) = response.await else {
                 return;
             };
-            if tries == WRITE_TRIES {
+            if attempt == WRITE_ATTEMPTS {
                 let problem = format!("{} is not writable with correct clocks: {error}", canary.key);
                 self.world().journal.fail(problem);
             }
@@ -207,7 +216,8 @@ impl Canaries {
 }
 
 impl Kind {
-    fn survival(self) -> &'static str {
+    /// The event that is counted when a canary of this kind still exists at the end.
+    fn survival_event(self) -> &'static str {
         match self {
             Kind::Object => "dates: an object did not expire",
             Kind::NoncurrentVersion => "dates: a noncurrent version did not expire",
@@ -236,12 +246,12 @@ impl Canary {
                 retention: Some(retention),
                 legal_hold: false,
             };
-            lock.put(&mut put.metadata);
+            lock.write_to(&mut put.metadata);
         }
         match self.kind {
             Kind::Object => drop(self.put(&store, put).await?),
             Kind::NoncurrentVersion | Kind::LockedVersion => {
-                self.version = VersionId::of(&self.put(&store, put).await?.metadata);
+                self.version = VersionId::from_metadata(&self.put(&store, put).await?.metadata);
                 self.put(&store, PutObject::default()).await?;
             }
             Kind::Upload | Kind::IdleUpload => self.upload = Some(self.start_upload(&store).await?),
@@ -307,7 +317,7 @@ async fn create_bucket(session: &Session, name: &str, settings: &[(Setting, Opti
     let name = BucketName::parse(name).expect("the name is valid");
     let response = session.send(0, |store| async move {
         // In strict mode, the outcome of a creation can be unknown without any fault.
-        for _ in 0..WRITE_TRIES {
+        for _ in 0..WRITE_ATTEMPTS {
             if store.create_bucket(&origin(), &name).await.is_ok() {
                 break;
             }

@@ -1,5 +1,5 @@
-//! A PUT that stores its first blocks before the faults, and finishes after them. Until then no row refers to its blocks,
-//! so only their deadline protects them.
+//! A PUT that stores its first blocks before the faults, and finishes after them. Until then no row (metadata record)
+//! refers to its blocks (stored chunks), so only their deadline protects them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use crate::simulation::cluster::Response;
 
 /// The time in which the first blocks are stored, and no fault is injected.
 pub(super) const HEAD_START: Duration = Duration::from_secs(1);
-/// A shorter upload deadline may rightly pass during the faults.
+/// The shortest upload deadline with which the PUT must succeed. A shorter one may pass during the faults.
 const DEADLINE_MIN_S: u64 = 600;
 
 pub(super) struct SlowPut {
     world: World,
     bucket: BucketInfo,
-    at: usize,
+    node: usize,
     body: Bytes,
     resumed: Arc<Notify>,
 }
@@ -38,7 +38,7 @@ impl SlowPut {
         SlowPut {
             world: world.clone(),
             bucket: canaries.plain.clone(),
-            at: world.sim.below(world.cluster.len()),
+            node: world.sim.below(world.cluster.len()),
             body: (0..251).cycle().take(size).collect::<Vec<u8>>().into(),
             resumed: Arc::default(),
         }
@@ -53,7 +53,7 @@ impl SlowPut {
             Ok(tail)
         });
         let body = Body::from_stream(Box::pin(stream_of([head]).chain(tail)), size as u64);
-        let response = self.world.cluster.send(self.at, None, |store| async move {
+        let response = self.world.cluster.send(self.node, None, |store| async move {
             let (origin, key) = (origin(), key());
             let put = store.put_object(&origin, &bucket, &key, PutObject::default(), body);
             put.await.map(drop)
@@ -65,10 +65,11 @@ impl SlowPut {
         self.resumed.notify_one();
     }
 
-    /// The PUT may fail only if its node crashed or was among those with a `wrong` clock, or if its deadline is short.
-    pub(super) async fn verify(&self, outcome: Response<()>, wrong: &BTreeSet<usize>) {
+    /// Checks the outcome of the PUT. It may fail only if its node crashed or is among `skewed_nodes`, or if its
+    /// deadline is short.
+    pub(super) async fn verify(&self, outcome: Response<()>, skewed_nodes: &BTreeSet<usize>) {
         let (world, bucket) = (&self.world, self.bucket.clone());
-        let may_fail = wrong.contains(&self.at) || world.params.limits.upload_least_s < DEADLINE_MIN_S;
+        let may_fail = skewed_nodes.contains(&self.node) || world.params.limits.upload_least_s < DEADLINE_MIN_S;
         match outcome {
             Response::Received(Ok(())) => {}
             Response::Received(Err(error)) if !may_fail => {
@@ -77,7 +78,7 @@ impl SlowPut {
             }
             Response::Received(Err(_)) | Response::NotSent | Response::Crashed | Response::Abandoned => return,
         }
-        let read = world.cluster.send(self.at, None, |store| async move {
+        let read = world.cluster.send(self.node, None, |store| async move {
             download(store.get_object(&bucket, &key()).await?).await
         });
         match read.await {

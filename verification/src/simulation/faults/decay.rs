@@ -1,8 +1,12 @@
-//! Repeatedly and permanently corrupts, truncates and deletes the files of one node.
+//! The faults of the `decay` profile, which repeatedly and permanently corrupts, truncates and deletes the files of one
+//! node.
 //!
 //! Three replicas tolerate this on one node. The node must either repair itself from its peers or stop serving. If it
 //! stops, a new machine replaces it, as an operator would arrange, and no further file is damaged until the replacement
 //! is complete.
+//!
+//! A replacement needs a new *layout*, the table that assigns partitions to nodes, which the nodes *elect* by consensus
+//! (docs/design/layouts.md).
 
 use std::time::Duration;
 
@@ -12,16 +16,18 @@ use trellis_spec::layout::Layout;
 use super::relayout;
 use crate::simulation::World;
 
-/// The node whose files are damaged, and below it a node whose files are not.
+/// The node whose files are damaged.
 pub(crate) const VICTIM: usize = 0;
+/// A node whose files are not damaged.
 const SURVIVOR: usize = 1;
 /// The longest that the node runs on a damaged file before it is restarted.
 const RUNNING_MAX: Duration = Duration::from_secs(3);
 const ELECTION_RETRY: Duration = Duration::from_millis(500);
-/// Elections that are tried after the faults have ended.
+/// The maximum number of elections that are tried after the faults have ended.
 const ELECTIONS_MAX: usize = 20;
 
-/// Flipped bits are the most frequent, because a node survives them and they accumulate.
+/// The kinds of damage, repeated by weight. Flipped bits are the most frequent, because a node survives them and they
+/// accumulate.
 const DAMAGES: [FileDamage; 8] = [
     FileDamage::FlipBit,
     FileDamage::FlipBit,
@@ -44,7 +50,7 @@ const FILES: [StoreFile; 5] = [
 pub(super) async fn run(world: &World, until: Duration) {
     while world.sim.now() < until {
         world.sim.sleep_up_to(world.params.fault_gap).await;
-        if elect_replacement(world).await || relayout::unsettled(world).is_some() {
+        if elect_replacement(world).await || relayout::unfinished_transitions(world).is_some() {
             continue;
         }
         match world.sim.percent(20) {
@@ -71,13 +77,13 @@ async fn damage_rows(world: &World) {
     let (kind, damage) = (*world.sim.pick(&FILES), *world.sim.pick(&DAMAGES));
     // Corruption of the last commit before a crash is indistinguishable from a torn write. A restart appends a record
     // after it.
-    let before = world.cluster.id(VICTIM);
+    let old_id = world.cluster.id(VICTIM);
     world.cluster.start(VICTIM);
-    if world.cluster.id(VICTIM) != before {
+    if world.cluster.id(VICTIM) != old_id {
         return;
     }
     let seed = world.sim.between(0, u64::MAX);
-    let Some(path) = world.cluster.rows(VICTIM).damage(kind, damage, seed) else {
+    let Some(path) = world.cluster.row_disk(VICTIM).damage(kind, damage, seed) else {
         return;
     };
     world.counters.count(match (kind, damage) {
@@ -114,7 +120,7 @@ async fn damage_block(world: &World) {
     }
     let name = *world.sim.pick(&names);
     let is_damaged = match world.sim.percent(50) {
-        true => disk.rot(name),
+        true => disk.corrupt(name),
         false => disk.lose(name),
     };
     if is_damaged {
@@ -125,7 +131,8 @@ async fn damage_block(world: &World) {
     }
 }
 
-/// Proposes a layout in which the victim's new machine replaces its old one. Returns false if there is nothing to replace.
+/// Proposes a layout in which the victim's new machine replaces its old one. Returns false if there is nothing to
+/// replace.
 async fn elect_replacement(world: &World) -> bool {
     // A log that has lost its last commits looks intact. Only the peers notice.
     if world.cluster.is_rejected(VICTIM) {
@@ -136,35 +143,36 @@ async fn elect_replacement(world: &World) -> bool {
         world.cluster.replace_machine(VICTIM);
         world.cluster.start(VICTIM);
     }
-    let Some(known) = world.cluster.layouts(SURVIVOR).map(|layouts| layouts.now()) else {
+    let Some(layout_state) = world.cluster.layouts(SURVIVOR).map(|layouts| layouts.now()) else {
         return true;
     };
-    let new = world.cluster.id(VICTIM);
-    let Some(newest) = known
+    let new_id = world.cluster.id(VICTIM);
+    let Some(newest) = layout_state
         .peer
         .knowledge
         .newest()
-        .filter(|newest| newest.member(new).is_none())
+        .filter(|newest| newest.member(new_id).is_none())
     else {
         return false;
     };
     let members = world.cluster.members();
-    let place = |old: &u16| {
+    // An assignment refers to members by their position in the layout's list.
+    let new_position = |old: &u16| {
         let id = newest.members[usize::from(*old)].id;
-        let id = world.cluster.at(id).map_or(new, |_| id);
+        let id = world.cluster.index_of(id).map_or(new_id, |_| id);
         (0..)
             .zip(&members)
-            .find_map(|(place, member)| (member.id == id).then_some(place))
+            .find_map(|(position, member)| (member.id == id).then_some(position))
     };
-    let places = |old: &Vec<u16>| {
-        let mut places: Vec<u16> = old.iter().filter_map(place).collect();
-        places.sort_unstable();
-        places
+    let new_positions = |old: &Vec<u16>| {
+        let mut positions: Vec<u16> = old.iter().filter_map(new_position).collect();
+        positions.sort_unstable();
+        positions
     };
     let next = Layout {
         version: newest.version.next(),
         previous: newest.hash(),
-        assignment: newest.assignment.iter().map(places).collect(),
+        assignment: newest.assignment.iter().map(new_positions).collect(),
         members: members.clone(),
         ..newest.clone()
     };

@@ -1,7 +1,8 @@
 //! Injects faults while the clients run, and ends them afterwards.
 //!
-//! Up to five injectors run concurrently, one each for processes, links, disks, clocks and layouts. Each injects one
-//! fault at a time and reverts it before the next, so that the cluster can recover after the last one.
+//! Up to five injectors run concurrently, one each for processes, links, disks, clocks and layouts (the assignment of
+//! partitions to nodes). Each injects one fault at a time and reverts it before the next, so that the cluster can
+//! recover after the last one.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use trellis_node::storage::Blocks;
 use trellis_node::testing::network::Faults;
 
 use super::{decay, relayout, storm};
-use crate::simulation::config::params::{ClockSkew, Params, Rot};
+use crate::simulation::config::params::{BitRot, ClockSkew, Params};
 use crate::simulation::config::setup::{FaultClass, FaultProfile};
 use crate::simulation::{World, shards};
 
@@ -33,7 +34,7 @@ const SLOW_JITTER: Duration = Duration::from_millis(400);
 /// Injects faults until `until`. Only crashes, clock errors and corruption outlast this call.
 pub(crate) async fn run(world: World, until: Duration) {
     let until = |class| {
-        if world.params.spared.contains(&class) {
+        if world.params.disabled_faults.contains(&class) {
             Duration::ZERO
         } else {
             until
@@ -82,15 +83,16 @@ pub(crate) async fn run(world: World, until: Duration) {
 
 /// Ends all faults, and waits until their direct effects have passed.
 pub(crate) async fn end(world: &World) {
-    /// Longer than any message is delayed, any coordinator lingers, and any bucket deletion is considered in progress.
+    /// The wait after the last fault. It is longer than any message is delayed, any coordinator keeps sending to slow
+    /// replicas, and any bucket deletion is considered in progress.
     const QUIET_TIME: Duration = Duration::from_secs(15);
     world.cluster.network().heal();
-    for at in 0..world.cluster.len() {
-        world.cluster.set_clock(at, 0, 0);
-        world.cluster.rows(at).set_full(false);
-        world.cluster.block_disk(at).set_full(false);
-        if !world.cluster.is_up(at) {
-            world.cluster.start(at);
+    for node in 0..world.cluster.len() {
+        world.cluster.set_clock(node, 0, 0);
+        world.cluster.row_disk(node).set_full(false);
+        world.cluster.block_disk(node).set_full(false);
+        if !world.cluster.is_up(node) {
+            world.cluster.start(node);
         }
     }
     world.journal.log_fault("all faults end".to_owned());
@@ -104,12 +106,16 @@ async fn crash_repeatedly(world: &World, until: Duration) {
     let sim = &world.sim;
     while sim.now() < until {
         sim.sleep_up_to(2 * world.params.fault_gap).await;
-        let all: Vec<usize> = (0..world.cluster.len()).collect();
-        let victims = if sim.percent(25) { all } else { vec![*sim.pick(&all)] };
+        let all_nodes: Vec<usize> = (0..world.cluster.len()).collect();
+        let victims = if sim.percent(25) {
+            all_nodes
+        } else {
+            vec![*sim.pick(&all_nodes)]
+        };
         crash(world, &victims).await;
-        sim.sleep_up_to(world.params.down).await;
-        for at in victims {
-            world.cluster.start(at);
+        sim.sleep_up_to(world.params.downtime_max).await;
+        for node in victims {
+            world.cluster.start(node);
             sim.sleep_up_to(Duration::from_millis(50)).await;
         }
     }
@@ -124,19 +130,19 @@ async fn crash(world: &World, victims: &[usize]) {
         "a node crashed"
     });
     if sim.percent(60) {
-        for &at in victims {
+        for &node in victims {
             world
                 .cluster
-                .node(at)
+                .node(node)
                 .crash_after_polls(sim.between(0, POLLS_BEFORE_CRASH_MAX));
         }
         sim.sleep(CRASH_WAIT).await;
     }
-    if relayout::is_moving(world) {
+    if relayout::is_in_transition(world) {
         world.counters.count("a node crashed during a layout transition");
     }
     shards::count_if_moving(world, "shards: a node crashed during a move");
-    victims.iter().for_each(|&at| world.cluster.node(at).crash());
+    victims.iter().for_each(|&node| world.cluster.node(node).crash());
 }
 
 pub(crate) async fn disrupt_links(world: &World, until: Duration) {
@@ -147,7 +153,7 @@ pub(crate) async fn disrupt_links(world: &World, until: Duration) {
             0..40 => {
                 world.counters.count("links lost, duplicated and delayed messages");
                 world.journal.log_fault("links are unreliable".to_owned());
-                world.cluster.network().set_faults(Faults::many());
+                world.cluster.network().set_faults(Faults::heavy());
             }
             40..50 => {
                 world.counters.count("links were slow");
@@ -185,14 +191,14 @@ pub(super) fn isolate(world: &World) {
     cut_off(world, world.sim.below(world.cluster.len()));
 }
 
-pub(crate) fn cut_off(world: &World, alone: usize) {
+pub(crate) fn cut_off(world: &World, isolated: usize) {
     world.counters.count("a node was cut off");
     shards::count_if_moving(world, "shards: a node was cut off during a move");
-    world.journal.log_fault(format!("node {alone} is cut off"));
-    for other in (0..world.cluster.len()).filter(|other| *other != alone) {
-        let (one, other) = (world.cluster.peer(alone), world.cluster.peer(other));
-        world.cluster.network().cut(one, other);
-        world.cluster.network().cut(other, one);
+    world.journal.log_fault(format!("node {isolated} is cut off"));
+    for other in (0..world.cluster.len()).filter(|other| *other != isolated) {
+        let (isolated_peer, other) = (world.cluster.peer(isolated), world.cluster.peer(other));
+        world.cluster.network().cut(isolated_peer, other);
+        world.cluster.network().cut(other, isolated_peer);
     }
 }
 
@@ -200,21 +206,21 @@ async fn disrupt_disks(world: &World, until: Duration) {
     let sim = &world.sim;
     while sim.now() < until {
         sim.sleep_up_to(3 * world.params.fault_gap).await;
-        let at = sim.below(world.cluster.len());
+        let node = sim.below(world.cluster.len());
         match sim.below(100) {
-            0..40 => fill_disk(world, at).await,
-            40..70 => break_disk(world, at).await,
-            70..85 if world.params.rot == Rot::OneNode => rot_log(world, 0).await,
-            _ if world.params.rot == Rot::OneNode => rot(world).await,
+            0..40 => fill_disk(world, node).await,
+            40..70 => break_disk(world, node).await,
+            70..85 if world.params.bit_rot == BitRot::OneNode => corrupt_log(world, 0).await,
+            _ if world.params.bit_rot == BitRot::OneNode => corrupt_block(world).await,
             _ => {}
         }
     }
 }
 
-async fn fill_disk(world: &World, at: usize) {
-    let (rows, blocks) = (world.cluster.rows(at), world.cluster.block_disk(at));
+async fn fill_disk(world: &World, node: usize) {
+    let (rows, blocks) = (world.cluster.row_disk(node), world.cluster.block_disk(node));
     world.counters.count("a disk was full");
-    world.journal.log_fault(format!("the disk of node {at} is full"));
+    world.journal.log_fault(format!("the disk of node {node} is full"));
     if world.sim.percent(70) {
         rows.set_free(*world.sim.pick(&FREE_BYTES));
     }
@@ -222,52 +228,55 @@ async fn fill_disk(world: &World, at: usize) {
     world.sim.sleep_up_to(BAD_DISK_MAX).await;
     rows.set_full(false);
     blocks.set_full(false);
-    world.journal.log_fault(format!("the disk of node {at} has free space"));
+    world
+        .journal
+        .log_fault(format!("the disk of node {node} has free space"));
 }
 
 /// Makes a disk write fail, which closes the store until the node is restarted.
-async fn break_disk(world: &World, at: usize) {
+async fn break_disk(world: &World, node: usize) {
     world.counters.count("a disk failed to write");
-    world.journal.log_fault(format!("a write fails at node {at}"));
+    world.journal.log_fault(format!("a write fails at node {node}"));
     if world.sim.percent(70) {
-        world.cluster.rows(at).fail_soon(world.sim.between(0, u64::MAX));
+        world.cluster.row_disk(node).fail_soon(world.sim.between(0, u64::MAX));
     } else {
-        world.cluster.block_disk(at).fail_next_write();
+        world.cluster.block_disk(node).fail_next_write();
     }
-    restart(world, at).await;
+    restart(world, node).await;
 }
 
 /// Corrupts commits in the log of the node whose blocks are also corrupted, while layouts change. If the node then
-/// refuses to start, its disk is restored.
-async fn rot_log(world: &World, at: usize) {
-    /// A starting node reads little of its older segments, and would rarely encounter a single flipped bit.
+/// fails to start, its disk is restored.
+async fn corrupt_log(world: &World, node: usize) {
+    /// The number of flipped bits in half of the cases. A starting node reads little of its older segments, and would
+    /// rarely encounter a single one.
     const MANY_BITS: u64 = 1_000;
     let seed = world.sim.between(0, u64::MAX);
     let bits = if seed.is_multiple_of(2) { 1 } else { MANY_BITS };
-    world.cluster.back_up(at);
-    if (0..bits).all(|bit| world.cluster.rows(at).rot(seed ^ bit)) {
+    world.cluster.back_up(node);
+    if (0..bits).all(|bit| world.cluster.row_disk(node).flip_bit_in_older_commit(seed ^ bit)) {
         world.counters.count("a log was corrupted");
         world
             .journal
-            .log_fault(format!("a commit is corrupted in the log of node {at}"));
-        restart(world, at).await;
+            .log_fault(format!("a commit is corrupted in the log of node {node}"));
+        restart(world, node).await;
     }
 }
 
-async fn restart(world: &World, at: usize) {
+async fn restart(world: &World, node: usize) {
     world.sim.sleep_up_to(BAD_DISK_MAX).await;
-    world.cluster.start(at);
-    world.journal.log_fault(format!("node {at} starts again"));
+    world.cluster.start(node);
+    world.journal.log_fault(format!("node {node} starts again"));
 }
 
 /// Corrupts a block, always on node 0. Every block is on a majority, so corruption on one disk loses no data.
-async fn rot(world: &World) {
+async fn corrupt_block(world: &World) {
     let Some(blocks) = world.cluster.blocks(0) else { return };
     let Ok(names) = blocks.list(None, usize::MAX).await else {
         return;
     };
     let names = names.found;
-    if !names.is_empty() && world.cluster.block_disk(0).rot(*world.sim.pick(&names)) {
+    if !names.is_empty() && world.cluster.block_disk(0).corrupt(*world.sim.pick(&names)) {
         world.counters.count("a block was corrupted");
         world.journal.log_fault("a block is corrupted at node 0".to_owned());
     }
@@ -275,9 +284,9 @@ async fn rot(world: &World) {
 
 /// The greatest error that the faults of a run can give a clock.
 pub(crate) fn clock_error_max(params: &Params) -> Duration {
-    /// More than a clock drifts during a run.
+    /// An upper bound on the drift of a clock during a run.
     const DRIFT_US: u64 = 50_000;
-    let has_errors = !params.spared.contains(&FaultClass::Clocks)
+    let has_errors = !params.disabled_faults.contains(&FaultClass::Clocks)
         && !matches!(params.profile, FaultProfile::Storm | FaultProfile::Decay);
     Duration::from_micros(match params.clocks {
         _ if !has_errors => 0,
@@ -288,19 +297,19 @@ pub(crate) fn clock_error_max(params: &Params) -> Duration {
 
 async fn skew_clocks(world: &World, until: Duration) {
     let sim = &world.sim;
-    let most = match world.params.clocks {
+    let max_us = match world.params.clocks {
         ClockSkew::Small => SMALL_SKEW_US,
         ClockSkew::Large => LARGE_SKEW_US,
     };
     while sim.now() < until {
         sim.sleep_up_to(2 * world.params.fault_gap).await;
-        let at = sim.below(world.cluster.len());
-        let signed = |most: u64| sim.between(0, 2 * most).cast_signed() - most.cast_signed();
-        let (off_us, drift) = (signed(most), signed(DRIFT_PPM));
+        let node = sim.below(world.cluster.len());
+        let draw_signed = |max: u64| sim.between(0, 2 * max).cast_signed() - max.cast_signed();
+        let (offset_us, drift) = (draw_signed(max_us), draw_signed(DRIFT_PPM));
         world.counters.count("a clock jumped");
         world
             .journal
-            .log_fault(format!("the clock of node {at} is off by {} ms", off_us / 1000));
-        world.cluster.set_clock(at, off_us, drift);
+            .log_fault(format!("the clock of node {node} is off by {} ms", offset_us / 1000));
+        world.cluster.set_clock(node, offset_us, drift);
     }
 }

@@ -1,4 +1,8 @@
 //! Changes the layout repeatedly during the other faults, and checks that the last transition finishes after them.
+//!
+//! A *layout* assigns partitions to nodes, and refers to a node by its *position* in its list of members. Nodes *elect*
+//! each layout by consensus. A *transition* lasts until the data has moved and the older layouts are retired
+//! (docs/design/layouts.md).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +11,7 @@ use std::time::Duration;
 use trellis_node::cluster::{ElectError, ElectionResult, Layouts};
 use trellis_spec::layout::{Layout, LayoutVersion, Member};
 
-use crate::simulation::config::params::{ClockSkew, Rot};
+use crate::simulation::config::params::{BitRot, ClockSkew};
 use crate::simulation::config::setup::FaultProfile;
 use crate::simulation::{World, shards};
 
@@ -25,29 +29,29 @@ const ELECTED: &str = "a layout was elected";
 pub(crate) async fn run(world: &World, until: Duration) {
     let sim = &world.sim;
     while sim.now() < until && world.cluster.len() > 1 {
-        sim.sleep_up_to(world.params.between_layouts).await;
-        let at = sim.below(world.cluster.len());
-        if sim.percent(10) && world.cluster.is_up(at) && world.cluster.request_repairs(at).is_some() {
+        sim.sleep_up_to(world.params.layout_gap_max).await;
+        let node = sim.below(world.cluster.len());
+        if sim.percent(10) && world.cluster.is_up(node) && world.cluster.request_repairs(node).is_some() {
             world.counters.count("an operator requested repairs");
             world
                 .journal
-                .log_fault(format!("node {at} starts anti-entropy repair and a scrub"));
+                .log_fault(format!("node {node} starts anti-entropy repair and a scrub"));
         }
         if sim.percent(20) {
             let rival = sim.below(world.cluster.len());
-            tokio::join!(change(world, at), change(world, rival));
+            tokio::join!(change(world, node), change(world, rival));
         } else {
-            change(world, at).await;
+            change(world, node).await;
         }
     }
 }
 
 /// Proposes one random layout through a node.
-pub(crate) async fn change(world: &World, at: usize) {
-    let Some(next) = candidate(world, at) else { return };
+pub(crate) async fn change(world: &World, node: usize) {
+    let Some(next) = candidate(world, node) else { return };
     let (version, replicas) = (next.version.0, next.replication_factor);
     let coverage_event = coverage_event(world);
-    let outcome = match world.cluster.elect(at, next).await {
+    let outcome = match world.cluster.elect(node, next).await {
         Some(Ok(ElectionResult::Won)) => ELECTED,
         Some(Ok(ElectionResult::Lost(_))) => "a layout lost its election",
         Some(Err(ElectError::Unfit(_))) => "a layout had to wait",
@@ -68,64 +72,71 @@ pub(crate) async fn change(world: &World, at: usize) {
         world.counters.count(coverage_event);
     }
     world.journal.log_fault(format!(
-        "layout {version} with {replicas} replicas, from node {at}: {outcome}"
+        "layout {version} with {replicas} replicas, from node {node}: {outcome}"
     ));
 }
 
 /// The coverage event to count if a layout is elected in the cluster's current state.
 fn coverage_event(world: &World) -> Option<&'static str> {
-    let all = || (0..world.cluster.len()).map(|at| world.cluster.layouts(at));
-    let is_any_down = all().any(|layouts| layouts.is_none());
-    match (is_moving(world), is_any_down) {
+    let all_layouts = || (0..world.cluster.len()).map(|node| world.cluster.layouts(node));
+    let is_any_down = all_layouts().any(|layouts| layouts.is_none());
+    match (is_in_transition(world), is_any_down) {
         (true, true) => Some("a layout was elected during a transition, with a node down"),
         (true, false) => Some("a layout was elected during a transition"),
-        (false, true) if newest(world) > LayoutVersion(1) => Some("a transition had finished while a node was down"),
+        (false, true) if newest_version(world) > LayoutVersion(1) => {
+            Some("a transition had finished while a node was down")
+        }
         (false, _) => None,
     }
 }
 
 /// Whether any running node has more than one active layout.
-pub(crate) fn is_moving(world: &World) -> bool {
-    let is_moving = |layouts: &Arc<Layouts>| {
-        let known = layouts.now();
-        let views = known.peer.knowledge.newest().into_iter().flat_map(Layout::partitions);
-        let mut views = views.map(|partition| known.peer.knowledge.view(partition));
+pub(crate) fn is_in_transition(world: &World) -> bool {
+    let has_several_layouts = |layouts: &Arc<Layouts>| {
+        let layout_state = layouts.now();
+        let views = layout_state
+            .peer
+            .knowledge
+            .newest()
+            .into_iter()
+            .flat_map(Layout::partitions);
+        let mut views = views.map(|partition| layout_state.peer.knowledge.view(partition));
         views.any(|view| view.lo < view.hi)
     };
-    (0..world.cluster.len()).any(|at| world.cluster.layouts(at).as_ref().is_some_and(is_moving))
+    (0..world.cluster.len()).any(|node| world.cluster.layouts(node).as_ref().is_some_and(has_several_layouts))
 }
 
 /// A successor of the newest layout that a node knows, with a new random assignment of each partition.
-fn candidate(world: &World, at: usize) -> Option<Layout> {
+fn candidate(world: &World, node: usize) -> Option<Layout> {
     let sim = &world.sim;
-    let known = world.cluster.layouts(at)?.now();
-    let newest = known.peer.knowledge.newest()?;
+    let layout_state = world.cluster.layouts(node)?.now();
+    let newest = layout_state.peer.knowledge.newest()?;
     let members = world.cluster.members();
-    let (most, is_storm) = (world.params.replicas_max(), world.params.profile == FaultProfile::Storm);
+    let (replicas_max, is_storm) = (world.params.replicas_max(), world.params.profile == FaultProfile::Storm);
     // Data that one disk corrupts must also be stored elsewhere.
-    let least = if world.params.rot == Rot::OneNode {
-        3.min(most)
+    let replicas_min = if world.params.bit_rot == BitRot::OneNode {
+        3.min(replicas_max)
     } else {
         1
     };
     let replicas = match is_storm && sim.percent(50) {
         // With fewer replicas, there is no minority that could miss a write.
-        true => most,
-        false => least + sim.below(most - least + 1),
+        true => replicas_max,
+        false => replicas_min + sim.below(replicas_max - replicas_min + 1),
     };
-    let everywhere = sim.percent(30).then(|| draw_places(world, members.len(), replicas));
-    let places = |before: &Vec<u16>| match (&everywhere, is_storm) {
-        (Some(everywhere), _) => everywhere.clone(),
-        (None, false) => draw_places(world, members.len(), replicas),
-        (None, true) => draw_others(world, before, members.len(), replicas),
+    let shared_positions = sim.percent(30).then(|| draw_positions(world, members.len(), replicas));
+    let assign = |before: &Vec<u16>| match (&shared_positions, is_storm) {
+        (Some(shared_positions), _) => shared_positions.clone(),
+        (None, false) => draw_positions(world, members.len(), replicas),
+        (None, true) => draw_other_positions(world, before, members.len(), replicas),
     };
     Some(Layout {
         version: newest.version.next(),
         previous: newest.hash(),
         replication_factor: u8::try_from(replicas).ok()?,
-        assignment: newest.assignment.iter().map(places).collect(),
-        members: match &everywhere {
-            Some(everywhere) => without(members, everywhere),
+        assignment: newest.assignment.iter().map(assign).collect(),
+        members: match &shared_positions {
+            Some(shared_positions) => mark_unused_offline(members, shared_positions),
             None => members,
         },
         ..newest.clone()
@@ -133,46 +144,46 @@ fn candidate(world: &World, at: usize) -> Option<Layout> {
 }
 
 /// Marks the nodes without partitions as offline, so that they do not vote on the next layout.
-fn without(members: Vec<Member>, everywhere: &[u16]) -> Vec<Member> {
-    let left_out = |(place, member): (u16, Member)| Member {
-        role: member.role.when(!everywhere.contains(&place)),
+fn mark_unused_offline(members: Vec<Member>, shared_positions: &[u16]) -> Vec<Member> {
+    let mark = |(position, member): (u16, Member)| Member {
+        role: member.role.absent_if(!shared_positions.contains(&position)),
         ..member
     };
-    (0..).zip(members).map(left_out).collect()
+    (0..).zip(members).map(mark).collect()
 }
 
-fn draw_places(world: &World, members: usize, replicas: usize) -> Vec<u16> {
-    let mut places: Vec<u16> = (0..u16::try_from(members).unwrap_or(u16::MAX)).collect();
-    while places.len() > replicas {
-        places.remove(world.sim.below(places.len()));
+fn draw_positions(world: &World, members: usize, replicas: usize) -> Vec<u16> {
+    let mut positions: Vec<u16> = (0..u16::try_from(members).unwrap_or(u16::MAX)).collect();
+    while positions.len() > replicas {
+        positions.remove(world.sim.below(positions.len()));
     }
-    places
+    positions
 }
 
 /// Draws replicas that overlap as little as possible with those in `before`.
-fn draw_others(world: &World, before: &[u16], members: usize, replicas: usize) -> Vec<u16> {
-    let mut places = draw_places(world, members, members);
-    places.retain(|place| !before.contains(place));
-    let mut stayed = before.to_vec();
-    while places.len() > replicas {
-        places.remove(world.sim.below(places.len()));
+fn draw_other_positions(world: &World, before: &[u16], members: usize, replicas: usize) -> Vec<u16> {
+    let mut positions = draw_positions(world, members, members);
+    positions.retain(|position| !before.contains(position));
+    let mut previous = before.to_vec();
+    while positions.len() > replicas {
+        positions.remove(world.sim.below(positions.len()));
     }
-    while places.len() < replicas && !stayed.is_empty() {
-        places.push(stayed.remove(world.sim.below(stayed.len())));
+    while positions.len() < replicas && !previous.is_empty() {
+        positions.push(previous.remove(world.sim.below(previous.len())));
     }
-    places.sort_unstable();
-    places
+    positions.sort_unstable();
+    positions
 }
 
 /// Waits until every node has completed every transition, which must happen once the faults have ended.
-pub(crate) async fn settle(world: &World) {
+pub(crate) async fn await_transitions(world: &World) {
     let started = world.sim.now();
     let limit = match world.params.clocks {
         ClockSkew::Small if world.params.uplinks.is_empty() => TIMEOUT,
         ClockSkew::Small => TIMEOUT_ON_SLOW_UPLINKS,
         ClockSkew::Large => TIMEOUT_AFTER_LARGE_SKEW,
     };
-    while let Some(missing) = unsettled(world) {
+    while let Some(missing) = unfinished_transitions(world) {
         if world.sim.now() - started > limit {
             world
                 .journal
@@ -185,7 +196,7 @@ pub(crate) async fn settle(world: &World) {
             .sleep(waited.clamp(Duration::from_millis(500), Duration::from_secs(60)))
             .await;
     }
-    if newest(world) > LayoutVersion(1) {
+    if newest_version(world) > LayoutVersion(1) {
         world.counters.count("all older layouts were retired");
     }
 }
@@ -193,36 +204,41 @@ pub(crate) async fn settle(world: &World) {
 /// The replication factor of the newest layout. Call this after the transitions have finished.
 pub(crate) fn replicas(world: &World) -> u8 {
     let layouts = world.cluster.layouts(0);
-    let known = layouts.map(|layouts| layouts.now());
-    let newest = known.as_ref().and_then(|known| known.peer.knowledge.newest());
+    let layout_state = layouts.map(|layouts| layouts.now());
+    let newest = layout_state
+        .as_ref()
+        .and_then(|layout_state| layout_state.peer.knowledge.newest());
     newest.map_or(0, |newest| newest.replication_factor)
 }
 
-fn newest(world: &World) -> LayoutVersion {
-    let all = (0..world.cluster.len()).filter_map(|at| world.cluster.layouts(at));
-    all.map(|layouts| layouts.now().newest()).max().unwrap_or_default()
+fn newest_version(world: &World) -> LayoutVersion {
+    let all_layouts = (0..world.cluster.len()).filter_map(|node| world.cluster.layouts(node));
+    all_layouts
+        .map(|layouts| layouts.now().newest())
+        .max()
+        .unwrap_or_default()
 }
 
 /// Describes the unfinished transitions, if there are any.
-pub(super) fn unsettled(world: &World) -> Option<String> {
-    let newest = newest(world);
+pub(super) fn unfinished_transitions(world: &World) -> Option<String> {
+    let newest = newest_version(world);
     let mut waiting: BTreeMap<usize, usize> = BTreeMap::new();
-    for at in 0..world.cluster.len() {
-        let Some(layouts) = world.cluster.layouts(at) else {
-            return Some(format!("node {at} is down"));
+    for node in 0..world.cluster.len() {
+        let Some(layouts) = world.cluster.layouts(node) else {
+            return Some(format!("node {node} is down"));
         };
-        let known = layouts.now();
-        let Some(layout) = known.peer.knowledge.layout(newest) else {
-            return Some(format!("node {at} does not know layout {}", newest.0));
+        let layout_state = layouts.now();
+        let Some(layout) = layout_state.peer.knowledge.layout(newest) else {
+            return Some(format!("node {node} does not know layout {}", newest.0));
         };
-        let me = known.peer.me;
-        let is_settled = |partition| {
-            let is_synced = !layout.holds(me, partition) || known.synced(partition, me) == newest;
-            is_synced && known.peer.knowledge.view(partition).lo == newest
+        let node_id = layout_state.peer.me;
+        let is_finished = |partition| {
+            let is_synced = !layout.holds(node_id, partition) || layout_state.synced(partition, node_id) == newest;
+            is_synced && layout_state.peer.knowledge.view(partition).lo == newest
         };
-        let open = layout.partitions().filter(|partition| !is_settled(*partition)).count();
-        if open > 0 {
-            waiting.insert(at, open);
+        let unfinished = layout.partitions().filter(|partition| !is_finished(*partition)).count();
+        if unfinished > 0 {
+            waiting.insert(node, unfinished);
         }
     }
     (!waiting.is_empty()).then(|| format!("unfinished partitions of layout {}, by node: {waiting:?}", newest.0))

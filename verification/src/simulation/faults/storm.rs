@@ -1,4 +1,4 @@
-//! The network faults of a storm: each link gets its own delay, and the delays change frequently.
+//! The network faults of the `storm` profile: each link gets its own delay, and the delays change frequently.
 //!
 //! Bugs in layout transitions need two things at once: a message that is delayed for as long as a transition takes, and
 //! another one that is not.
@@ -7,6 +7,9 @@
 //! - A node with *outbound* delay has its requests served under an outdated view, and may have missed several layouts.
 //! - If each direction of each link has its own delay, an acknowledged write reaches some replicas long before others,
 //!   and the replicas that reply first keep changing.
+//!
+//! A *view* is the range of layouts that a node considers active, and a *transition* is the move from one layout to the
+//! next (docs/design/layouts.md).
 
 use std::time::Duration;
 
@@ -14,13 +17,13 @@ use super::inject;
 use crate::simulation::World;
 
 /// The maximum delays, of which one is drawn for each burst.
-const LAGS_MAX: [Duration; 3] = [
+const DELAYS_MAX: [Duration; 3] = [
     Duration::from_millis(60),
     Duration::from_millis(300),
     Duration::from_millis(1_500),
 ];
 /// The percentage of link directions that are delayed when a burst affects all links.
-const LATE_PERCENT: u32 = 40;
+const DELAYED_PERCENT: u32 = 40;
 /// The longest duration of a burst.
 const BURST_MAX: Duration = Duration::from_millis(1_500);
 /// The longest pause between two bursts.
@@ -31,14 +34,14 @@ pub(super) async fn run(world: &World, until: Duration) {
     let sim = &world.sim;
     while sim.now() < until {
         sim.sleep_up_to(PAUSE_MAX).await;
-        let (longest, one) = (*sim.pick(&LAGS_MAX), sim.below(world.cluster.len()));
+        let (delay_max, node) = (*sim.pick(&DELAYS_MAX), sim.below(world.cluster.len()));
         match sim.below(100) {
-            0..40 => delay_all_links(world, longest),
-            40..58 => delay_inbound(world, one, longest),
-            58..76 => delay_outbound(world, one, longest),
+            0..40 => delay_all_links(world, delay_max),
+            40..58 => delay_inbound(world, node, delay_max),
+            58..76 => delay_outbound(world, node, delay_max),
             76..84 => {
-                delay_inbound(world, one, longest);
-                delay_outbound(world, one, longest);
+                delay_inbound(world, node, delay_max);
+                delay_outbound(world, node, delay_max);
             }
             84..94 => inject::cut_one_way(world),
             _ => inject::isolate(world),
@@ -48,38 +51,38 @@ pub(super) async fn run(world: &World, until: Duration) {
     }
 }
 
-fn delay_all_links(world: &World, longest: Duration) {
+fn delay_all_links(world: &World, delay_max: Duration) {
     world.counters.count("each link had its own delay");
     world
         .journal
-        .log_fault(format!("links are delayed by up to {longest:?}"));
+        .log_fault(format!("links are delayed by up to {delay_max:?}"));
     for from in 0..world.cluster.len() {
         for to in 0..world.cluster.len() {
-            if world.sim.percent(LATE_PERCENT) {
-                lag(world, from, to, longest);
+            if world.sim.percent(DELAYED_PERCENT) {
+                delay_link(world, from, to, delay_max);
             }
         }
     }
 }
 
-fn delay_inbound(world: &World, one: usize, longest: Duration) {
+fn delay_inbound(world: &World, node: usize, delay_max: Duration) {
     world.counters.count("a node's inbound links were delayed");
     world
         .journal
-        .log_fault(format!("links to node {one} are delayed by up to {longest:?}"));
-    (0..world.cluster.len()).for_each(|other| lag(world, other, one, longest));
+        .log_fault(format!("links to node {node} are delayed by up to {delay_max:?}"));
+    (0..world.cluster.len()).for_each(|other| delay_link(world, other, node, delay_max));
 }
 
-fn delay_outbound(world: &World, one: usize, longest: Duration) {
+fn delay_outbound(world: &World, node: usize, delay_max: Duration) {
     world.counters.count("a node's outbound links were delayed");
     world
         .journal
-        .log_fault(format!("links from node {one} are delayed by up to {longest:?}"));
-    (0..world.cluster.len()).for_each(|other| lag(world, one, other, longest));
+        .log_fault(format!("links from node {node} are delayed by up to {delay_max:?}"));
+    (0..world.cluster.len()).for_each(|other| delay_link(world, node, other, delay_max));
 }
 
-fn lag(world: &World, from: usize, to: usize, longest: Duration) {
-    let by = world.sim.up_to(longest);
+fn delay_link(world: &World, from: usize, to: usize, delay_max: Duration) {
+    let delay = world.sim.up_to(delay_max);
     let (from, to) = (world.cluster.peer(from), world.cluster.peer(to));
-    world.cluster.network().lag(from, to, by);
+    world.cluster.network().lag(from, to, delay);
 }

@@ -1,4 +1,5 @@
-//! Records the acknowledged values in the ledger, with the ballots under which the disks store them.
+//! Records the acknowledged values in the [ledger](crate::simulation::records::ledger), with the ballots under which
+//! the disks store them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use trellis_node::cluster::LayoutSnapshot;
 use trellis_spec::register::Cell;
 use trellis_spec::row::{Row, VersionId};
 
-use super::disks::{cells, known, stamp, tag_of, version_of};
+use super::disks::{ballot_of, cells, etag_of, layout_state, version_of};
 use super::location::{Location, stored_map};
 use super::row_of;
 use crate::history::{Action, Outcome};
@@ -15,23 +16,26 @@ use crate::simulation::World;
 use crate::simulation::config::setup::FaultProfile;
 use crate::simulation::records::ledger::Acknowledged;
 
-/// Records a value that a client wrote or read, which the disks must hold from then on. Only storms keep a ledger.
+/// Records a value that a client wrote or read, which the disks must hold from then on. Only the `storm` profile keeps
+/// a ledger.
 pub(crate) fn acknowledge(world: &World, action: &Action, outcome: &Outcome) {
-    let acked = match (action, outcome) {
+    let acknowledged = match (action, outcome) {
         (Action::Put { key, value, .. }, Outcome::Done) | (Action::Get { key, .. }, Outcome::Found { value }) => {
             Some((key, value))
         }
         (Action::Put { .. } | Action::Get { .. } | Action::Delete { .. } | Action::List { .. }, _) => None,
     };
-    if let Some((key, value)) = acked.filter(|_| world.params.profile == FaultProfile::Storm) {
+    if let Some((key, value)) = acknowledged.filter(|_| world.params.profile == FaultProfile::Storm) {
         record(world, key, value);
     }
 }
 
-fn record(world: &World, name: &str, tag: &str) {
+fn record(world: &World, name: &str, etag: &str) {
     let Some(row) = row_of(world, name) else { return };
-    let known: Vec<Arc<LayoutSnapshot>> = (0..world.cluster.len()).filter_map(|at| known(world, at)).collect();
-    let Some(newest) = known.iter().max_by_key(|known| known.newest()) else {
+    let states: Vec<Arc<LayoutSnapshot>> = (0..world.cluster.len())
+        .filter_map(|node| layout_state(world, node))
+        .collect();
+    let Some(newest) = states.iter().max_by_key(|state| state.newest()) else {
         return;
     };
     let (Some(layout), Some(bucket)) = (newest.peer.knowledge.newest(), world.journal.main_bucket()) else {
@@ -40,22 +44,22 @@ fn record(world: &World, name: &str, tag: &str) {
     let location = Location::of(&stored_map(world, newest, &bucket), layout, row.clone());
     let cells = cells(world, newest, location.partition, &location.row);
     for cell in &cells {
-        if let Some(tag) = tag_of(cell) {
-            world.ledger.lowest(&row, tag, stamp(cell));
+        if let Some(etag) = etag_of(cell) {
+            world.ledger.record_ballot(&row, etag, ballot_of(cell));
         }
     }
-    let alike: Vec<&Cell<Row>> = cells.iter().filter(|cell| tag_of(cell) == Some(tag)).collect();
-    let versions: BTreeSet<VersionId> = alike.iter().filter_map(|cell| version_of(cell)).collect();
+    let matching: Vec<&Cell<Row>> = cells.iter().filter(|cell| etag_of(cell) == Some(etag)).collect();
+    let versions: BTreeSet<VersionId> = matching.iter().filter_map(|cell| version_of(cell)).collect();
     // If no disk holds the value any more, a newer one has replaced it.
-    if let Some(stamp) = alike.iter().map(|cell| stamp(cell)).min() {
-        let stamp = world.ledger.lowest(&row, tag, stamp);
-        let acked = Acknowledged {
-            tag: tag.to_owned(),
+    if let Some(ballot) = matching.iter().map(|cell| ballot_of(cell)).min() {
+        let ballot = world.ledger.record_ballot(&row, etag, ballot);
+        let acknowledged = Acknowledged {
+            etag: etag.to_owned(),
             version: versions.first().copied().filter(|_| versions.len() == 1),
-            stamp,
-            under: newest.newest(),
+            ballot,
+            newest_layout: newest.newest(),
             at_us: world.cluster.correct_time_us(),
         };
-        world.ledger.record(row, acked);
+        world.ledger.record(row, acknowledged);
     }
 }

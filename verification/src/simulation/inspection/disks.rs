@@ -1,4 +1,7 @@
 //! Reads rows and blocks directly from the simulated disks.
+//!
+//! A [`Cell`] is one replica's Paxos state for one *row* (metadata record). A node stores the rows of a partition under
+//! the layout version at which it *entered* the partition, that is, became its replica.
 
 use std::sync::Arc;
 
@@ -13,64 +16,75 @@ use crate::simulation::records::journal::scope;
 use crate::stored;
 
 /// A node's knowledge of layouts, unless it is down.
-pub(crate) fn known(world: &World, at: usize) -> Option<Arc<LayoutSnapshot>> {
-    Some(world.cluster.layouts(at)?.now())
+pub(crate) fn layout_state(world: &World, node: usize) -> Option<Arc<LayoutSnapshot>> {
+    Some(world.cluster.layouts(node)?.now())
 }
 
 pub(super) fn nodes_of(world: &World, layout: &Layout, partition: Partition) -> Vec<usize> {
     let replicas = layout.replicas(partition).into_iter();
-    replicas.filter_map(|node| world.cluster.at(node)).collect()
+    replicas.filter_map(|node| world.cluster.index_of(node)).collect()
 }
 
 /// All durable copies of a row on all disks, whichever layout their nodes entered the partition with.
-pub(super) fn cells(world: &World, known: &LayoutSnapshot, partition: Partition, row: &RowKey) -> Vec<Cell<Row>> {
-    let layouts = known.peer.knowledge.since(LayoutVersion::default());
+pub(super) fn cells(
+    world: &World,
+    layout_state: &LayoutSnapshot,
+    partition: Partition,
+    row: &RowKey,
+) -> Vec<Cell<Row>> {
+    let layouts = layout_state.peer.knowledge.since(LayoutVersion::default());
     let versions: Vec<LayoutVersion> = layouts.map(|layout| layout.version).collect();
     let nodes = 0..world.cluster.len();
-    let of_node = |at| {
+    let cells_of_node = |node| {
         versions
             .iter()
-            .filter_map(move |entered| cell(world, at, partition, *entered, row))
+            .filter_map(move |entered| cell(world, node, partition, *entered, row))
     };
-    nodes.flat_map(of_node).collect()
+    nodes.flat_map(cells_of_node).collect()
 }
 
 /// The durable state of a row on a node, which would survive a crash.
 pub(crate) fn cell(
     world: &World,
-    at: usize,
+    node: usize,
     partition: Partition,
     entered: LayoutVersion,
     row: &RowKey,
 ) -> Option<Cell<Row>> {
-    let stored = world.cluster.rows(at).durable(&stored::row(partition, entered, row))?;
+    let stored = world
+        .cluster
+        .row_disk(node)
+        .durable(&stored::row(partition, entered, row))?;
     decode(&stored).ok()
 }
 
-pub(crate) fn floor(world: &World, at: usize, partition: Partition, entered: LayoutVersion) -> Stamp {
-    let stored = world.cluster.rows(at).durable(&stored::floor(partition, entered));
+pub(crate) fn purge_watermark(world: &World, node: usize, partition: Partition, entered: LayoutVersion) -> Stamp {
+    let stored = world
+        .cluster
+        .row_disk(node)
+        .durable(&stored::purge_watermark(partition, entered));
     stored.and_then(|stored| decode(&stored).ok()).unwrap_or(Stamp::ZERO)
 }
 
 /// Whether a node has both the block's data and this version's reference to it.
-pub(crate) fn has_block(world: &World, at: usize, partition: Partition, block: &Block, version: VersionId) -> bool {
+pub(crate) fn has_block(world: &World, node: usize, partition: Partition, block: &Block, version: VersionId) -> bool {
     let reference = stored::reference(partition, block.name, version);
-    world.cluster.rows(at).durable(&reference).is_some() && has_data(world, at, block)
+    world.cluster.row_disk(node).durable(&reference).is_some() && has_data(world, node, block)
 }
 
-pub(super) fn has_data(world: &World, at: usize, block: &Block) -> bool {
-    world.cluster.block_disk(at).has(block.name)
+pub(super) fn has_data(world: &World, node: usize, block: &Block) -> bool {
+    world.cluster.block_disk(node).has(block.name)
 }
 
-pub(crate) fn stamp(cell: &Cell<Row>) -> Stamp {
-    cell.accepted.as_ref().map_or(Stamp::ZERO, |held| held.ballot)
+pub(crate) fn ballot_of(cell: &Cell<Row>) -> Stamp {
+    cell.accepted.as_ref().map_or(Stamp::ZERO, |accepted| accepted.ballot)
 }
 
 pub(super) fn object_of(cell: &Cell<Row>) -> Option<&Object> {
     cell.accepted.as_ref()?.content.live()?.object()
 }
 
-pub(super) fn tag_of(cell: &Cell<Row>) -> Option<&str> {
+pub(super) fn etag_of(cell: &Cell<Row>) -> Option<&str> {
     object_of(cell).map(|object| object.etag.as_str())
 }
 

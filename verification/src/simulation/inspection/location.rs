@@ -1,4 +1,8 @@
 //! Finds the shard that stores a row, from the shard maps and fences on the simulated disks.
+//!
+//! A *shard* is a range of a bucket's keys, and the *shard map* lists them. A *fence* is a row in each shard that
+//! records its range. In the *joint stage* of a move, requests go to both the source and the destination
+//! (docs/design/sharding.md).
 
 use trellis_node::cluster::{LayoutSnapshot, decode, shard_map_in};
 use trellis_s3api::bucket::BucketInfo;
@@ -6,9 +10,9 @@ use trellis_spec::flaw::Sound;
 use trellis_spec::layout::{Layout, Partition};
 use trellis_spec::register::Cell;
 use trellis_spec::row::{Address, BucketId, Placement, Row, RowKey};
-use trellis_spec::shard::{Fence, ShardMap, position, relocate, shard_of_row};
+use trellis_spec::shard::{Fence, ShardMap, object_key_of, relocate, shard_of_row};
 
-use super::disks::{cell, cells, known};
+use super::disks::{cell, cells, layout_state};
 use crate::simulation::World;
 use crate::stored;
 
@@ -17,15 +21,15 @@ pub(super) struct Location {
     pub(super) partition: Partition,
     /// The row's key, with the ID of the shard.
     pub(super) row: RowKey,
-    /// Whether the key has left the bucket's first shard. A move copies rows only to a quorum, and can do so after a replica has
-    /// synced, so neither a sync nor an earlier repair implies that a replica has such a row.
+    /// Whether the key has left the bucket's first shard. A move copies rows only to a quorum, and can do so after a
+    /// replica has synced, so neither a sync nor an earlier repair implies that a replica has such a row.
     pub(super) has_moved: bool,
 }
 
 impl Location {
-    /// `row` has the ID of the bucket.
+    /// Locates a row under a shard map. The key `row` must contain the ID of the bucket, not that of a shard.
     pub(super) fn of(map: &ShardMap, layout: &Layout, mut row: RowKey) -> Self {
-        let shard = map.route::<Sound>(&position(&row)).shard;
+        let shard = map.route::<Sound>(&object_key_of(&row)).shard;
         relocate(&mut row, shard);
         Location {
             partition: Placement::Index(shard, 0).partition(layout),
@@ -35,11 +39,11 @@ impl Location {
     }
 }
 
-/// The newest map on any disk, under the layouts in `known`. The map may not have been chosen yet. Its shards have all
+/// The newest map on any disk, under the layouts in `state`. The map may not have been chosen yet. Its shards have all
 /// acknowledged writes nevertheless, because a range is handed over only after it has been transferred.
-pub(super) fn stored_map(world: &World, known: &LayoutSnapshot, bucket: &BucketInfo) -> ShardMap {
+pub(super) fn stored_map(world: &World, state: &LayoutSnapshot, bucket: &BucketInfo) -> ShardMap {
     let id = BucketId(bucket.id.0);
-    let Some(layout) = known
+    let Some(layout) = state
         .peer
         .knowledge
         .newest()
@@ -48,7 +52,7 @@ pub(super) fn stored_map(world: &World, known: &LayoutSnapshot, bucket: &BucketI
         return ShardMap::single(id);
     };
     let address = Address::bucket(id);
-    let cells = cells(world, known, address.placement.partition(layout), &address.key);
+    let cells = cells(world, state, address.placement.partition(layout), &address.key);
     let maps = cells.iter().filter_map(|cell| shard_map_in(live(cell)?));
     maps.max_by_key(ShardMap::version)
         .unwrap_or_else(|| ShardMap::single(id))
@@ -56,33 +60,35 @@ pub(super) fn stored_map(world: &World, known: &LayoutSnapshot, bucket: &BucketI
 
 /// The newest map on any disk, under the layouts that the running nodes know.
 pub(crate) fn current_map(world: &World, bucket: &BucketInfo) -> ShardMap {
-    let known = (0..world.cluster.len()).filter_map(|at| known(world, at));
-    match known.max_by_key(|known| known.newest()) {
-        Some(known) => stored_map(world, &known, bucket),
+    let states = (0..world.cluster.len()).filter_map(|node| layout_state(world, node));
+    match states.max_by_key(|state| state.newest()) {
+        Some(state) => stored_map(world, &state, bucket),
         None => ShardMap::single(BucketId(bucket.id.0)),
     }
 }
 
-/// Whether a stored row belongs to a shard, but none of the maps routes its key there. Such a row is a leftover of a move.
+/// Whether a stored row belongs to a shard, but none of the maps routes its key there. Such a row is a leftover of a
+/// move.
 pub(crate) fn is_unrouted(maps: &[ShardMap], row: &[u8]) -> bool {
     let is_routed = |shard| {
         maps.iter()
-            .any(|map| map.route::<Sound>(&position(row)).includes(shard))
+            .any(|map| map.route::<Sound>(&object_key_of(row)).includes(shard))
     };
     shard_of_row(row).is_some_and(|shard| !is_routed(shard))
 }
 
-/// A row in one of a node's current partitions that has departed according to the node's own fence.
-pub(crate) fn departed_row(world: &World, at: usize) -> Option<RowKey> {
-    let (known, rows) = (known(world, at)?, world.cluster.table(at)?);
+/// Finds a row in one of a node's current partitions whose key has moved to another shard, according to the node's own
+/// fence.
+pub(crate) fn departed_row(world: &World, node: usize) -> Option<RowKey> {
+    let (state, rows) = (layout_state(world, node)?, world.cluster.row_store(node)?);
     let rows = rows.scan(&[stored::ROWS], &[stored::ROWS + 1], usize::MAX).ok()?;
-    rows.value.into_iter().find_map(|(physical, value)| {
-        let (partition, entered, row) = stored::parse(&physical)?;
-        let fence = cell(world, at, partition, entered, &Fence::key(shard_of_row(&row)?))?;
-        let departed = live(&fence)?.fence()?.departed::<Sound>()?;
-        let is_current = known.peer.knowledge.entered(known.peer.me, partition) == Some(entered);
+    rows.value.into_iter().find_map(|(storage_key, value)| {
+        let (partition, entered, row) = stored::parse(&storage_key)?;
+        let fence = cell(world, node, partition, entered, &Fence::key(shard_of_row(&row)?))?;
+        let departed = live(&fence)?.fence()?.removable_keys::<Sound>()?;
+        let is_current = state.peer.knowledge.entered(state.peer.me, partition) == Some(entered);
         let has_value = decode::<Cell<Row>>(&value).ok()?.accepted.is_some();
-        (is_current && has_value && departed.contains(&position(&row))).then_some(row)
+        (is_current && has_value && departed.contains(&object_key_of(&row))).then_some(row)
     })
 }
 

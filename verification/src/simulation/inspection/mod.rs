@@ -13,13 +13,17 @@
 //! A correct node must never fail these checks, so a check passes if it has too little information. For example, a node
 //! that is down may have dropped rows for reasons that no other node knows yet. Deletes are not checked. An inspection
 //! takes no virtual time, draws no random number and changes nothing.
+//!
+//! The acknowledged values are in the [ledger](super::records::ledger). An *owner* of a partition is a node that is one
+//! of its replicas in a layout, and it *entered* the partition with the first layout of that period.
+//! docs/concepts/glossary.md defines *row*, *block*, *reference*, *layout* and *sync*.
 
 mod acknowledged;
 mod disks;
 pub(crate) mod location;
 pub(crate) mod readable;
 
-use std::cell::Cell as Flag;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,9 +35,12 @@ use trellis_spec::row::{Address, Block, BucketId, Placement, RowKey, VersionId};
 use trellis_spec::stamp::Stamp;
 
 use super::World;
+use super::records::journal::scope;
 use super::records::ledger::Acknowledged;
 use crate::stored::blocks_of;
-use disks::{cell, cells, floor, has_block, has_data, known, name_of, nodes_of, stamp, version_of};
+use disks::{
+    ballot_of, cell, cells, has_block, has_data, layout_state, name_of, nodes_of, purge_watermark, version_of,
+};
 use location::{Location, stored_map};
 
 pub(crate) use acknowledged::acknowledge;
@@ -45,13 +52,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const IDLE_POLLS_MAX: u32 = 8;
 /// The approximate interval between two requests for a redundancy report.
 const REPORT_INTERVAL: Duration = Duration::from_millis(600);
-/// One missing replica usually causes many failures.
+/// The maximum number of failures that are reported. One missing replica usually causes many.
 const FAILURES_MAX: usize = 3;
 
 /// The state kept between inspections: facts that stay true even if the nodes lose them.
 #[derive(Default)]
 pub(crate) struct Inspection {
-    /// The knowledge of the node that has known the newest layout.
+    /// The knowledge of layouts of the node that has had the newest one.
     newest: Option<Arc<LayoutSnapshot>>,
     /// For each partition, the oldest layout that no node has seen retired.
     oldest: BTreeMap<Partition, LayoutVersion>,
@@ -59,14 +66,14 @@ pub(crate) struct Inspection {
     synced: BTreeMap<(Partition, NodeId), LayoutVersion>,
     /// Maps a row, its holder and the layout at which the holder entered to the newest layout that the holder knew when
     /// it was last seen with the row.
-    held: BTreeMap<(RowKey, usize, LayoutVersion), LayoutVersion>,
+    holders: BTreeMap<(RowKey, usize, LayoutVersion), LayoutVersion>,
     changes: u64,
     idle_polls: u32,
     failures: usize,
 }
 
 /// The current value of a row, if it was acknowledged, with its blocks.
-struct Current<'a> {
+struct CurrentValue<'a> {
     row: &'a RowKey,
     acked: &'a Acknowledged,
     version: VersionId,
@@ -76,7 +83,7 @@ struct Current<'a> {
 /// The row key of an object in the main bucket, given its name in the history.
 fn row_of(world: &World, name: &str) -> Option<RowKey> {
     let bucket = world.journal.main_bucket()?;
-    let key = name.strip_prefix(&crate::simulation::records::journal::scope(&bucket))?;
+    let key = name.strip_prefix(&scope(&bucket))?;
     Some(Address::object(BucketId(bucket.id.0), 1, key.as_bytes()).key)
 }
 
@@ -86,35 +93,35 @@ pub(crate) fn partition_of(world: &World, layout: &Layout) -> Option<Partition> 
     Some(Placement::Index(BucketId(bucket.id.0), 0).partition(layout))
 }
 
-/// Inspects the disks repeatedly until `is_over` is set.
-pub(crate) async fn run(world: &World, is_over: &Flag<bool>) {
+/// Inspects the disks repeatedly until `faults_ended` is set.
+pub(crate) async fn run(world: &World, faults_ended: &Cell<bool>) {
     let mut inspection = Inspection::default();
-    while !is_over.get() && inspection.failures < FAILURES_MAX {
+    while !faults_ended.get() && inspection.failures < FAILURES_MAX {
         world.sim.sleep(POLL_INTERVAL).await;
         inspection.inspect_if_changed(world);
     }
 }
 
-/// Requests redundancy reports from the nodes in turn, and checks them, until `is_over` is set.
-pub(crate) async fn poll_redundancy(world: &World, is_over: &Flag<bool>) {
-    let mut at = 0;
-    while !is_over.get() {
+/// Requests redundancy reports from the nodes in turn, and checks them, until `faults_ended` is set.
+pub(crate) async fn poll_redundancy(world: &World, faults_ended: &Cell<bool>) {
+    let mut node = 0;
+    while !faults_ended.get() {
         world.sim.sleep(REPORT_INTERVAL).await;
-        at = (at + 1) % world.cluster.len();
-        if let Some(report) = world.cluster.redundancy(at).await {
+        node = (node + 1) % world.cluster.len();
+        if let Some(report) = world.cluster.redundancy(node).await {
             let is_full = report.full_until_us.is_some();
             world.counters.count(if is_full {
                 "a node reported full redundancy in a storm"
             } else {
                 "a node reported reduced redundancy"
             });
-            check_redundancy(world, at, &report);
+            check_redundancy(world, node, &report);
         }
     }
 }
 
 /// Compares a node's redundancy report with the disks.
-pub(crate) fn check_redundancy(world: &World, at: usize, report: &Redundancy) {
+pub(crate) fn check_redundancy(world: &World, node_index: usize, report: &Redundancy) {
     let mut inspection = Inspection::default();
     inspection.learn(world);
     let (Some(until_us), Some(newest)) = (report.full_until_us, inspection.newest.clone()) else {
@@ -131,13 +138,18 @@ pub(crate) fn check_redundancy(world: &World, at: usize, report: &Redundancy) {
     };
     let has_role = |node: &NodeId| layout.partitions().any(|partition| layout.holds(*node, partition));
     let mut roles = layout.members.iter().map(|member| member.id).filter(has_role);
-    let silent = roles.find(|node| !report.nodes.contains_key(node));
-    if let Some(silent) = silent.and_then(|node| world.cluster.at(node)) {
+    let unreported = roles.find(|node| !report.nodes.contains_key(node));
+    if let Some(unreported) = unreported.and_then(|node| world.cluster.index_of(node)) {
         world.journal.fail(format!(
-            "node {at} reports full redundancy without evidence from node {silent}"
+            "node {node_index} reports full redundancy without evidence from node {unreported}"
         ));
     }
-    inspection.find_missing(world, layout, until_us, &format!("node {at} reports full redundancy"));
+    inspection.find_missing(
+        world,
+        layout,
+        until_us,
+        &format!("node {node_index} reports full redundancy"),
+    );
 }
 
 impl Inspection {
@@ -152,8 +164,8 @@ impl Inspection {
         let before = (self.oldest.clone(), self.synced.clone(), self.changes);
         self.learn(world);
         self.changes = world.ledger.changes();
-        let is_new = (&before.0, &before.1, before.2) != (&self.oldest, &self.synced, self.changes);
-        self.idle_polls = if is_new { 0 } else { self.idle_polls + 1 };
+        let has_changed = (&before.0, &before.1, before.2) != (&self.oldest, &self.synced, self.changes);
+        self.idle_polls = if has_changed { 0 } else { self.idle_polls + 1 };
         if self.idle_polls.is_multiple_of(IDLE_POLLS_MAX) {
             self.check_all(world);
         }
@@ -161,23 +173,25 @@ impl Inspection {
 
     /// Merges in the nodes' current knowledge of layouts.
     fn learn(&mut self, world: &World) {
-        for at in 0..world.cluster.len() {
-            let Some(known) = known(world, at) else { continue };
+        for node in 0..world.cluster.len() {
+            let Some(state) = layout_state(world, node) else {
+                continue;
+            };
             if self
                 .newest
                 .as_ref()
-                .is_none_or(|newest| newest.newest() < known.newest())
+                .is_none_or(|newest| newest.newest() < state.newest())
             {
-                self.newest = Some(known.clone());
+                self.newest = Some(state.clone());
             }
-            let Some(layout) = known.peer.knowledge.newest() else {
+            let Some(layout) = state.peer.knowledge.newest() else {
                 continue;
             };
             for partition in layout.partitions() {
                 let oldest = self.oldest.entry(partition).or_default();
-                *oldest = (*oldest).max(known.peer.knowledge.view(partition).lo);
-                let synced = self.synced.entry((partition, known.peer.me)).or_default();
-                *synced = (*synced).max(known.synced(partition, known.peer.me));
+                *oldest = (*oldest).max(state.peer.knowledge.view(partition).lo);
+                let synced = self.synced.entry((partition, state.peer.me)).or_default();
+                *synced = (*synced).max(state.synced(partition, state.peer.me));
             }
         }
     }
@@ -210,15 +224,15 @@ impl Inspection {
 
     /// The rows in the ledger, each at its current location.
     fn ledger(&self, world: &World, layout: &Layout) -> Vec<(Location, Vec<Acknowledged>)> {
-        let (Some(known), Some(bucket)) = (&self.newest, world.journal.main_bucket()) else {
+        let (Some(state), Some(bucket)) = (&self.newest, world.journal.main_bucket()) else {
             return Vec::new();
         };
-        let (map, rows) = (stored_map(world, known, &bucket), world.ledger.rows().into_iter());
+        let (map, rows) = (stored_map(world, state, &bucket), world.ledger.rows().into_iter());
         rows.map(|(row, acked)| (Location::of(&map, layout, row), acked))
             .collect()
     }
 
-    /// The oldest active layout, according to the best-informed node.
+    /// The oldest active layout, according to the node that has advanced furthest.
     fn oldest(&self, partition: Partition) -> Option<&Layout> {
         let oldest = self.oldest.get(&partition)?;
         self.newest.as_ref()?.peer.knowledge.layout(*oldest)
@@ -232,7 +246,7 @@ impl Inspection {
         let replicas = nodes_of(world, oldest, partition);
         let holders = replicas
             .iter()
-            .filter(|at| self.holds(world, **at, partition, version, row, last.stamp));
+            .filter(|node| self.holds(world, **node, partition, version, row, last.ballot));
         let count = holders.count();
         if count < majority(replicas.len()) {
             self.fail(
@@ -247,16 +261,16 @@ impl Inspection {
     }
 
     fn check_synced(&mut self, world: &World, partition: Partition, row: &RowKey, acked: &[Acknowledged]) {
-        for (at, version) in self.synced_nodes(world, partition) {
-            let before = acked.iter().rev().find(|acked| acked.under < version);
+        for (node, version) in self.synced_nodes(world, partition) {
+            let before = acked.iter().rev().find(|acked| acked.newest_layout < version);
             if let Some(acked) = before
-                && !self.holds(world, at, partition, version, row, acked.stamp)
+                && !self.holds(world, node, partition, version, row, acked.ballot)
             {
                 self.fail(
                     world,
                     row,
                     &format!(
-                        "node {at} reports itself synced for layout {}, but is missing {acked}",
+                        "node {node} reports itself synced for layout {}, but is missing {acked}",
                         version.0
                     ),
                 );
@@ -267,37 +281,39 @@ impl Inspection {
     /// The nodes that reported themselves synced and have owned the partition ever since, with the layout of each
     /// report.
     fn synced_nodes(&self, world: &World, partition: Partition) -> Vec<(usize, LayoutVersion)> {
-        let newest = self.newest.as_ref().and_then(|known| known.peer.knowledge.newest());
+        let newest = self.newest.as_ref().and_then(|state| state.peer.knowledge.newest());
         let Some(newest) = newest else { return Vec::new() };
         let synced = self
             .synced
             .range((partition, NodeId(0))..=(partition, NodeId(u64::MAX)));
-        let stayed = synced.filter(|((_, node), version)| {
+        let still_owners = synced.filter(|((_, node), version)| {
             newest.holds(*node, partition)
                 && self.entered(*node, partition, newest.version) == self.entered(*node, partition, **version)
         });
-        stayed
-            .filter_map(|((_, node), version)| Some((world.cluster.at(*node)?, *version)))
+        still_owners
+            .filter_map(|((_, node), version)| Some((world.cluster.index_of(*node)?, *version)))
             .collect()
     }
 
     fn check_dropped(&mut self, world: &World, partition: Partition, row: &RowKey, acked: &[Acknowledged]) {
-        for at in 0..world.cluster.len() {
-            let Some(known) = known(world, at) else { continue };
-            let Some(entered) = known.peer.knowledge.entered(known.peer.me, partition) else {
+        for node in 0..world.cluster.len() {
+            let Some(state) = layout_state(world, node) else {
                 continue;
             };
-            let holder = (row.clone(), at, entered);
-            if cell(world, at, partition, entered, row).is_some() {
-                self.held.insert(holder, known.newest());
+            let Some(entered) = state.peer.knowledge.entered(state.peer.me, partition) else {
+                continue;
+            };
+            let holder = (row.clone(), node, entered);
+            if cell(world, node, partition, entered, row).is_some() {
+                self.holders.insert(holder, state.newest());
                 continue;
             }
             // If the node has learned a layout in the meantime, it may have dropped the row earlier, because of an
             // older one.
-            if let Some(seen) = self.held.remove(&holder) {
+            if let Some(last_layout) = self.holders.remove(&holder) {
                 world.counters.count("a former owner dropped a row");
-                if seen == known.newest() {
-                    self.check_new_owners(world, at, &known, partition, row, acked);
+                if last_layout == state.newest() {
+                    self.check_new_owners(world, node, &state, partition, row, acked);
                 }
             }
         }
@@ -306,28 +322,28 @@ impl Inspection {
     fn check_new_owners(
         &mut self,
         world: &World,
-        at: usize,
-        known: &LayoutSnapshot,
+        node_index: usize,
+        state: &LayoutSnapshot,
         partition: Partition,
         row: &RowKey,
         acked: &[Acknowledged],
     ) {
-        let Some(layout) = known.peer.knowledge.newest() else {
+        let Some(layout) = state.peer.knowledge.newest() else {
             return;
         };
-        let Some(acked) = acked.iter().rev().find(|acked| acked.under < layout.version) else {
+        let Some(acked) = acked.iter().rev().find(|acked| acked.newest_layout < layout.version) else {
             return;
         };
-        let newest = self.newest.as_ref().map_or(layout.version, |known| known.newest());
+        let newest = self.newest.as_ref().map_or(layout.version, |state| state.newest());
         for owner in nodes_of(world, layout, partition) {
             let node = world.cluster.id(owner);
-            let stayed = self.entered(node, partition, newest) == self.entered(node, partition, layout.version);
-            if stayed && !self.holds(world, owner, partition, layout.version, row, acked.stamp) {
+            let is_still_owner = self.entered(node, partition, newest) == self.entered(node, partition, layout.version);
+            if is_still_owner && !self.holds(world, owner, partition, layout.version, row, acked.ballot) {
                 self.fail(
                     world,
                     row,
                     &format!(
-                        "node {at} dropped it, and node {owner}, a replica of layout {}, is missing {acked}",
+                        "node {node_index} dropped it, and node {owner}, a replica of layout {}, is missing {acked}",
                         layout.version.0
                     ),
                 );
@@ -342,13 +358,13 @@ impl Inspection {
         partition: Partition,
         row: &'a RowKey,
         acked: &'a [Acknowledged],
-    ) -> Option<Current<'a>> {
+    ) -> Option<CurrentValue<'a>> {
         let cells = cells(world, self.newest.as_ref()?, partition, row);
-        let newest = cells.into_iter().max_by_key(stamp)?;
+        let newest = cells.into_iter().max_by_key(ballot_of)?;
         let version = version_of(&newest)?;
         let acked = acked.iter().find(|acked| acked.version == Some(version))?;
         let blocks = blocks_of(&newest);
-        Some(Current {
+        Some(CurrentValue {
             row,
             acked,
             version,
@@ -356,14 +372,14 @@ impl Inspection {
         })
     }
 
-    fn check_blocks(&mut self, world: &World, newest: &Layout, current: &Current<'_>) {
+    fn check_blocks(&mut self, world: &World, newest: &Layout, current: &CurrentValue<'_>) {
         for block in &current.blocks {
             let partition = newest.block_partition_of(&block.name.0);
             let Some(oldest) = self.oldest(partition) else { continue };
             let (version, replicas) = (oldest.version, nodes_of(world, oldest, partition));
-            let holders = replicas.iter().filter(|at| {
-                let is_down = !world.cluster.is_up(**at);
-                is_down || has_block(world, **at, partition, block, current.version)
+            let holders = replicas.iter().filter(|node| {
+                let is_down = !world.cluster.is_up(**node);
+                is_down || has_block(world, **node, partition, block, current.version)
             });
             let count = holders.count();
             if count < majority(replicas.len()) {
@@ -377,14 +393,14 @@ impl Inspection {
                     ),
                 );
             }
-            for (at, version) in self.synced_nodes(world, partition) {
-                let is_due = current.acked.under < version && world.cluster.is_up(at);
-                if is_due && !has_data(world, at, block) {
+            for (node, version) in self.synced_nodes(world, partition) {
+                let is_due = current.acked.newest_layout < version && world.cluster.is_up(node);
+                if is_due && !has_data(world, node, block) {
                     self.fail(
                         world,
                         current.row,
                         &format!(
-                            "node {at} reports itself synced for layout {}, but is missing block {} of {}",
+                            "node {node} reports itself synced for layout {}, but is missing block {} of {}",
                             version.0, block.name, current.acked
                         ),
                     );
@@ -407,19 +423,19 @@ impl Inspection {
             let Some(acked) = acked.iter().rev().find(|acked| acked.at_us < until_us) else {
                 continue;
             };
-            for at in nodes_of(world, layout, partition) {
-                if !has_moved && !self.holds(world, at, partition, layout.version, &row, acked.stamp) {
-                    self.fail(world, &row, &format!("{context}, but node {at} is missing {acked}"));
+            for node in nodes_of(world, layout, partition) {
+                if !has_moved && !self.holds(world, node, partition, layout.version, &row, acked.ballot) {
+                    self.fail(world, &row, &format!("{context}, but node {node} is missing {acked}"));
                 }
             }
             let current = self.current(world, partition, &row, std::slice::from_ref(acked));
             for block in current.iter().flat_map(|current| &current.blocks) {
-                for at in nodes_of(world, layout, layout.block_partition_of(&block.name.0)) {
-                    if !has_data(world, at, block) {
+                for node in nodes_of(world, layout, layout.block_partition_of(&block.name.0)) {
+                    if !has_data(world, node, block) {
                         self.fail(
                             world,
                             &row,
-                            &format!("{context}, but node {at} is missing block {} of {acked}", block.name),
+                            &format!("{context}, but node {node} is missing block {} of {acked}", block.name),
                         );
                     }
                 }
@@ -430,37 +446,37 @@ impl Inspection {
     /// The layout since which a node has owned the partition continuously, up to layout `version`.
     fn entered(&self, node: NodeId, partition: Partition, version: LayoutVersion) -> Option<LayoutVersion> {
         let knowledge = &self.newest.as_ref()?.peer.knowledge;
-        let run = knowledge
+        let owned_layouts = knowledge
             .newest_first()
             .skip_while(|layout| layout.version > version)
             .take_while(|layout| layout.holds(node, partition));
-        run.last().map(|layout| layout.version)
+        owned_layouts.last().map(|layout| layout.version)
     }
 
-    /// Whether a replica in layout `version` has a value at or above `least` on its disk, or has purged a newer
+    /// Whether a replica in layout `version` has a value at or above `ballot_min` on its disk, or has purged a newer
     /// tombstone.
     fn holds(
         &self,
         world: &World,
-        at: usize,
+        node: usize,
         partition: Partition,
         version: LayoutVersion,
         row: &RowKey,
-        least: Stamp,
+        ballot_min: Stamp,
     ) -> bool {
-        let Some(entered) = self.entered(world.cluster.id(at), partition, version) else {
+        let Some(entered) = self.entered(world.cluster.id(node), partition, version) else {
             return false;
         };
-        match cell(world, at, partition, entered, row).filter(|cell| cell.accepted.is_some()) {
-            Some(cell) => stamp(&cell) >= least,
-            None => !world.cluster.is_up(at) || floor(world, at, partition, entered) >= least,
+        match cell(world, node, partition, entered, row).filter(|cell| cell.accepted.is_some()) {
+            Some(cell) => ballot_of(&cell) >= ballot_min,
+            None => !world.cluster.is_up(node) || purge_watermark(world, node, partition, entered) >= ballot_min,
         }
     }
 
-    fn fail(&mut self, world: &World, row: &RowKey, what: &str) {
+    fn fail(&mut self, world: &World, row: &RowKey, problem: &str) {
         self.failures += 1;
         if self.failures <= FAILURES_MAX {
-            world.journal.fail_key(name_of(world, row), what.to_owned());
+            world.journal.fail_key(name_of(world, row), problem.to_owned());
         }
     }
 }

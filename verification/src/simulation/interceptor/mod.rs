@@ -3,6 +3,9 @@
 //! The interceptor sits between each node and the network. It holds a request before it is sent, and its reply before
 //! it arrives. Each message has its own task, so it outlives a crash of its sender. Other messages, such as those about
 //! bucket names, pass immediately.
+//!
+//! A [scenario](super::scenario) is a fixed sequence of steps from the model checker, and its [`Subject`] is the state
+//! that those steps concern. docs/concepts/glossary.md defines *view*, *sync* and *reference*.
 
 pub(super) mod subject;
 
@@ -21,13 +24,13 @@ use trellis_spec::layout::View;
 use trellis_spec::peer::CallReply;
 use trellis_spec::row::BlockReference;
 
-use subject::{Subject, reference, show};
+use subject::{Subject, describe_request, reference};
 
 /// The time allowed for a node to reply to a delivered request.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The polling interval during that time.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// The link version during a scenario. The model's syncs transfer no K2V items.
+/// The version of the peer protocol during a scenario. It predates K2V items, because the model's syncs transfer none.
 const VERSION_WITHOUT_ITEMS: u16 = 12;
 
 /// Holds and releases messages. Clones share their state.
@@ -39,10 +42,10 @@ pub(crate) struct Interceptor {
 
 #[derive(Default)]
 struct State {
-    /// If this is `None`, all messages pass.
+    /// The state whose messages are held. If this is `None`, all messages pass.
     subject: Option<Subject>,
-    last: u64,
-    waiting: BTreeMap<u64, HeldMessage>,
+    last_id: u64,
+    messages: BTreeMap<u64, HeldMessage>,
     /// The last block reference that each node sent.
     references: BTreeMap<usize, BlockReference>,
     is_over: bool,
@@ -72,7 +75,7 @@ pub(crate) type Path = (usize, usize);
 
 /// Selects one of several matching messages.
 #[derive(Clone, Copy)]
-pub(crate) enum Which {
+pub(crate) enum MessageAge {
     /// The request of the current round.
     Newest,
     /// A request of an earlier round.
@@ -94,14 +97,14 @@ impl Interceptor {
 
     /// Releases all held messages, and stops holding new ones.
     pub(crate) fn end(&self) {
-        let waiting = {
+        let messages = {
             let mut state = self.state();
             (state.subject, state.is_over) = (None, true);
-            std::mem::take(&mut state.waiting)
+            std::mem::take(&mut state.messages)
         };
-        for waiting in waiting.into_values() {
+        for message in messages.into_values() {
             // Sending fails only if the message's task no longer waits.
-            let _ = waiting.release.map(|release| release.send(()));
+            let _ = message.release.map(|release| release.send(()));
         }
     }
 
@@ -117,69 +120,72 @@ impl Interceptor {
 
     /// Fails a sync's requests that were sent under a view older than `view`. The messages stay in flight, but the sync
     /// receives a failure immediately.
-    pub(crate) fn outdate(&self, syncer: usize, view: View) {
+    pub(crate) fn fail_outdated_requests(&self, syncing_node: usize, view: View) {
         let mut state = self.state();
-        let of_sync = state.waiting.values_mut().filter(|waiting| waiting.path.0 == syncer);
-        for waiting in of_sync.filter(|waiting| !waiting.is_outdated && waiting.view.is_behind(view)) {
-            waiting.is_outdated = true;
-            respond(&waiting.responder, Ok(response(&CallReply::Failed)));
+        let sync_messages = state
+            .messages
+            .values_mut()
+            .filter(|message| message.path.0 == syncing_node);
+        for message in sync_messages.filter(|message| !message.is_outdated && message.view.is_behind(view)) {
+            message.is_outdated = true;
+            respond(&message.responder, Ok(response(&CallReply::Failed)));
         }
     }
 
-    /// Wraps the network of node `at`.
-    pub(crate) fn wrap_network(&self, at: usize, network: Arc<dyn Network>) -> Arc<dyn Network> {
+    /// Wraps the network of the node with this index.
+    pub(crate) fn wrap_network(&self, node: usize, network: Arc<dyn Network>) -> Arc<dyn Network> {
         Arc::new(InterceptedNetwork {
             interceptor: self.clone(),
-            at,
+            node,
             network,
         })
     }
 
     /// The ID of a matching request that has not been delivered yet.
-    pub(crate) fn request(&self, path: Path, request: RequestSummary, which: Which) -> Option<u64> {
+    pub(crate) fn request(&self, path: Path, request: RequestSummary, age: MessageAge) -> Option<u64> {
         let is_match =
-            |waiting: &HeldMessage| waiting.path == path && waiting.request == request && waiting.reply.is_none();
-        let is_current = |waiting: &HeldMessage| match which {
-            Which::Newest => !waiting.is_outdated,
-            Which::Oldest => true,
+            |message: &HeldMessage| message.path == path && message.request == request && message.reply.is_none();
+        let is_current = |message: &HeldMessage| match age {
+            MessageAge::Newest => !message.is_outdated,
+            MessageAge::Oldest => true,
         };
-        self.find(which, |waiting| {
-            is_match(waiting) && is_current(waiting) && waiting.release.is_some()
+        self.find(age, |message| {
+            is_match(message) && is_current(message) && message.release.is_some()
         })
     }
 
     /// The ID of the newest reply that is held on a path.
     pub(crate) fn held_reply(&self, path: Path) -> Option<u64> {
-        self.find(Which::Newest, |waiting| {
-            waiting.path == path && waiting.reply.is_some() && waiting.release.is_some()
+        self.find(MessageAge::Newest, |message| {
+            message.path == path && message.reply.is_some() && message.release.is_some()
         })
     }
 
-    fn find(&self, which: Which, is_match: impl Fn(&HeldMessage) -> bool) -> Option<u64> {
+    fn find(&self, age: MessageAge, is_match: impl Fn(&HeldMessage) -> bool) -> Option<u64> {
         let state = self.state();
         let mut found = state
-            .waiting
+            .messages
             .iter()
-            .filter(|(_, waiting)| is_match(waiting))
+            .filter(|(_, message)| is_match(message))
             .map(|(id, _)| *id);
-        match which {
-            Which::Newest => found.next_back(),
-            Which::Oldest => found.next(),
+        match age {
+            MessageAge::Newest => found.next_back(),
+            MessageAge::Oldest => found.next(),
         }
     }
 
     /// Describes the held requests of a node.
-    pub(crate) fn requests_of(&self, from: usize) -> String {
+    pub(crate) fn describe_requests(&self, from: usize) -> String {
         let state = self.state();
-        let waits =
-            |waiting: &&HeldMessage| waiting.path.0 == from && waiting.reply.is_none() && waiting.release.is_some();
-        let own = state.waiting.values().filter(waits);
-        let shown: Vec<String> = own
-            .map(|waiting| format!("{} to {}", show(waiting.request), name(waiting.path.1)))
+        let is_pending =
+            |message: &&HeldMessage| message.path.0 == from && message.reply.is_none() && message.release.is_some();
+        let pending = state.messages.values().filter(is_pending);
+        let descriptions: Vec<String> = pending
+            .map(|message| format!("{} to {}", describe_request(message.request), node_name(message.path.1)))
             .collect();
-        match shown.is_empty() {
+        match descriptions.is_empty() {
             true => "no request is pending".to_owned(),
-            false => format!("pending requests: {}", shown.join(", ")),
+            false => format!("pending requests: {}", descriptions.join(", ")),
         }
     }
 
@@ -189,19 +195,21 @@ impl Interceptor {
     pub(crate) async fn deliver(&self, mut id: u64) -> Option<(u64, ReplySummary)> {
         let (path, request) = self
             .state()
-            .waiting
+            .messages
             .get(&id)
-            .map(|waiting| (waiting.path, waiting.request))?;
+            .map(|message| (message.path, message.request))?;
         self.release(id);
         let mut waited = Duration::ZERO;
         while waited < REPLY_TIMEOUT {
-            let reply = self.state().waiting.get(&id).map(|waiting| waiting.reply);
+            let reply = self.state().messages.get(&id).map(|message| message.reply);
             // A request of an earlier round may still be held.
-            let again = self.request(path, request, Which::Newest).filter(|again| *again > id);
-            match (reply, again) {
+            let resent = self
+                .request(path, request, MessageAge::Newest)
+                .filter(|resent| *resent > id);
+            match (reply, resent) {
                 (Some(Some(reply)), _) => return Some((id, reply)),
-                (None, Some(again)) => {
-                    id = again;
+                (None, Some(resent)) => {
+                    id = resent;
                     self.release(id);
                 }
                 (Some(None) | None, _) => {}
@@ -216,9 +224,9 @@ impl Interceptor {
     pub(crate) fn release(&self, id: u64) {
         let release = self
             .state()
-            .waiting
+            .messages
             .get_mut(&id)
-            .and_then(|waiting| waiting.release.take());
+            .and_then(|message| message.release.take());
         // Sending fails only if the receiver has crashed.
         let _ = release.map(|release| release.send(()));
     }
@@ -241,9 +249,9 @@ impl Interceptor {
         }
         let (request, view) = state.subject.as_ref()?.request(message)?;
         let (release, released) = oneshot::channel();
-        state.last += 1;
-        let id = state.last;
-        let waiting = HeldMessage {
+        state.last_id += 1;
+        let id = state.last_id;
+        let held_message = HeldMessage {
             path,
             request,
             view,
@@ -252,14 +260,14 @@ impl Interceptor {
             reply: None,
             release: Some(release),
         };
-        state.waiting.insert(id, waiting);
+        state.messages.insert(id, held_message);
         Some((id, released))
     }
 
     /// Holds the reply to a request, and returns the signal of its release.
     fn hold_reply(&self, id: u64, outcome: &Result<Message, LinkError>) -> Option<oneshot::Receiver<()>> {
         let mut state = self.state();
-        let request = state.waiting.get(&id)?.request;
+        let request = state.messages.get(&id)?.request;
         let subject = state.subject.as_ref()?;
         // The caller resends a request that was not delivered, or whose layout the replica does not know yet.
         let reply = outcome
@@ -267,12 +275,12 @@ impl Interceptor {
             .ok()
             .and_then(|outcome| subject.reply(request, outcome));
         let Some(reply) = reply else {
-            state.waiting.remove(&id);
+            state.messages.remove(&id);
             return None;
         };
-        let waiting = state.waiting.get_mut(&id)?;
+        let held_message = state.messages.get_mut(&id)?;
         let (release, released) = oneshot::channel();
-        (waiting.reply, waiting.release) = (Some(reply), Some(release));
+        (held_message.reply, held_message.release) = (Some(reply), Some(release));
         Some(released)
     }
 
@@ -282,7 +290,7 @@ impl Interceptor {
 }
 
 /// The model's name for a replica.
-pub(crate) fn name(node: usize) -> char {
+pub(crate) fn node_name(node: usize) -> char {
     ('A'..='Z').nth(node).unwrap_or('?')
 }
 
@@ -303,35 +311,35 @@ fn respond(responder: &Responder, result: Result<Message, LinkError>) {
 /// A node's network, which passes its requests through the interceptor.
 struct InterceptedNetwork {
     interceptor: Interceptor,
-    at: usize,
+    node: usize,
     network: Arc<dyn Network>,
 }
 
 impl Network for InterceptedNetwork {
     fn call(&self, to: PeerId, lane: Lane, message: Message) -> Boxed<'static, Result<Message, LinkError>> {
-        let (interceptor, at, calling) = (self.interceptor.clone(), self.at, Arc::clone(&self.network));
+        let (interceptor, node, network) = (self.interceptor.clone(), self.node, Arc::clone(&self.network));
         // The keys of simulated nodes are their numbers, counted from one.
-        let path = (at, usize::from(to.0[0]).saturating_sub(1));
+        let path = (node, usize::from(to.0[0]).saturating_sub(1));
         Box::pin(async move {
             if let Some(outcome) = interceptor.intercept(&message) {
                 return Ok(response(&outcome));
             }
             let (responder, receiver) = oneshot::channel();
             let responder: Responder = Arc::new(Mutex::new(Some(responder)));
-            let Some((id, may_leave)) = interceptor.hold_request(path, &message, &responder) else {
-                return calling.call(to, lane, message).await;
+            let Some((id, request_released)) = interceptor.hold_request(path, &message, &responder) else {
+                return network.call(to, lane, message).await;
             };
             let (spawner, interceptor) = (interceptor.host.env().spawner, interceptor);
-            let carried = async move {
+            let delivery = async move {
                 // The request is released at the end of the scenario at the latest.
-                let _ = may_leave.await;
-                let result = calling.call(to, lane, message).await;
-                if let Some(may_arrive) = interceptor.hold_reply(id, &result) {
-                    let _ = may_arrive.await;
+                let _ = request_released.await;
+                let result = network.call(to, lane, message).await;
+                if let Some(reply_released) = interceptor.hold_reply(id, &result) {
+                    let _ = reply_released.await;
                 }
                 respond(&responder, result);
             };
-            spawner.spawn("message", Box::pin(carried));
+            spawner.spawn("message", Box::pin(delivery));
             receiver.await.unwrap_or(Err(LinkError::Lost))
         })
     }

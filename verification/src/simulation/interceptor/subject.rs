@@ -1,4 +1,7 @@
 //! Selects the messages that concern a scenario, and translates requests and replies into the model's terms.
+//!
+//! The model calls the kind of a request its `kind`. A *pull* is a request by which a new replica copies a partition,
+//! and a bucket's *gate* is the row that blocks writes while the bucket is being deleted (docs/concepts/glossary.md).
 
 use std::collections::BTreeMap;
 
@@ -30,8 +33,8 @@ pub(crate) enum Subject {
 /// Some objects, their bucket's row and gate, and pulls of their partition.
 pub(crate) struct Rows {
     pub(crate) by_key: BTreeMap<RowKey, Key>,
-    objects: u8,
-    all_objects: RowKey,
+    object_count: u8,
+    object_prefix: RowKey,
     pub(crate) partition: Partition,
     /// The block that all objects share, and its partition, if the scenario concerns a block.
     pub(crate) block: Option<(BlockName, Partition)>,
@@ -43,23 +46,24 @@ impl Subject {
         match self {
             Subject::Rows(rows) => rows.request(message),
             Subject::NextLayout => {
-                let deed = RequestKind::of(&elector_request(message)?);
+                let kind = RequestKind::of(&elector_request(message)?);
                 let row = Some(NEXT_LAYOUT);
-                Some((RequestSummary { row, deed }, View::default()))
+                Some((RequestSummary { row, deed: kind }, View::default()))
             }
         }
     }
 
-    /// The response to a request that the model's syncs do not send. If it were delivered, the replica would adopt its view
-    /// earlier than in the model.
+    /// The response to a request that the model's syncs do not send. If it were delivered, the replica would adopt its
+    /// view earlier than in the model.
     pub(crate) fn intercept(&self, message: &Message) -> Option<CallReply> {
         let Subject::Rows(rows) = self else { return None };
-        let of_block = rows.block.map(|(_, partition)| partition);
+        let block_partition = rows.block.map(|(_, partition)| partition);
         let request = decode::<Envelope>(&message.head).ok()?;
-        if request.partition != rows.partition && Some(request.partition) != of_block {
+        if request.partition != rows.partition && Some(request.partition) != block_partition {
             return None;
         }
-        // The model's new owners open with their first page of rows, which also has the gate and the floor.
+        // The model's new replicas start with their first page of rows, which also has the gate and the purge
+        // watermark.
         if matches!(&request.call, Call::Pull { from: Some(from), .. } if *from == gate_and_fence_keys().start) {
             return Some(CallReply::Pulled(pulled_rows([], Stamp::ZERO, 0)));
         }
@@ -87,8 +91,8 @@ impl Rows {
         let rows = objects.chain([Address::gate(id, 0).key, Address::bucket(id).key]);
         Rows {
             by_key: rows.zip((0..).map(Key)).collect(),
-            objects: u8::try_from(keys.len()).unwrap_or(u8::MAX),
-            all_objects: id.objects_from(b""),
+            object_count: u8::try_from(keys.len()).unwrap_or(u8::MAX),
+            object_prefix: id.objects_from(b""),
             partition: Placement::Index(id, 0).partition(layout),
             block: None,
         }
@@ -98,10 +102,10 @@ impl Rows {
         let Envelope {
             call, partition, view, ..
         } = decode::<Envelope>(&message.head).ok()?;
-        self.about(call, partition).map(|request| (request, view))
+        self.summarise(call, partition).map(|request| (request, view))
     }
 
-    fn about(&self, call: Call, partition: Partition) -> Option<RequestSummary> {
+    fn summarise(&self, call: Call, partition: Partition) -> Option<RequestSummary> {
         match call {
             Call::Row { key, request, .. } => {
                 let row = *self.by_key.get(&key)?;
@@ -111,14 +115,14 @@ impl Rows {
                 };
                 // A node reads the bucket before it claims it or decides its deletion, whereas the model already knows
                 // it.
-                let is_lookup = row.0 >= self.objects
+                let is_lookup = row.0 >= self.object_count
                     && matches!(
                         request.deed,
                         RequestKind::Read | RequestKind::WriteBack | RequestKind::Settle
                     );
                 (!is_lookup).then_some(request)
             }
-            Call::Scan { from, .. } | Call::Summarize { from, .. } if from.starts_with(&self.all_objects) => {
+            Call::Scan { from, .. } | Call::Summarize { from, .. } if from.starts_with(&self.object_prefix) => {
                 Some(RequestSummary {
                     row: None,
                     deed: RequestKind::Scan,
@@ -128,12 +132,16 @@ impl Rows {
                 row: None,
                 deed: RequestKind::Pull,
             }),
-            Call::StoreBlock(reference) => self.about_block(reference.block, RequestKind::Keep),
-            Call::ReferBlock(reference) => self.about_block(reference.block, RequestKind::Refer),
-            Call::FetchBlock(block) | Call::FetchWithin { block, .. } => self.about_block(block, RequestKind::Fetch),
+            Call::StoreBlock(reference) => self.summarise_block_request(reference.block, RequestKind::Keep),
+            Call::ReferBlock(reference) => self.summarise_block_request(reference.block, RequestKind::Refer),
+            Call::FetchBlock(block) | Call::FetchWithin { block, .. } => {
+                self.summarise_block_request(block, RequestKind::Fetch)
+            }
             Call::PullReferences { .. } => {
-                let (block, _) = self.block.filter(|(_, of_block)| *of_block == partition)?;
-                self.about_block(block, RequestKind::Pull)
+                let (block, _) = self
+                    .block
+                    .filter(|(_, block_partition)| *block_partition == partition)?;
+                self.summarise_block_request(block, RequestKind::Pull)
             }
             Call::Scan { .. } | Call::Summarize { .. } | Call::Skip { .. } | Call::Pull { .. } => None,
             Call::Key { .. } | Call::ListCurrent(_) | Call::ListVersions { .. } => None,
@@ -143,14 +151,14 @@ impl Rows {
         }
     }
 
-    fn about_block(&self, block: BlockName, deed: RequestKind) -> Option<RequestSummary> {
+    fn summarise_block_request(&self, block: BlockName, kind: RequestKind) -> Option<RequestSummary> {
         let is_match = self.block.is_some_and(|(name, _)| name == block);
-        is_match.then_some(RequestSummary { row: None, deed })
+        is_match.then_some(RequestSummary { row: None, deed: kind })
     }
 
     fn reply(&self, request: RequestSummary, response: &Message) -> Option<ReplySummary> {
         let decoded = decode::<CallReply>(&response.head).ok()?;
-        let is_object = request.row.is_some_and(|row| row.0 < self.objects);
+        let is_object = request.row.is_some_and(|row| row.0 < self.object_count);
         Some(match decoded {
             CallReply::Refused(Refusal::NeedLayout(_)) => return None,
             CallReply::Row { reply, .. } if is_object => ReplySummary::of(&reply),
@@ -205,7 +213,7 @@ pub(crate) fn reference(message: &Message) -> Option<BlockReference> {
 }
 
 /// Describes a request.
-pub(crate) fn show(request: RequestSummary) -> String {
+pub(crate) fn describe_request(request: RequestSummary) -> String {
     let row = request.row.map_or_else(String::new, |row| format!(" of row {}", row.0));
     format!("{:?}{row}", request.deed).to_lowercase()
 }

@@ -1,4 +1,4 @@
-//! K2V requests to the stores of simulated nodes.
+//! Sends the requests of the [K2V workload](crate::k2v) to the stores of simulated nodes.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -20,11 +20,11 @@ pub(super) struct SimulatedBackend<'a> {
     pub(super) session: Session,
     pub(super) bucket: &'a BucketName,
     /// How far all clocks have been advanced.
-    pub(super) skipped: &'a Cell<Duration>,
+    pub(super) clock_offset: &'a Cell<Duration>,
 }
 
 impl SimulatedBackend<'_> {
-    /// Looks the bucket up for each request, as the K2V server does.
+    /// Sends a request to a random node. It looks up the bucket each time, as the K2V server does.
     async fn send<T, F>(
         &self,
         request: impl FnOnce(ClusterStore, BucketInfo) -> F + Send + 'static,
@@ -57,7 +57,7 @@ impl SimulatedBackend<'_> {
 
 impl Backend for SimulatedBackend<'_> {
     fn now(&self) -> u64 {
-        self.session.world.journal.now() + nanos(self.skipped.get())
+        self.session.world.journal.now() + nanos(self.clock_offset.get())
     }
 
     async fn sleep(&self, duration: Duration) {

@@ -1,4 +1,5 @@
-//! Races between the insertion of an item and the deletion of its bucket. At most one of them may be acknowledged (C12).
+//! Races between the insertion of a [K2V item](crate::k2v) and the deletion of its bucket. At most one of them may be
+//! acknowledged (claim C12 in docs/design/claims.md).
 
 use std::time::Duration;
 
@@ -23,10 +24,9 @@ pub(super) async fn race_repeatedly(world: &World, until: Duration) {
         world.sim.sleep_up_to(PAUSE_MAX).await;
         let name = bucket_name(&format!("race-{number}"));
         let origin = session.origin(None);
-        let created = session.send(
-            node(world),
-            |store| async move { store.create_bucket(&origin, &name).await },
-        );
+        let created = session.send(random_node(world), |store| async move {
+            store.create_bucket(&origin, &name).await
+        });
         if let Response::Received(Ok(bucket)) = created.await {
             race(&session, &bucket).await;
         }
@@ -46,7 +46,7 @@ async fn race(session: &Session, bucket: &BucketInfo) {
     let delete = async {
         world.sim.sleep_up_to(world.params.flush).await;
         let (origin, bucket) = (session.origin(None), bucket.clone());
-        let deleted = session.send(node(world), |store| async move {
+        let deleted = session.send(random_node(world), |store| async move {
             store.delete_bucket(&origin, &bucket).await
         });
         deleted.await
@@ -66,7 +66,7 @@ async fn race(session: &Session, bucket: &BucketInfo) {
     }
 }
 
-/// Returns whether the write was acknowledged.
+/// Writes a random item, and returns whether the write was acknowledged.
 async fn write(session: &Session, bucket: &BucketInfo, value: Option<Bytes>) -> bool {
     let (world, bucket) = (&session.world, bucket.clone());
     let key = ItemKey {
@@ -78,13 +78,12 @@ async fn write(session: &Session, bucket: &BucketInfo, value: Option<Bytes>) -> 
         token: None,
         value,
     }];
-    let written = session.send(
-        node(world),
-        |store| async move { store.write_items(&bucket, writes).await },
-    );
-    matches!(written.await, Response::Received(Ok(())))
+    let response = session.send(random_node(world), |store| async move {
+        store.write_items(&bucket, writes).await
+    });
+    matches!(response.await, Response::Received(Ok(())))
 }
 
-fn node(world: &World) -> usize {
+fn random_node(world: &World) -> usize {
     world.sim.below(world.cluster.len())
 }

@@ -15,23 +15,23 @@ use super::clients::session::{Session, WaitMode};
 use super::faults::{inject, relayout};
 use super::records::reporter::Reporter;
 use super::{Ending, Run, Setup, World};
-use crate::k2v::{self, Log, Plan, nanos};
+use crate::k2v::{self, ClientPlan, Log, nanos};
 use backend::SimulatedBackend;
 
 /// The name under which [`Counters`](super::Counters) counts the operations of the K2V workload.
 pub const ITEM_OPERATIONS: &str = "operations on K2V items";
-/// Longer than all tombstone ages and clock errors.
+/// The amount by which all clocks are advanced at the end. It is longer than all tombstone ages and clock errors.
 const CLOCK_STEP: Duration = Duration::from_secs(2 * 24 * 60 * 60);
 
-pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World) -> Run {
+pub(super) async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run {
     recovery::set_up(&world).await;
     let bucket = world.journal.main_bucket().expect("the bucket has been created");
-    let (log, skipped, params) = (Log::default(), Cell::default(), &world.params);
+    let (log, clock_offset, params) = (Log::default(), Cell::default(), &world.params);
     let session = |wait_mode| {
         let backend = SimulatedBackend {
             session: Session::new(0, &world, wait_mode),
             bucket: &bucket.name,
-            skipped: &skipped,
+            clock_offset: &clock_offset,
         };
         k2v::Session::new(backend, &log)
     };
@@ -40,11 +40,11 @@ pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World)
     if world.sim.percent(80) {
         verifier.initialize().await;
     }
-    let plan = Plan {
+    let plan = ClientPlan {
         clients: params.clients,
         keys: params.keys,
         duration: params.fault_time,
-        epoch: params.epoch,
+        period: params.key_period,
         pause_max: params.think_time,
         seed: simulation.draw(u64::MAX),
     };
@@ -56,7 +56,7 @@ pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World)
             inject::run(world.clone(), until),
         );
         inject::end(&world).await;
-        relayout::settle(&world).await;
+        relayout::await_transitions(&world).await;
     };
     verifier.with_waiting_polls(injection).await;
 
@@ -70,7 +70,7 @@ pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World)
         verifier.read_all().await;
         world.cluster.start(offline);
     }
-    skipped.set(CLOCK_STEP);
+    clock_offset.set(CLOCK_STEP);
     world.cluster.advance_clocks((nanos(CLOCK_STEP) / 1000).cast_signed());
     verifier.await_purge().await;
     replicas::await_convergence(&world, &bucket).await;

@@ -1,4 +1,5 @@
-//! Compares the values that the replicas have on their disks, without the node's own comparison code.
+//! Compares the values of [K2V items](crate::k2v) that the replicas have on their disks, without the node's own
+//! comparison code.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +10,7 @@ use trellis_spec::quorum::majority;
 use crate::simulation::World;
 use crate::stored::{self, ItemValue};
 
-/// Longer than several rounds of anti-entropy and purging.
+/// The time allowed for convergence. It is longer than several rounds of anti-entropy and purging.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -20,15 +21,18 @@ struct Difference {
     replicas: BTreeSet<usize>,
 }
 
-/// When full redundancy has been reported, a live value that a majority stores must be on all replicas.
+/// Checks that a live value that a majority stores is on all replicas, as it must be once full redundancy has been
+/// reported.
 pub(super) fn check_redundancy(world: &World, bucket: &BucketInfo) {
-    let is_missing = |found: &Difference| found.value.is_live && found.holders.len() >= majority(found.replicas.len());
+    let is_missing = |difference: &Difference| {
+        difference.value.is_live && difference.holders.len() >= majority(difference.replicas.len())
+    };
     if let Some(difference) = differences(world, bucket).into_iter().find(is_missing) {
         difference.report(world, "full redundancy is reported");
     }
 }
 
-/// All replicas must eventually store the same values and tombstones.
+/// Waits until all replicas store the same values and tombstones, which they eventually must.
 pub(super) async fn await_convergence(world: &World, bucket: &BucketInfo) {
     let deadline = world.sim.now() + CONVERGENCE_TIMEOUT;
     while let Some(difference) = differences(world, bucket).first() {
@@ -42,24 +46,27 @@ pub(super) async fn await_convergence(world: &World, bucket: &BucketInfo) {
 
 fn differences(world: &World, bucket: &BucketInfo) -> Vec<Difference> {
     let (cluster, mut values) = (&world.cluster, BTreeMap::new());
-    for at in 0..cluster.len() {
-        let (layouts, rows) = cluster.layouts(at).zip(cluster.table(at)).expect("all nodes are up");
+    for node_index in 0..cluster.len() {
+        let (layouts, rows) = cluster
+            .layouts(node_index)
+            .zip(cluster.row_store(node_index))
+            .expect("all nodes are up");
         let knowledge = layouts.knowledge();
         let layout = knowledge.newest().expect("every node has a layout");
-        let stored = stored::item_values(&*rows, &knowledge, cluster.id(at)).expect("the disks work again");
+        let stored = stored::item_values(&*rows, &knowledge, cluster.id(node_index)).expect("the disks work again");
         for value in stored.into_iter().filter(|value| value.key.starts_with(&bucket.id.0)) {
             let replicas = layout.replicas(value.partition).into_iter();
             let difference = values.entry(value.clone()).or_insert_with(|| Difference {
                 value,
                 holders: BTreeSet::new(),
-                replicas: replicas.filter_map(|node| cluster.at(node)).collect(),
+                replicas: replicas.filter_map(|node| cluster.index_of(node)).collect(),
             });
-            difference.holders.insert(at);
+            difference.holders.insert(node_index);
         }
     }
     values
         .into_values()
-        .filter(|found| found.holders != found.replicas)
+        .filter(|difference| difference.holders != difference.replicas)
         .collect()
 }
 

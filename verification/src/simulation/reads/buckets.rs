@@ -1,4 +1,4 @@
-//! The buckets of the workload, their settings and their keys.
+//! The buckets of the [workload for local reads](super), their settings and their keys.
 
 use std::time::Duration;
 
@@ -20,8 +20,9 @@ use crate::simulation::clients::session::{ObjectPath, Session, Size, WaitMode};
 use crate::simulation::clients::transient::{BucketLookup, bucket_name};
 use crate::simulation::config::params::LocalReads;
 
-const CREATE_TRIES: usize = 5;
-/// An object in a content-addressed bucket appears only once, so its keys change more often than those of other buckets.
+const CREATE_ATTEMPTS: usize = 5;
+/// How often the keys of a content-addressed bucket change. An object in such a bucket is created only once, so they
+/// change more often than those of other buckets.
 const ADDRESS_INTERVAL: Duration = Duration::from_millis(300);
 const SETUP_DEADLINE: Duration = Duration::from_secs(60);
 
@@ -48,22 +49,22 @@ impl Bucket {
 
     /// A key that clients currently write. Older keys are only read, so that their tombstones are purged.
     pub(super) fn current_key(&self, world: &World) -> ObjectPath {
-        self.key_in(world, 0)
+        self.key_from_earlier_set(world, 0)
     }
 
     /// A key that clients wrote recently.
     pub(super) fn earlier_key(&self, world: &World) -> ObjectPath {
-        self.key_in(world, world.sim.between(1, 3).into())
+        self.key_from_earlier_set(world, world.sim.between(1, 3).into())
     }
 
-    fn key_in(&self, world: &World, epochs_ago: u128) -> ObjectPath {
+    fn key_from_earlier_set(&self, world: &World, sets_ago: u128) -> ObjectPath {
         let key = match self.kind {
             Kind::Unversioned | Kind::Versioned => {
-                let epoch = world.epoch().saturating_sub(epochs_ago);
-                format!("{epoch:04}/{:02}", world.sim.below(world.params.keys))
+                let key_set = world.key_set().saturating_sub(sets_ago);
+                format!("{key_set:04}/{:02}", world.sim.below(world.params.keys))
             }
             Kind::ContentAddressed(_) => {
-                let age = 4 * epochs_ago + u128::from(world.sim.between(0, 3));
+                let age = 4 * sets_ago + u128::from(world.sim.between(0, 3));
                 let number = (world.sim.now().as_millis() / ADDRESS_INTERVAL.as_millis()).saturating_sub(age);
                 let prefix = format!("{number:05}/");
                 let digits = Sha256::digest(content(&prefix)).into_iter();
@@ -83,13 +84,13 @@ pub(super) fn addressed_body(world: &World, path: &ObjectPath) -> (Bytes, String
     (body, etag)
 }
 
-/// Some contents are stored inline, and others in blocks.
+/// The body for a key prefix. Some bodies are stored inline, and others in blocks.
 fn content(prefix: &str) -> Bytes {
     let is_large = prefix.ends_with("0/") || prefix.ends_with("5/");
     prefix.repeat(if is_large { 200 } else { 10 }).into()
 }
 
-/// Offline reads have a weaker guarantee, so only some of the buckets allow them.
+/// Creates the buckets. Offline reads have a weaker guarantee, so only some of the buckets allow them.
 pub(super) async fn create(world: &World, reads: LocalReads) -> Vec<Bucket> {
     let session = Session::new(OPERATOR, world, WaitMode::Forever);
     let mut buckets = Vec::new();
@@ -111,17 +112,17 @@ pub(super) async fn create(world: &World, reads: LocalReads) -> Vec<Bucket> {
         };
         let mut change = bucket.consistency.change(&Settings::default());
         if kind == Kind::Versioned {
-            // An object from before versioning has no current row.
-            let (path, at) = (bucket.current_key(world), 0);
-            session.put(at, &path, Size::Small, Condition::Always).await;
+            // An object from before versioning has no separate row that points to its current version.
+            let (path, node) = (bucket.current_key(world), 0);
+            session.put(node, &path, Size::Small, Condition::Always).await;
             change.insert(Setting::Versioning, Versioning::Enabled.document());
         }
         configure(&session, &bucket.info, change).await;
         buckets.push(bucket);
     }
     // The bounds apply once no node has older settings in its cache.
-    let cached = Duration::from_millis(world.params.limits.control_cache_ms);
-    world.sim.sleep(cached).await;
+    let cache_ttl = Duration::from_millis(world.params.limits.control_cache_ms);
+    world.sim.sleep(cache_ttl).await;
     buckets
 }
 
@@ -135,14 +136,14 @@ pub(in crate::simulation) fn consistency(max_stale_s: u32, offline_s: u32) -> Co
 }
 
 async fn create_empty(session: &Session, name: &str, kind: Kind) -> BucketInfo {
-    for _ in 0..CREATE_TRIES {
-        let (origin, parsed) = (session.origin(None), bucket_name(name));
+    for _ in 0..CREATE_ATTEMPTS {
+        let (origin, parsed_name) = (session.origin(None), bucket_name(name));
         let create = |store: ClusterStore| async move {
             match kind {
-                Kind::Unversioned | Kind::Versioned => store.create_bucket(&origin, &parsed).await,
+                Kind::Unversioned | Kind::Versioned => store.create_bucket(&origin, &parsed_name).await,
                 Kind::ContentAddressed(addressing) => {
                     store
-                        .create_content_addressed_bucket(&origin, &parsed, addressing)
+                        .create_content_addressed_bucket(&origin, &parsed_name, addressing)
                         .await
                 }
             }

@@ -1,4 +1,4 @@
-//! A client that sends random requests while faults are injected.
+//! A client of the [workload for local reads](super), which sends random requests while faults are injected.
 
 use std::time::Duration;
 
@@ -48,13 +48,13 @@ impl Client {
         while sim.now() < until {
             let bucket = sim.pick(&self.buckets);
             let outcome = match self.role {
-                Role::Reader(at) | Role::OfflineReader(at) => {
+                Role::Reader(node) | Role::OfflineReader(node) => {
                     sim.sleep_up_to(READER_PAUSE_MAX).await;
-                    self.read_locally(at, bucket).await
+                    self.read_locally(node, bucket).await
                 }
                 Role::Writer => {
                     sim.sleep_up_to(self.world.params.think_time).await;
-                    self.act(bucket).await
+                    self.send_random_request(bucket).await
                 }
             };
             if let Outcome::Unknown { .. } | Outcome::Failed { .. } = outcome {
@@ -63,39 +63,39 @@ impl Client {
         }
     }
 
-    async fn act(&self, bucket: &Bucket) -> Outcome {
-        let (sim, requester, at) = (&self.world.sim, &self.requester, self.node());
+    async fn send_random_request(&self, bucket: &Bucket) -> Outcome {
+        let (sim, requester, node) = (&self.world.sim, &self.requester, self.random_node());
         let path = bucket.current_key(&self.world);
         if let Kind::ContentAddressed(addressing) = bucket.kind {
             return match sim.below(100) {
                 0..25 => {
                     let body = addressed_body(&self.world, &path);
-                    requester.put(at, &path, body, Condition::Always).await
+                    requester.put(node, &path, body, Condition::Always).await
                 }
-                25..35 if addressing.allow_delete => requester.delete(at, &path, Condition::Always).await,
-                35..55 => requester.read(at, bucket, &path, Read::Linearizable).await,
-                _ => self.read_locally(at, bucket).await,
+                25..35 if addressing.allow_delete => requester.delete(node, &path, Condition::Always).await,
+                35..55 => requester.read(node, bucket, &path, Read::Linearizable).await,
+                _ => self.read_locally(node, bucket).await,
             };
         }
         let outcome = match sim.below(100) {
-            0..20 => return self.read_locally(at, bucket).await,
-            20..30 => return requester.search(at, &path).await,
-            30..55 => requester.read(at, bucket, &path, Read::Linearizable).await,
-            55..87 => self.put(at, &path).await,
+            0..20 => return self.read_locally(node, bucket).await,
+            20..30 => return requester.search(node, &path).await,
+            30..55 => requester.read(node, bucket, &path, Read::Linearizable).await,
+            55..87 => self.put(node, &path).await,
             87..97 => {
                 let condition = sim.pick(&[Condition::Always, Condition::Present]).clone();
-                requester.delete(at, &path, condition).await
+                requester.delete(node, &path, condition).await
             }
-            _ => requester.change_tags(at, &path).await,
+            _ => requester.change_tags(node, &path).await,
         };
         // Another replica is most likely to lag right after a write.
         match sim.percent(50) {
-            true => requester.read(self.node(), bucket, &path, Read::Session).await,
+            true => requester.read(self.random_node(), bucket, &path, Read::Session).await,
             false => outcome,
         }
     }
 
-    async fn put(&self, at: usize, path: &ObjectPath) -> Outcome {
+    async fn put(&self, node: usize, path: &ObjectPath) -> Outcome {
         let sim = &self.world.sim;
         let condition = match (sim.below(100), self.requester.last_value(path)) {
             (0..50, _) => Condition::Always,
@@ -104,10 +104,10 @@ impl Client {
         };
         let size = *sim.pick(&[Size::Small, Size::Small, Size::Small, Size::Large]);
         let body = self.requester.session.body(size);
-        self.requester.put(at, path, body, condition).await
+        self.requester.put(node, path, body, condition).await
     }
 
-    async fn read_locally(&self, at: usize, bucket: &Bucket) -> Outcome {
+    async fn read_locally(&self, node: usize, bucket: &Bucket) -> Outcome {
         let sim = &self.world.sim;
         let path = match sim.percent(80) {
             true => bucket.current_key(&self.world),
@@ -118,10 +118,10 @@ impl Client {
             Role::Writer | Role::Reader(_) => *sim.pick(&[Read::Bounded, Read::Bounded, Read::Session]),
             Role::OfflineReader(_) => Read::Bounded,
         };
-        self.requester.read(at, bucket, &path, read).await
+        self.requester.read(node, bucket, &path, read).await
     }
 
-    fn node(&self) -> usize {
+    fn random_node(&self) -> usize {
         self.world.sim.below(self.world.cluster.len())
     }
 }

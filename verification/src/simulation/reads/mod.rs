@@ -1,5 +1,8 @@
 //! The workload for local reads and searches. It runs under the faults of another profile, and
 //! [`history::reads`](crate::history::reads) checks its responses.
+//!
+//! A *local read* is served by one replica instead of a quorum, with bounded staleness or a session token
+//! (docs/design/local-reads.md). An *offline* read is a local read on a node that cannot reach a quorum.
 
 mod buckets;
 mod client;
@@ -42,11 +45,11 @@ const OPERATOR: u32 = 0;
 struct Workload {
     world: World,
     buckets: Vec<Bucket>,
-    /// Everything except the operations, which are in the journal.
+    /// The history without its operations, which are in the journal.
     history: Arc<Mutex<History>>,
 }
 
-pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World, reads: LocalReads) -> Run {
+pub(super) async fn run_workload(setup: Setup, simulation: Simulation, world: World, reads: LocalReads) -> Run {
     let workload = Workload {
         buckets: buckets::create(&world, reads).await,
         world,
@@ -72,24 +75,24 @@ pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World,
         bucket.map_or_else(|| world.key(0), |bucket| bucket.current_key(world).key)
     };
     let work = Box::pin(async { tokio::join!(clients, injection) });
-    let (ended, ()) = shards::with_operator(world, until, &active_key, work).await;
-    assert!(ended.iter().all(Result::is_ok), "clients do not crash");
+    let (results, ()) = shards::with_operator(world, until, &active_key, work).await;
+    assert!(results.iter().all(Result::is_ok), "clients do not crash");
     inject::end(world).await;
-    relayout::settle(world).await;
+    relayout::await_transitions(world).await;
     read_all_keys(&workload).await;
     conclude(setup, &simulation, &workload)
 }
 
-/// A final linearizable read shows whether the last local reads returned chosen values.
+/// Reads every key from a quorum. Such a final read shows whether the last local reads returned chosen values.
 async fn read_all_keys(workload: &Workload) {
     let (world, names) = (&workload.world, workload.world.journal.keys());
     let session = Session::new(OPERATOR, world, WaitMode::Forever);
     for Bucket { info, .. } in &workload.buckets {
         for key in names.iter().filter_map(|name| name.strip_prefix(&scope(info))) {
             let (bucket, key) = (info.clone(), key.to_owned());
-            let (path, at) = (ObjectPath { bucket, key }, world.sim.below(world.cluster.len()));
-            if let Outcome::Unknown { why } = session.get(at, &path).await {
-                let problem = format!("without faults, node {at} cannot read it: {why}");
+            let (path, node) = (ObjectPath { bucket, key }, world.sim.below(world.cluster.len()));
+            if let Outcome::Unknown { reason } = session.get(node, &path).await {
+                let problem = format!("without faults, node {node} cannot read it: {reason}");
                 world.journal.fail_key(path.name(), problem);
             }
         }
@@ -109,15 +112,21 @@ fn conclude(setup: Setup, simulation: &Simulation, workload: &Workload) -> Run {
     let mut violations = Vec::new();
     for violation in &verdict.violations {
         let indices = violation.finding.operations.iter();
-        let end = indices.filter_map(|index| history.operations[*index].answer).max();
-        let before = reporter.faults_until(Duration::from_nanos(end.unwrap_or(0)));
-        violations.push(format!("{}{before}", Explanation { violation, history }));
+        let end = indices
+            .filter_map(|index| history.operations[*index].response_time)
+            .max();
+        let preceding_faults = reporter.faults_until(Duration::from_nanos(end.unwrap_or(0)));
+        violations.push(format!("{}{preceding_faults}", Explanation { violation, history }));
     }
     violations.extend(reporter.failures(&failures));
     let (counters, undecided) = (world.counters.clone(), verdict.undecided.len());
     counters.add("keys whose history was decided", verdict.keys - undecided);
     counters.add("keys whose history was undecided", undecided);
-    let kinds: BTreeSet<_> = verdict.violations.iter().map(|found| found.finding.kind).collect();
+    let kinds: BTreeSet<_> = verdict
+        .violations
+        .iter()
+        .map(|violation| violation.finding.kind)
+        .collect();
     Run {
         setup,
         ending: Ending::Regular,

@@ -1,4 +1,4 @@
-//! Cuts off one node while clients keep using it.
+//! Cuts off one node while clients keep sending it [local reads](super).
 
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use crate::simulation::faults::inject;
 /// The numbers of the additional clients, above those of all others.
 const READER: u32 = 100;
 const WRITER: u32 = 101;
-/// The time in which replicas finish their first comparison, and the time by which the outage exceeds the offline limit.
+/// The time in which replicas finish their first anti-entropy comparison, and the time by which the outage exceeds the
+/// offline limit.
 const MARGIN: Duration = Duration::from_secs(2);
 /// The time in which a write reaches the node's own replica.
 const WRITE_DELAY: Duration = Duration::from_millis(100);
@@ -35,7 +36,7 @@ pub(super) async fn run(workload: &Workload, reads: LocalReads) {
         .buckets
         .iter()
         .filter(|bucket| matches!(bucket.kind, Kind::Unversioned | Kind::Versioned));
-    let cut = async {
+    let outage = async {
         sim.sleep(MARGIN).await;
         join_all(buckets.clone().map(|bucket| put(&writer, node, bucket))).await;
         inject::cut_off(world, node);
@@ -46,11 +47,12 @@ pub(super) async fn run(workload: &Workload, reads: LocalReads) {
             world.journal.log_fault("the outage ends".to_owned());
         });
     };
-    tokio::join!(Box::pin(cut), Box::pin(reader.run(until)));
+    tokio::join!(Box::pin(outage), Box::pin(reader.run(until)));
 }
 
-/// Reads a write that only the cut-off node holds, and then reads the key from a quorum. On keys that other clients keep
-/// writing, a violation of L1 is rarely visible, because such a write could have taken effect just before the next one.
+/// Reads a write that only the cut-off node holds, and then reads the key from a quorum. On keys that other clients
+/// keep writing, a violation of claim L1 (a local read returns a chosen value) is rarely visible, because such a write
+/// could have taken effect just before the next one.
 async fn read_minority_write(requester: &Requester, node: usize, bucket: &Bucket) {
     let (world, path) = (&requester.session.world, path(bucket));
     let read = async {

@@ -1,4 +1,5 @@
-//! Sends requests to a node, and records them with their responses and session tokens.
+//! Sends the requests of the [workload for local reads](super) to a node, and records them with their responses and
+//! session tokens.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -10,7 +11,7 @@ use trellis_node::store::ClusterStore;
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::{BesideChange, ObjectInfo, ObjectKey};
+use trellis_s3api::object::{InternalMetadataChange, ObjectInfo, ObjectKey};
 use trellis_s3api::reads::{Guarantee, Observed, SessionToken, offline, with_write_token};
 use trellis_s3api::store::{ObjectStore, Origin, PutObject};
 use trellis_s3api::tags;
@@ -30,7 +31,7 @@ pub(super) struct Requester {
     pub(super) session: Session,
     workload: Workload,
     /// The client's last response about each key.
-    last: Mutex<BTreeMap<String, LastResponse>>,
+    last_responses: Mutex<BTreeMap<String, LastResponse>>,
 }
 
 /// The guarantee that a client requests.
@@ -66,18 +67,18 @@ impl Requester {
         Requester {
             session: Session::new(number, &workload.world, WaitMode::MayAbandon),
             workload: workload.clone(),
-            last: Mutex::default(),
+            last_responses: Mutex::default(),
         }
     }
 
     /// The ETag that the client last saw under a key.
     pub(super) fn last_value(&self, path: &ObjectPath) -> Option<String> {
-        self.last().get(&path.name())?.value.clone()
+        self.last_responses().get(&path.name())?.value.clone()
     }
 
     pub(super) async fn put(
         &self,
-        at: usize,
+        node: usize,
         path: &ObjectPath,
         (body, value): (Bytes, String),
         condition: Condition,
@@ -87,9 +88,12 @@ impl Requester {
             metadata: search::metadata(&self.workload, &value),
             condition: write_condition(&condition),
         };
-        let response = self.write(at, path, |r| async move {
+        let response = self.write(node, path, |request| async move {
             let body = Body::from_bytes(body);
-            r.store.put_object(&r.origin, &r.bucket, &r.key, put, body).await
+            request
+                .store
+                .put_object(&request.origin, &request.bucket, &request.key, put, body)
+                .await
         });
         let (response, token) = response.await;
         let (key, outcome) = (path.name(), self.session.write_outcome(response, &condition));
@@ -97,10 +101,13 @@ impl Requester {
         outcome
     }
 
-    pub(super) async fn delete(&self, at: usize, path: &ObjectPath, condition: Condition) -> Outcome {
+    pub(super) async fn delete(&self, node: usize, path: &ObjectPath, condition: Condition) -> Outcome {
         let (call, precondition) = (self.world().journal.now(), write_condition(&condition));
-        let response = self.write(at, path, |r| async move {
-            r.store.delete_object(&r.origin, &r.bucket, &r.key, precondition).await
+        let response = self.write(node, path, |request| async move {
+            request
+                .store
+                .delete_object(&request.origin, &request.bucket, &request.key, precondition)
+                .await
         });
         let (response, token) = response.await;
         let (key, outcome) = (path.name(), self.session.write_outcome(response, &condition));
@@ -108,18 +115,22 @@ impl Requester {
         outcome
     }
 
-    /// Gives the row a new ballot. The ETag does not change, so the history records a linearizable read.
-    pub(super) async fn change_tags(&self, at: usize, path: &ObjectPath) -> Outcome {
+    /// Changes the tags of an object, which gives its row a new ballot. The ETag does not change, so the history
+    /// records a linearizable read.
+    pub(super) async fn change_tags(&self, node: usize, path: &ObjectPath) -> Outcome {
         let call = self.world().journal.now();
-        let change = BesideChange::from([(tags::HEADER.to_owned(), Some(format!("at={call}")))]);
-        let response = self.write(at, path, |r| async move {
-            r.store.change_beside(&r.origin, &r.bucket, &r.key, change).await
+        let change = InternalMetadataChange::from([(tags::HEADER.to_owned(), Some(format!("at={call}")))]);
+        let response = self.write(node, path, |request| async move {
+            request
+                .store
+                .change_beside(&request.origin, &request.bucket, &request.key, change)
+                .await
         });
         let (response, token) = response.await;
         let outcome = match response {
             // The current version can be deleted between the lookup and the change.
             Response::Received(Err(StoreError::NoSuchKey | StoreError::DeleteMarker { .. })) => Outcome::Failed {
-                why: "there was no object to tag".to_owned(),
+                reason: "there was no object to tag".to_owned(),
             },
             response @ (Response::Received(_) | Response::NotSent | Response::Crashed | Response::Abandoned) => {
                 self.read_outcome(path, response.map(|info| (info, None)))
@@ -129,13 +140,16 @@ impl Requester {
         outcome
     }
 
-    pub(super) async fn search(&self, at: usize, path: &ObjectPath) -> Outcome {
-        search::page(&self.workload, &self.session, at, path).await
+    pub(super) async fn search(&self, node: usize, path: &ObjectPath) -> Outcome {
+        search::page(&self.workload, &self.session, node, path).await
     }
 
     /// Sends a GET or a HEAD.
-    pub(super) async fn read(&self, at: usize, bucket: &Bucket, path: &ObjectPath, read: Read) -> Outcome {
-        let (call, previous) = (self.world().journal.now(), self.last().get(&path.name()).cloned());
+    pub(super) async fn read(&self, node: usize, bucket: &Bucket, path: &ObjectPath, read: Read) -> Outcome {
+        let (call, previous) = (
+            self.world().journal.now(),
+            self.last_responses().get(&path.name()).cloned(),
+        );
         let guarantee = match read {
             Read::Linearizable => Guarantee::Linearizable,
             Read::Session => Guarantee::Session(previous.as_ref().map(|previous| previous.token)),
@@ -145,7 +159,7 @@ impl Requester {
         let offline = matches!(read, Read::Bounded | Read::ContentAddressed).then(|| path.bucket.name.clone());
         let is_head = self.world().sim.percent(25);
         let response = self
-            .send(at, path, offline, move |r| observe(r, guarantee, is_head))
+            .send(node, path, offline, move |request| observe(request, guarantee, is_head))
             .await;
         let (mut token, mut staleness) = (None, None);
         let response = response.and_then(|observed| {
@@ -179,7 +193,8 @@ impl Requester {
         outcome
     }
 
-    /// Tokens order even concurrent writes and changes of tags, which the history cannot.
+    /// Checks that a local read returned a token no older than the one it was sent with. Tokens order even concurrent
+    /// writes and changes of tags, which the history cannot.
     fn check_token(&self, path: &ObjectPath, sent: SessionToken, received: SessionToken, is_local: bool) {
         let is_met = match (sent, received) {
             (SessionToken::Position { order: sent, .. }, SessionToken::Position { order, .. }) => order >= sent,
@@ -214,7 +229,7 @@ impl Requester {
             ),
             (
                 "reads: a read was local during a layout change",
-                relayout::is_moving(world),
+                relayout::is_in_transition(world),
             ),
         ] {
             world.counters.add(event, has_occurred.into());
@@ -225,10 +240,11 @@ impl Requester {
         self.workload.history().local_reads.insert(index, read);
     }
 
-    /// Looks up the bucket and its settings first, as the S3 server does. If that fails, the request counts as not sent.
+    /// Sends a request. It looks up the bucket and its settings first, as the S3 server does. If that fails, the
+    /// request counts as not sent.
     async fn send<T, F>(
         &self,
-        at: usize,
+        node: usize,
         path: &ObjectPath,
         offline: Option<BucketName>,
         work: impl FnOnce(Request) -> F,
@@ -238,7 +254,7 @@ impl Requester {
         F: Future<Output = T> + Send + 'static,
     {
         let (name, origin) = (path.bucket.name.clone(), self.session.origin(None));
-        let response = self.session.send(at, |store| {
+        let response = self.session.send(node, |store| {
             let work = Box::pin(work(Request {
                 store: store.clone(),
                 origin,
@@ -252,7 +268,7 @@ impl Requester {
         });
         match response.await {
             Response::Received(Err(StoreError::NoSuchBucket)) => {
-                let problem = format!("node {at} reports that {} does not exist", path.bucket.name);
+                let problem = format!("node {node} reports that {} does not exist", path.bucket.name);
                 self.world().journal.fail(problem);
                 Response::NotSent
             }
@@ -266,7 +282,7 @@ impl Requester {
     /// Sends a write, and also returns its token if it succeeds.
     async fn write<T, F>(
         &self,
-        at: usize,
+        node: usize,
         path: &ObjectPath,
         work: impl FnOnce(Request) -> F,
     ) -> (Response<T>, Option<SessionToken>)
@@ -274,13 +290,16 @@ impl Requester {
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
-        let response = self.send(at, path, None, |r| with_write_token(work(r))).await;
+        let response = self
+            .send(node, path, None, |request| with_write_token(work(request)))
+            .await;
         let mut received = None;
         let response = response.and_then(|(result, token)| result.inspect(|_| received = Some(token)));
         (response, received)
     }
 
-    /// Compares the bytes with those that were written under the ETag.
+    /// Translates the response to a read into its outcome, and compares the bytes with those that were written under
+    /// the ETag.
     fn read_outcome(&self, path: &ObjectPath, response: Response<Object>) -> Outcome {
         let journal = &self.world().journal;
         self.session.read_outcome(response.map(|(info, bytes)| {
@@ -292,7 +311,7 @@ impl Requester {
         }))
     }
 
-    /// Returns the index of the operation. After an error, the client keeps its previous token.
+    /// Records an operation, and returns its index. After an error, the client keeps its previous token.
     fn record(
         &self,
         path: &ObjectPath,
@@ -308,7 +327,8 @@ impl Requester {
         let journal = &self.world().journal;
         let index = journal.record(self.session.number, call, action, outcome.clone());
         if let (Some(token), Outcome::Done | Outcome::Found { .. } | Outcome::NotFound) = (token, outcome) {
-            self.last().insert(path.name(), LastResponse { index, token, value });
+            self.last_responses()
+                .insert(path.name(), LastResponse { index, token, value });
         }
         index
     }
@@ -317,8 +337,8 @@ impl Requester {
         &self.session.world
     }
 
-    fn last(&self) -> MutexGuard<'_, BTreeMap<String, LastResponse>> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_responses(&self) -> MutexGuard<'_, BTreeMap<String, LastResponse>> {
+        self.last_responses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -327,12 +347,18 @@ fn get(path: &ObjectPath) -> Action {
     Action::Get { key, condition }
 }
 
-async fn observe(r: Request, guarantee: Guarantee, is_head: bool) -> Observed<Object> {
+async fn observe(request: Request, guarantee: Guarantee, is_head: bool) -> Observed<Object> {
     let (result, token, staleness) = if is_head {
-        let head = r.store.head_object_with(&r.bucket, &r.key, None, guarantee).await;
+        let head = request
+            .store
+            .head_object_with(&request.bucket, &request.key, None, guarantee)
+            .await;
         (head.result.map(|info| (info, None)), head.token, head.staleness)
     } else {
-        let get = r.store.get_object_with(&r.bucket, &r.key, guarantee).await;
+        let get = request
+            .store
+            .get_object_with(&request.bucket, &request.key, guarantee)
+            .await;
         let result = match get.result {
             Ok(reader) => download(reader).await.map(|(info, bytes)| (info, Some(bytes))),
             Err(error) => Err(error),

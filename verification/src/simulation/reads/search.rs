@@ -25,7 +25,7 @@ pub(super) fn metadata(workload: &Workload, etag: &str) -> Metadata {
 }
 
 /// Requests one page, which starts at the bucket's first key or right after the given one.
-pub(super) async fn page(workload: &Workload, session: &Session, at: usize, path: &ObjectPath) -> Outcome {
+pub(super) async fn page(workload: &Workload, session: &Session, node: usize, path: &ObjectPath) -> Outcome {
     let (world, bucket, scope) = (&workload.world, path.bucket.clone(), scope(&path.bucket));
     let (call, after) = (world.journal.now(), *world.sim.pick(&["", path.key.as_str()]));
     let search = Search {
@@ -34,7 +34,7 @@ pub(super) async fn page(workload: &Workload, session: &Session, at: usize, path
         limit: *world.sim.pick(&[1, 3, 1000, 1000]),
         filter: Some(Filter::parse(QUERY).expect("the query is valid")),
     };
-    let response = session.send(at, |store| async move {
+    let response = session.send(node, |store| async move {
         store.search(&store.bucket(&bucket.name).await?, search).await
     });
     let outcome = session.read_outcome(response.await.map(|page| {

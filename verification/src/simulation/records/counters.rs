@@ -4,7 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use trellis_node::store::assembly::GcRound;
+
 use crate::history::Condition;
+
+/// The event that counts the blocks that the garbage collector deleted.
+pub(crate) const BLOCK_DELETED: &str = "a block was deleted";
 
 /// Counters by event name. Clones share their state.
 #[derive(Clone, Debug, Default)]
@@ -12,8 +17,8 @@ pub struct Counters(Arc<Mutex<BTreeMap<&'static str, u64>>>);
 
 impl Counters {
     /// Counts one occurrence of an event.
-    pub fn count(&self, what: &'static str) {
-        self.add(what, 1);
+    pub fn count(&self, event: &'static str) {
+        self.add(event, 1);
     }
 
     /// Counts a failed precondition, by its kind.
@@ -27,22 +32,41 @@ impl Counters {
         });
     }
 
+    /// Counts the results of one round of garbage collection.
+    pub(crate) fn count_gc_round(&self, round: GcRound) {
+        let counts = match round {
+            GcRound::Blocks(collected) => [
+                ("a part or a page became a tombstone", collected.rows),
+                ("a block reference was dropped", collected.references),
+                (BLOCK_DELETED, collected.blocks),
+            ],
+            GcRound::Tombstones(purged) => [
+                ("a tombstone was purged everywhere", purged.tombstones),
+                ("a tombstone was copied to a replica without it", purged.brought),
+                ("an old promise was settled", purged.settled),
+            ],
+        };
+        for (event, count) in counts {
+            self.add(event, usize::try_from(count).unwrap_or(usize::MAX));
+        }
+    }
+
     /// Counts several occurrences of an event.
-    pub fn add(&self, what: &'static str, times: usize) {
+    pub fn add(&self, event: &'static str, count: usize) {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *counts.entry(what).or_default() += times as u64;
+        *counts.entry(event).or_default() += count as u64;
     }
 
     /// Adds all counts of `other`.
     pub fn add_all(&self, other: &Counters) {
-        for (what, times) in other.counts() {
-            self.add(what, usize::try_from(times).unwrap_or(usize::MAX));
+        for (event, count) in other.counts() {
+            self.add(event, usize::try_from(count).unwrap_or(usize::MAX));
         }
     }
 
     /// How often an event occurred.
-    pub fn of(&self, what: &str) -> u64 {
-        self.counts().get(what).copied().unwrap_or(0)
+    pub fn get(&self, event: &str) -> u64 {
+        self.counts().get(event).copied().unwrap_or(0)
     }
 
     /// All counts, by event name.
@@ -55,6 +79,6 @@ impl Display for Counters {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         self.counts()
             .iter()
-            .try_for_each(|(what, times)| writeln!(f, "{times:>12}  {what}"))
+            .try_for_each(|(event, count)| writeln!(f, "{count:>12}  {event}"))
     }
 }

@@ -19,33 +19,33 @@ pub(crate) const MAIN_BUCKET: &str = "lasting";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InjectedFault {
     /// The time since the start of the run.
-    pub at: Duration,
+    pub time: Duration,
     /// The description.
-    pub what: String,
+    pub description: String,
 }
 
 /// A violation that a check detected directly, without the history.
 #[derive(Clone, Debug)]
 pub(crate) struct FailedCheck {
     /// When it was detected.
-    pub(crate) at: Duration,
+    pub(crate) time: Duration,
     /// The key concerned, if any.
     pub(crate) key: Option<String>,
-    what: String,
+    description: String,
 }
 
 impl Display for FailedCheck {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match &self.key {
-            Some(key) => write!(f, "{:?}: key {key:?}: {}", self.at, self.what),
-            None => write!(f, "{:?}: {}", self.at, self.what),
+            Some(key) => write!(f, "{:?}: key {key:?}: {}", self.time, self.description),
+            None => write!(f, "{:?}: {}", self.time, self.description),
         }
     }
 }
 
 impl Display for InjectedFault {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{:>11.6} s  {}", self.at.as_secs_f64(), self.what)
+        write!(f, "{:>11.6} s  {}", self.time.as_secs_f64(), self.description)
     }
 }
 
@@ -58,14 +58,14 @@ pub(crate) struct Journal {
 
 #[derive(Default)]
 struct State {
-    last: u64,
+    last_timestamp: u64,
     history: Vec<Operation>,
     failures: Vec<FailedCheck>,
     faults: Vec<InjectedFault>,
     /// The body for each ETag.
     bodies: BTreeMap<String, Bytes>,
     buckets: BTreeMap<BucketId, BucketInfo>,
-    /// The last recorded map of each bucket.
+    /// The last recorded shard map of each bucket.
     shard_maps: BTreeMap<BucketId, ShardMap>,
 }
 
@@ -81,18 +81,18 @@ impl Journal {
     pub(crate) fn now(&self) -> u64 {
         let now = u64::try_from(self.simulation.now().as_nanos()).unwrap_or(u64::MAX);
         let mut state = self.state();
-        state.last = now.max(state.last + 1);
-        state.last
+        state.last_timestamp = now.max(state.last_timestamp + 1);
+        state.last_timestamp
     }
 
     /// Records an operation that started at `call` and has just finished. Returns its index in the history.
     pub(crate) fn record(&self, client: u32, call: u64, action: Action, outcome: Outcome) -> usize {
-        let answer = Some(self.now());
+        let response_time = Some(self.now());
         let history = &mut self.state().history;
         history.push(Operation {
             client,
             call,
-            answer,
+            response_time,
             action,
             outcome,
         });
@@ -100,18 +100,18 @@ impl Journal {
     }
 
     /// Records a failed check.
-    pub(crate) fn fail(&self, what: String) {
-        self.add_failure(None, what);
+    pub(crate) fn fail(&self, description: String) {
+        self.add_failure(None, description);
     }
 
     /// Records a failed check that concerns a key. The report will include the operations on that key.
-    pub(crate) fn fail_key(&self, key: String, what: String) {
-        self.add_failure(Some(key), what);
+    pub(crate) fn fail_key(&self, key: String, description: String) {
+        self.add_failure(Some(key), description);
     }
 
-    fn add_failure(&self, key: Option<String>, what: String) {
-        let at = self.simulation.now();
-        self.state().failures.push(FailedCheck { at, key, what });
+    fn add_failure(&self, key: Option<String>, description: String) {
+        let time = self.simulation.now();
+        self.state().failures.push(FailedCheck { time, key, description });
     }
 
     pub(crate) fn failures(&self) -> Vec<FailedCheck> {
@@ -119,19 +119,19 @@ impl Journal {
     }
 
     /// Records an injected fault, or another change to the cluster.
-    pub(crate) fn log_fault(&self, what: String) {
-        let at = self.simulation.now();
-        self.state().faults.push(InjectedFault { at, what });
+    pub(crate) fn log_fault(&self, description: String) {
+        let time = self.simulation.now();
+        self.state().faults.push(InjectedFault { time, description });
     }
 
     /// Records the body that has this ETag.
-    pub(crate) fn add_body(&self, tag: &str, body: &Bytes) {
-        self.state().bodies.insert(tag.to_owned(), body.clone());
+    pub(crate) fn add_body(&self, etag: &str, body: &Bytes) {
+        self.state().bodies.insert(etag.to_owned(), body.clone());
     }
 
     /// The body that was recorded for an ETag.
-    pub(crate) fn body(&self, tag: &str) -> Option<Bytes> {
-        self.state().bodies.get(tag).cloned()
+    pub(crate) fn body(&self, etag: &str) -> Option<Bytes> {
+        self.state().bodies.get(etag).cloned()
     }
 
     /// Records a bucket that a client created or found.
@@ -165,11 +165,11 @@ impl Journal {
     /// Every key that a request named explicitly.
     pub(crate) fn keys(&self) -> Vec<String> {
         let state = self.state();
-        let named = state.history.iter().filter_map(|operation| match &operation.action {
+        let named_keys = state.history.iter().filter_map(|operation| match &operation.action {
             Action::Get { key, .. } | Action::Put { key, .. } | Action::Delete { key, .. } => Some(key.clone()),
             Action::List { .. } => None,
         });
-        let mut keys: Vec<String> = named.collect();
+        let mut keys: Vec<String> = named_keys.collect();
         keys.sort();
         keys.dedup();
         keys
@@ -178,8 +178,8 @@ impl Journal {
     /// The time of the latest entry, which is the best estimate of when an aborted run ended.
     pub(crate) fn latest(&self) -> Duration {
         let state = self.state();
-        let last_fault = state.faults.last().map_or(Duration::ZERO, |fault| fault.at);
-        last_fault.max(Duration::from_nanos(state.last))
+        let last_fault = state.faults.last().map_or(Duration::ZERO, |fault| fault.time);
+        last_fault.max(Duration::from_nanos(state.last_timestamp))
     }
 
     pub(crate) fn faults(&self) -> Vec<InjectedFault> {

@@ -1,8 +1,10 @@
-//! Traces of simulated nodes.
+//! Traces of simulated nodes: records of the inputs and outputs of their protocol code.
+//!
+//! An *incarnation* is one run of a node, from its start until it crashes or stops.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use trellis_model::trace::Part;
+use trellis_model::trace::TraceFile;
 use trellis_node::trace::Recorder;
 use trellis_spec::quorum::NodeId;
 
@@ -48,16 +50,16 @@ impl Recording {
     }
 
     /// Takes the recorded traces, named as the files in a trace directory would be.
-    pub(crate) fn take(&self) -> Vec<Part> {
+    pub(crate) fn take(&self) -> Vec<TraceFile> {
         let Some(incarnations) = &self.0 else { return Vec::new() };
         let incarnations = incarnations.lock().unwrap_or_else(PoisonError::into_inner);
-        let part = |incarnation: &Incarnation| {
+        let trace_file = |incarnation: &Incarnation| {
             let name = format!("{:016x}-{:010}.trace", incarnation.node.0, incarnation.number);
-            Part::named(
+            TraceFile::new(
                 name,
-                [incarnation.recorder.opening(0), incarnation.recorder.take()].concat(),
+                [incarnation.recorder.file_header(0), incarnation.recorder.take()].concat(),
             )
         };
-        incarnations.iter().map(part).collect()
+        incarnations.iter().map(trace_file).collect()
     }
 }

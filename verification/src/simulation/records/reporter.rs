@@ -24,9 +24,9 @@ impl Reporter<'_> {
         let mut shown_keys = BTreeSet::new();
         let describe = |failure: &FailedCheck| match &failure.key {
             Some(key) if shown_keys.insert(key.clone()) => {
-                let until = u64::try_from(failure.at.as_nanos()).unwrap_or(u64::MAX);
-                let (history, before) = (self.history, self.faults_until(failure.at));
-                format!("{failure}\n{}{before}", KeyReport { key, until, history })
+                let until = u64::try_from(failure.time.as_nanos()).unwrap_or(u64::MAX);
+                let (history, preceding) = (self.history, self.faults_until(failure.time));
+                format!("{failure}\n{}{preceding}", KeyReport { key, until, history })
             }
             Some(_) | None => failure.to_string(),
         };
@@ -37,12 +37,12 @@ impl Reporter<'_> {
     pub(crate) fn anomalies(&self, verdict: &Verdict) -> Vec<String> {
         let describe = |finding| {
             let history = self.history;
-            let shown = FindingReport { finding, history };
-            let last = shown
+            let report = FindingReport { finding, history };
+            let last = report
                 .operations()
                 .last()
-                .map_or(0, |last| last.answer.unwrap_or(last.call));
-            format!("{shown}{}", self.faults_until(Duration::from_nanos(last)))
+                .map_or(0, |last| last.response_time.unwrap_or(last.call));
+            format!("{report}{}", self.faults_until(Duration::from_nanos(last)))
         };
         let findings = &verdict.findings;
         let mut anomalies: Vec<String> = findings.iter().take(ANOMALIES_SHOWN_MAX).map(describe).collect();
@@ -55,8 +55,8 @@ impl Reporter<'_> {
 
     /// Lists the last faults up to `until`.
     pub(crate) fn faults_until(&self, until: Duration) -> String {
-        let before: Vec<&InjectedFault> = self.faults.iter().filter(|fault| fault.at <= until).collect();
-        let latest = &before[before.len().saturating_sub(FAULTS_SHOWN_MAX)..];
+        let preceding: Vec<&InjectedFault> = self.faults.iter().filter(|fault| fault.time <= until).collect();
+        let latest = &preceding[preceding.len().saturating_sub(FAULTS_SHOWN_MAX)..];
         let lines: String = latest.iter().map(|fault| format!("\n{fault}")).collect();
         format!("preceding faults:{lines}")
     }

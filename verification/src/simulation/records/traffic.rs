@@ -1,4 +1,7 @@
 //! Counts the messages between nodes, so that a run can report which protocol paths it covered.
+//!
+//! A *relay* is a request that makes a replica fetch a block from another replica. docs/concepts/glossary.md defines
+//! *view*, *gate*, *fence*, *stamp* and *settle*.
 
 use trellis_node::cluster::{ReplicaService, decode, encode};
 use trellis_node::env::Boxed;
@@ -35,9 +38,9 @@ impl Service for CountingService {
             });
         let (counters, sabotage) = (self.counters.clone(), self.sabotage.clone());
         let relay = CountedRelay::of(&message, &counters);
-        let serving = self.service.serve(from, message);
+        let pending_reply = self.service.serve(from, message);
         Box::pin(async move {
-            let mut response = serving.await;
+            let mut response = pending_reply.await;
             if let Some(relay) = relay {
                 relay.finish(&response);
             }

@@ -6,6 +6,10 @@
 //! With one layout, the blocks of every version that a read may return are checked, as in the model. With several, only
 //! those of acknowledged versions are. No node may have data without a reference or a mark.
 //!
+//! A *reference* records that an object version uses the block, and a *mark* records that its last reference was
+//! removed. A version is *dead* once it can never be read again, which the garbage collector establishes by an
+//! *inquiry* (docs/design/blocks.md).
+//!
 //! # Approximations
 //!
 //! - A client that copies has opened an object with the same bytes, which was deleted and collected before the first
@@ -39,7 +43,7 @@ use crate::history::Condition;
 use crate::simulation::World;
 use crate::simulation::clients::session::{ObjectPath, Session, Size, WaitMode};
 use crate::simulation::interceptor::subject::Rows;
-use crate::simulation::interceptor::{Interceptor, Which, name};
+use crate::simulation::interceptor::{Interceptor, MessageAge, node_name};
 use crate::stored;
 
 /// The time allowed for a node to take the first half of a step.
@@ -62,7 +66,7 @@ pub(crate) struct Blocks {
     /// The collector's node, which follows those of the clients.
     collector: usize,
     /// The pending copy or inquiry at each node. Scenarios of rows have no such requests.
-    client_request: BTreeMap<usize, ClientRequest>,
+    client_requests: BTreeMap<usize, ClientRequest>,
     gc: BlockGc,
 }
 
@@ -88,11 +92,11 @@ impl Blocks {
                 "multipart uploads cannot be replayed: nodes settle an object's row before they abort its upload",
             );
         }
-        let (layout, author) = (world.cluster.first_layout(), Session::new(0, world, WaitMode::Forever));
+        let (layout, session) = (world.cluster.first_layout(), Session::new(0, world, WaitMode::Forever));
         let partition = |(body, _): &(Bytes, String)| Placement::Block(BlockName::of(body)).partition(layout);
-        let is_in_place = |body: &_| plan.layouts.len() < 2 || partition(body) == block_partition_pair(layout).1;
-        let mut bodies = std::iter::repeat_with(|| author.body(Size::Small));
-        let body = bodies.find(is_in_place).expect("the iterator is infinite");
+        let is_suitable = |body: &_| plan.layouts.len() < 2 || partition(body) == block_partition_pair(layout).1;
+        let mut bodies = std::iter::repeat_with(|| session.body(Size::Small));
+        let body = bodies.find(is_suitable).expect("the iterator is infinite");
         let replicas = usize::from(plan.replicas);
         let mut blocks = Blocks {
             world: world.clone(),
@@ -102,22 +106,22 @@ impl Blocks {
             body,
             replicas,
             collector: replicas + scenario.programs.len(),
-            client_request: BTreeMap::new(),
+            client_requests: BTreeMap::new(),
             gc: BlockGc::new(world),
         };
         let programs = (replicas..).zip(&scenario.programs);
         let copiers = programs.filter(|(_, program)| **program == Program::Copy);
-        let copiers: Vec<usize> = copiers.map(|(at, _)| at).collect();
+        let copiers: Vec<usize> = copiers.map(|(node, _)| node).collect();
         if !copiers.is_empty() {
-            let found = blocks.find_sources(&copiers, bucket).await;
-            found.map_err(|_| "the source of the copy could not be prepared")?;
+            let result = blocks.prepare_sources(&copiers, bucket).await;
+            result.map_err(|_| "the source of the copy could not be prepared")?;
         }
         Ok(blocks)
     }
 
     /// Opens an object with this body at each of the `copiers`, then deletes and collects it. Their copies will refer
     /// to its block.
-    async fn find_sources(&mut self, copiers: &[usize], bucket: &BucketInfo) -> Result<(), String> {
+    async fn prepare_sources(&mut self, copiers: &[usize], bucket: &BucketInfo) -> Result<(), String> {
         let (inspector, last) = (
             Session::new(0, &self.world, WaitMode::Forever),
             self.world.cluster.len() - 1,
@@ -132,7 +136,7 @@ impl Blocks {
         for copier in copiers {
             let opened = inspector.open(*copier, &source).await;
             let opened = opened.ok_or("the source was not found")?;
-            self.client_request
+            self.client_requests
                 .insert(*copier, ClientRequest::Copy(Box::new(opened)));
         }
         inspector.delete(last, &source, Condition::Always).await;
@@ -147,7 +151,7 @@ impl Blocks {
 
     /// Adds the block to the intercepted rows. If the block moves, the model writes rows in one step, so their messages
     /// are not held.
-    pub(crate) fn among(&self, mut rows: Rows, plan: &ReplayPlan) -> Rows {
+    pub(crate) fn add_to_rows(&self, mut rows: Rows, plan: &ReplayPlan) -> Rows {
         rows.block = Some((self.name, self.partition));
         if plan.layouts.len() > 1 {
             rows.by_key.clear();
@@ -156,43 +160,43 @@ impl Blocks {
     }
 
     /// Takes the pending copy or inquiry at this node, if any.
-    pub(crate) fn client_request(&mut self, at: usize) -> Option<ClientRequest> {
-        self.client_request.remove(&at)
+    pub(crate) fn client_request(&mut self, node: usize) -> Option<ClientRequest> {
+        self.client_requests.remove(&node)
     }
 
-    /// Prepares the collector's inquiry into whether the version that node `at` stored last is dead.
-    pub(super) fn prepare_inquiry(&mut self, at: usize) -> Result<(), String> {
-        let inquiry = self.inquiry(at)?;
-        self.client_request
+    /// Prepares the collector's inquiry into whether the version that node `node` stored last is dead.
+    pub(super) fn prepare_inquiry(&mut self, node: usize) -> Result<(), String> {
+        let inquiry = self.inquiry(node)?;
+        self.client_requests
             .insert(self.collector, ClientRequest::Inquiry(inquiry));
         Ok(())
     }
 
-    fn inquiry(&self, at: usize) -> Result<Inquiry, String> {
-        Ok(self.gc.inquiry(self.reference(at)?, &self.body.1))
+    fn inquiry(&self, node: usize) -> Result<Inquiry, String> {
+        Ok(self.gc.inquiry(self.reference(node)?, &self.body.1))
     }
 
-    fn reference(&self, at: usize) -> Result<BlockReference, String> {
-        let reference = self.interceptor.reference(at);
+    fn reference(&self, node: usize) -> Result<BlockReference, String> {
+        let reference = self.interceptor.reference(node);
         reference.ok_or_else(|| "no reference was sent for that version".to_owned())
     }
 
     /// Checks that a node that left the partition has dropped its references. The data may remain for a while.
-    pub(super) fn check_left(&self, at: usize) -> Result<(), String> {
-        match self.replica(at).references.is_empty() {
+    pub(super) fn check_references_dropped(&self, node: usize) -> Result<(), String> {
+        match self.replica(node).references.is_empty() {
             true => Ok(()),
-            false => Err(format!("{} keeps its references", name(at))),
+            false => Err(format!("{} keeps its references", node_name(node))),
         }
     }
 
     /// Delivers a request, and crashes and restarts the node as soon as it has written anything to disk.
-    async fn crash_during_write(&self, at: usize, request: u64) -> Result<(), String> {
-        let before = self.replica(at);
+    async fn crash_during_write(&self, node: usize, request: u64) -> Result<(), String> {
+        let before = self.replica(node);
         self.interceptor.release(request);
         let mut waited = Duration::ZERO;
-        while self.replica(at) == before {
+        while self.replica(node) == before {
             if waited >= START_TIMEOUT {
-                return Err(format!("{} writes nothing", name(at)));
+                return Err(format!("{} writes nothing", node_name(node)));
             }
             self.world.sim.sleep(POLL_INTERVAL).await;
             // Let the node finish everything that it does at this instant before checking.
@@ -200,23 +204,23 @@ impl Blocks {
             waited += POLL_INTERVAL;
         }
         let cluster = &self.world.cluster;
-        cluster.node(at).crash();
+        cluster.node(node).crash();
         // Discard any write that the node had started next.
-        cluster.rows(at).crash();
-        cluster.start(at);
+        cluster.row_disk(node).crash();
+        cluster.start(node);
         Ok(())
     }
 
     /// Compares the disks with the model's replicas.
-    pub(crate) fn compare(&self, held: &[BlockReplica]) -> Result<(), String> {
-        let actual = held.iter().map(|modelled| self.replica(modelled.node.into()));
-        let mut pairs = held.iter().zip(actual);
+    pub(crate) fn compare(&self, model_replicas: &[BlockReplica]) -> Result<(), String> {
+        let actual = model_replicas.iter().map(|modelled| self.replica(modelled.node.into()));
+        let mut pairs = model_replicas.iter().zip(actual);
         match pairs.find(|(modelled, actual)| *modelled != actual) {
             Some((modelled, actual)) => Err(format!(
                 "the model's {} has {}, the node {}",
-                name(actual.node.into()),
-                show(modelled),
-                show(&actual)
+                node_name(actual.node.into()),
+                describe_replica(modelled),
+                describe_replica(&actual)
             )),
             None => Ok(()),
         }
@@ -225,30 +229,30 @@ impl Blocks {
     /// Reports data that has neither a reference nor a mark, because it would never be deleted.
     pub(super) fn check_orphaned_data(&self) {
         let mark = stored::mark(self.partition, self.name);
-        let is_orphaned = |at: &usize| {
-            let replica = self.replica(*at);
-            let is_marked = self.world.cluster.rows(*at).durable(&mark).is_some();
+        let is_orphaned = |node: &usize| {
+            let replica = self.replica(*node);
+            let is_marked = self.world.cluster.row_disk(*node).durable(&mark).is_some();
             replica.data == Data::Verified && replica.references.is_empty() && !is_marked
         };
-        for at in (0..self.replicas).filter(is_orphaned) {
-            let what = format!("{} has data without a reference or a mark", name(at));
-            self.world.journal.fail(what);
+        for node in (0..self.replicas).filter(is_orphaned) {
+            let problem = format!("{} has data without a reference or a mark", node_name(node));
+            self.world.journal.fail(problem);
         }
     }
 
     /// The durable state of the block on a node.
-    fn replica(&self, at: usize) -> BlockReplica {
+    fn replica(&self, node_index: usize) -> BlockReplica {
         let cluster = &self.world.cluster;
-        let refers = |coordinator: &usize| {
+        let has_reference = |coordinator: &usize| {
             let reference = self.interceptor.reference(*coordinator);
             let key = reference.map(|reference| stored::reference(self.partition, self.name, reference.version));
-            key.is_some_and(|key| cluster.rows(at).durable(&key).is_some())
+            key.is_some_and(|key| cluster.row_disk(node_index).durable(&key).is_some())
         };
         let op = |coordinator: usize| OpIndex(u8::try_from(coordinator - self.replicas).unwrap_or(u8::MAX));
         BlockReplica {
-            node: u8::try_from(at).unwrap_or(u8::MAX),
-            references: (self.replicas..self.collector).filter(refers).map(op).collect(),
-            data: match cluster.block_disk(at).has(self.name) {
+            node: u8::try_from(node_index).unwrap_or(u8::MAX),
+            references: (self.replicas..self.collector).filter(has_reference).map(op).collect(),
+            data: match cluster.block_disk(node_index).has(self.name) {
                 true => Data::Verified,
                 false => Data::Absent,
             },
@@ -258,8 +262,8 @@ impl Blocks {
 
 impl Replay<'_> {
     /// Takes a step that exists only in scenarios of blocks.
-    pub(super) async fn take_with_block(&mut self, action: BlockAction) -> Result<(), String> {
-        let to_keep = RequestSummary {
+    pub(super) async fn take_block_step(&mut self, action: BlockAction) -> Result<(), String> {
+        let store_request = RequestSummary {
             row: None,
             deed: RequestKind::Keep,
         };
@@ -267,7 +271,7 @@ impl Replay<'_> {
             BlockAction::Inquire(op) => self.harness.inquire(op),
             BlockAction::Cut { op, node } => {
                 self.harness.start(op);
-                let request = self.request(op, node, to_keep, Which::Newest).await?;
+                let request = self.request(op, node, store_request, MessageAge::Newest).await?;
                 self.blocks()?.crash_during_write(node.into(), request).await
             }
             BlockAction::Drop { op, node } => {
@@ -290,7 +294,7 @@ impl Replay<'_> {
         let (interceptor, mut waited) = (&self.harness.interceptor, Duration::ZERO);
         loop {
             let mut paths = (0..self.plan.replicas).map(|holder| (node.into(), holder.into()));
-            if let Some(request) = paths.find_map(|path| interceptor.request(path, request, Which::Newest)) {
+            if let Some(request) = paths.find_map(|path| interceptor.request(path, request, MessageAge::Newest)) {
                 let (reply, _) = interceptor
                     .deliver(request)
                     .await
@@ -299,7 +303,7 @@ impl Replay<'_> {
                 return Ok(());
             }
             if waited >= START_TIMEOUT {
-                return Err(format!("{} fetches nothing", name(node.into())));
+                return Err(format!("{} fetches nothing", node_name(node.into())));
             }
             self.simulation.sleep(POLL_INTERVAL).await;
             waited += POLL_INTERVAL;
@@ -315,7 +319,7 @@ impl Replay<'_> {
 }
 
 /// Describes a replica of the block.
-fn show(replica: &BlockReplica) -> String {
+fn describe_replica(replica: &BlockReplica) -> String {
     let data = match replica.data {
         Data::Verified => "the data",
         Data::Absent => "no data",

@@ -1,4 +1,4 @@
-//! The clients that send the operations of a scenario.
+//! The clients that send the operations of a [scenario](super).
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub(super) enum ClientRequest {
     RemoveBucket,
     /// Copies an object that was opened earlier.
     Copy(Box<OpenObject>),
-    /// The collector checks whether a version is dead.
+    /// The collector checks whether a version is dead, that is, can never be read again.
     Inquiry(Inquiry),
     /// An operator proposes this as the next layout.
     Election(Box<Layout>),
@@ -31,37 +31,37 @@ pub(super) enum ClientRequest {
 /// The client of one operation, and the node to which it sends its request.
 pub(crate) struct Client {
     pub(crate) session: Arc<Session>,
-    pub(crate) at: usize,
+    pub(crate) node: usize,
     pub(crate) path: ObjectPath,
     pub(crate) body: (Bytes, String),
 }
 
 impl Client {
     pub(crate) async fn send(self, client_request: ClientRequest) -> Outcome {
-        const ALL: usize = 1_000;
+        const PAGE_KEYS_MAX: usize = 1_000;
         let Client {
             session,
-            at,
+            node,
             path,
             body,
         } = self;
         match client_request {
-            ClientRequest::Put(condition) => session.put_body(at, &path, body, condition).await,
-            ClientRequest::Delete(condition) => session.delete(at, &path, condition).await,
-            ClientRequest::Get => session.get(at, &path).await,
+            ClientRequest::Put(condition) => session.put_body(node, &path, body, condition).await,
+            ClientRequest::Delete(condition) => session.delete(node, &path, condition).await,
+            ClientRequest::Get => session.get(node, &path).await,
             ClientRequest::List => {
                 let start = ObjectPath {
                     key: String::new(),
                     ..path
                 };
-                session.list(at, &start, "", ALL).await
+                session.list(node, &start, "", PAGE_KEYS_MAX).await
             }
-            ClientRequest::RemoveBucket => session.remove_bucket(at, &path.bucket).await,
-            ClientRequest::Copy(source) => session.copy_opened(at, *source, &path, Condition::Always).await,
-            ClientRequest::Inquiry(inquiry) => inquiry.send(&session.world.cluster, at).await,
-            ClientRequest::Election(candidate) => election::propose(&session.world.cluster, at, *candidate).await,
+            ClientRequest::RemoveBucket => session.remove_bucket(node, &path.bucket).await,
+            ClientRequest::Copy(source) => session.copy_opened(node, *source, &path, Condition::Always).await,
+            ClientRequest::Inquiry(inquiry) => inquiry.send(&session.world.cluster, node).await,
+            ClientRequest::Election(candidate) => election::propose(&session.world.cluster, node, *candidate).await,
             ClientRequest::Nothing => Outcome::Failed {
-                why: "the operation has no client request".to_owned(),
+                reason: "the operation has no client request".to_owned(),
             },
         }
     }

@@ -1,4 +1,5 @@
-//! Layout elections in a scenario, in which every candidate proposes a different layout.
+//! Layout elections in a [scenario](super). Nodes choose each layout by consensus (docs/design/layouts.md), and here
+//! every candidate proposes a different one.
 
 use std::collections::BTreeMap;
 
@@ -17,30 +18,34 @@ pub(crate) fn candidate(newest: &Layout, op: usize) -> Layout {
     };
     next.members
         .iter_mut()
-        .for_each(|member| member.tags = vec![format!("put-up-by-{op}")]);
+        .for_each(|member| member.tags = vec![format!("proposed-by-{op}")]);
     next
 }
 
 /// Proposes a layout through a node.
-pub(super) async fn propose(cluster: &SimulatedCluster, at: usize, candidate: Layout) -> Outcome {
-    match cluster.elect(at, candidate).await {
+pub(super) async fn propose(cluster: &SimulatedCluster, node: usize, candidate: Layout) -> Outcome {
+    match cluster.elect(node, candidate).await {
         Some(Ok(ElectionResult::Won)) => Outcome::Done,
         Some(Ok(ElectionResult::Lost(_))) => Outcome::Refused,
-        Some(Err(error @ ElectError::Unknown)) => Outcome::Unknown { why: error.to_string() },
-        Some(Err(error)) => Outcome::Failed { why: error.to_string() },
+        Some(Err(error @ ElectError::Unknown)) => Outcome::Unknown {
+            reason: error.to_string(),
+        },
+        Some(Err(error)) => Outcome::Failed {
+            reason: error.to_string(),
+        },
         None => Outcome::Unknown {
-            why: "the candidate's node crashed".to_owned(),
+            reason: "the candidate's node crashed".to_owned(),
         },
     }
 }
 
 /// Describes a version number under which two nodes have different layouts, if there is one.
 pub(super) fn contradiction(cluster: &SimulatedCluster) -> Option<String> {
-    let mut known: BTreeMap<LayoutVersion, LayoutHash> = BTreeMap::new();
-    for layouts in (0..cluster.len()).filter_map(|at| cluster.layouts(at)) {
+    let mut hashes: BTreeMap<LayoutVersion, LayoutHash> = BTreeMap::new();
+    for layouts in (0..cluster.len()).filter_map(|node| cluster.layouts(node)) {
         for layout in layouts.now().peer.knowledge.newest_first() {
             let hash = layout.hash();
-            if *known.entry(layout.version).or_insert(hash) != hash {
+            if *hashes.entry(layout.version).or_insert(hash) != hash {
                 return Some(format!("two layouts have the number {}", layout.version.0));
             }
         }

@@ -1,8 +1,9 @@
 //! Block garbage collection in a scenario: inquiries into whether versions are dead, and the resulting deletions.
 //!
-//! The inquiry runs on a dedicated node, and its proof is handed to the node that must drop a reference. In production,
-//! each node runs its own inquiries. To delete the data, a node runs a collection round with its clock set far ahead.
-//! Each node applies its usual guards.
+//! A version is *dead* once it can never be read again, and its *references* to blocks may then be dropped
+//! (docs/design/blocks.md). The inquiry runs on a dedicated node, and its proof is handed to the node that must drop a
+//! reference. In production, each node runs its own inquiries. To delete the data, a node runs a collection round with
+//! its clock set far ahead. Each node applies its usual guards.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,7 +17,7 @@ use crate::history::Outcome;
 use crate::simulation::World;
 use crate::simulation::clients::session::unknown;
 use crate::simulation::cluster::SimulatedCluster;
-use crate::simulation::interceptor::name;
+use crate::simulation::interceptor::node_name;
 
 /// Drives the steps of garbage collection.
 pub(super) struct BlockGc {
@@ -31,7 +32,7 @@ type Proofs = Arc<Mutex<BTreeMap<VersionId, Dead>>>;
 pub(super) struct Inquiry {
     reference: BlockReference,
     /// The ETag of the version.
-    value: String,
+    etag: String,
     proofs: Proofs,
 }
 
@@ -44,62 +45,62 @@ impl BlockGc {
     }
 
     /// Prepares an inquiry into the version that has this reference and ETag.
-    pub(crate) fn inquiry(&self, reference: BlockReference, value: &str) -> Inquiry {
+    pub(crate) fn inquiry(&self, reference: BlockReference, etag: &str) -> Inquiry {
         Inquiry {
             reference,
-            value: value.to_owned(),
+            etag: etag.to_owned(),
             proofs: self.proofs.clone(),
         }
     }
 
     /// Gives a node the proof that a version is dead, and checks that it drops its reference.
-    pub(super) async fn drop_reference(&self, at: usize, version: VersionId) -> Result<(), String> {
-        let dead = proved(&self.proofs).get(&version).cloned();
-        let dead = dead.ok_or("there is no proof that the version is dead")?;
-        let (node, coordinator) = self.world.cluster.coordinator(at).ok_or("its node is down")?;
-        let dropped = node.run(async move { Collector::new(coordinator).take_over(dead).await });
+    pub(super) async fn drop_reference(&self, node_index: usize, version: VersionId) -> Result<(), String> {
+        let proof = lock_proofs(&self.proofs).get(&version).cloned();
+        let proof = proof.ok_or("there is no proof that the version is dead")?;
+        let (node, coordinator) = self.world.cluster.coordinator(node_index).ok_or("its node is down")?;
+        let dropped = node.run(async move { Collector::new(coordinator).drop_references_of(proof).await });
         match dropped.await {
             Ok(1) => Ok(()),
-            Ok(_) | Err(_) => Err(format!("{} keeps its reference", name(at))),
+            Ok(_) | Err(_) => Err(format!("{} keeps its reference", node_name(node_index))),
         }
     }
 
     /// Runs a collection round on a node with its clock far ahead, and checks that it deletes the data.
-    pub(crate) async fn delete(&self, at: usize) -> Result<(), String> {
-        let (node, coordinator) = self.world.cluster.coordinator(at).ok_or("its node is down")?;
-        let later_us = i64::try_from(CLOCK_ADVANCE.as_micros()).unwrap_or(i64::MAX);
-        self.world.cluster.set_clock(at, later_us, 0);
+    pub(crate) async fn delete(&self, node_index: usize) -> Result<(), String> {
+        let (node, coordinator) = self.world.cluster.coordinator(node_index).ok_or("its node is down")?;
+        let advance_us = i64::try_from(CLOCK_ADVANCE.as_micros()).unwrap_or(i64::MAX);
+        self.world.cluster.set_clock(node_index, advance_us, 0);
         let collected = node.run(async move { Collector::new(coordinator).round().await });
         let collected = collected.await;
-        self.world.cluster.set_clock(at, 0, 0);
+        self.world.cluster.set_clock(node_index, 0, 0);
         match collected.is_ok_and(|collected| collected.blocks == 1) {
             true => Ok(()),
-            false => Err(format!("{} keeps the data", name(at))),
+            false => Err(format!("{} keeps the data", node_name(node_index))),
         }
     }
 }
 
 impl Inquiry {
     /// Runs the inquiry at a node. A dead version is reported as not found.
-    pub(crate) async fn send(self, cluster: &SimulatedCluster, at: usize) -> Outcome {
-        let Some((node, coordinator)) = cluster.coordinator(at) else {
+    pub(crate) async fn send(self, cluster: &SimulatedCluster, node_index: usize) -> Outcome {
+        let Some((node, coordinator)) = cluster.coordinator(node_index) else {
             return unknown("the collector's node is down");
         };
         let BlockReference {
             owner, version, until, ..
         } = self.reference;
-        let found = node.run(async move { coordinator.inquire(&owner, version, until).await });
-        match found.await {
-            Ok(Finding::Dead(dead)) => {
-                proved(&self.proofs).insert(version, dead);
+        let finding = node.run(async move { coordinator.inquire(&owner, version, until).await });
+        match finding.await {
+            Ok(Finding::Dead(proof)) => {
+                lock_proofs(&self.proofs).insert(version, proof);
                 Outcome::NotFound
             }
-            Ok(Finding::Alive(_)) => Outcome::Found { value: self.value },
+            Ok(Finding::Alive(_)) => Outcome::Found { value: self.etag },
             Ok(Finding::Unreached) | Err(_) => unknown("the inquiry has no result"),
         }
     }
 }
 
-fn proved(proofs: &Proofs) -> MutexGuard<'_, BTreeMap<VersionId, Dead>> {
+fn lock_proofs(proofs: &Proofs) -> MutexGuard<'_, BTreeMap<VersionId, Dead>> {
     proofs.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,11 +1,12 @@
-//! The participants of a scenario replay: the replicas, and a coordinator node and a client for each operation.
+//! The participants of a [scenario replay](super): the replicas, and a coordinator node and a client for each
+//! operation.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_model::operations::coordinator::Outcome as Modelled;
+use trellis_model::operations::coordinator::Outcome as ModelOutcome;
 use trellis_model::operations::script::{Kind, ScriptOp};
 use trellis_model::operations::value::{Condition as Guard, OpIndex};
 use trellis_model::worlds::rows::ReplayPlan;
@@ -54,7 +55,8 @@ pub(super) struct Harness {
     inspection: Inspection,
     /// The nodes that crash when a layout is forced.
     lost: Vec<u8>,
-    deeds: Vec<ScriptOp>,
+    /// The model's operations.
+    operations: Vec<ScriptOp>,
     replicas: usize,
     world: World,
     client_host: SimulatedNode,
@@ -78,9 +80,9 @@ enum Progress {
 impl Harness {
     /// Sets up the cluster and the clients, or returns why the scenario cannot be replayed.
     pub(crate) async fn begin(plan: &ReplayPlan, simulation: &Simulation) -> Result<Self, &'static str> {
-        let (replicas, ops) = (usize::from(plan.replicas), plan.deeds.len());
+        let (replicas, op_count) = (usize::from(plan.replicas), plan.deeds.len());
         // One more node runs the setup and the final checks.
-        let nodes = replicas + ops + 1;
+        let nodes = replicas + op_count + 1;
         if nodes > NODES_MAX {
             return Err("it has more operations than there are nodes to coordinate them");
         }
@@ -91,10 +93,10 @@ impl Harness {
             0 | 1 if plan.block.is_none() => FaultProfile::Varied,
             _ => FaultProfile::Storm,
         };
-        let params = Params::for_scenario(nodes, plan.replicas, profile, limits::of_all(plan));
-        let limits = (0..nodes).map(|at| limits::of(plan, at));
-        let first = |members: &[Member]| layouts::first(plan, &params, members);
-        let cluster = SimulatedCluster::for_scenario(simulation, &params, first, limits.collect(), &interceptor);
+        let params = Params::for_scenario(nodes, plan.replicas, profile, limits::shared_limits(plan));
+        let limits = (0..nodes).map(|node_index| limits::node_limits(plan, node_index));
+        let first_layout = |members: &[Member]| layouts::first_layout(plan, &params, members);
+        let cluster = SimulatedCluster::for_scenario(simulation, &params, first_layout, limits.collect(), &interceptor);
         let (journal, counters) = (Journal::new(simulation), Counters::default());
         let world = World {
             sim,
@@ -109,7 +111,7 @@ impl Harness {
             let ahead_us = i64::try_from(ahead.as_micros()).unwrap_or(i64::MAX);
             world.cluster.set_clock(replicas + op, ahead_us, 0);
         }
-        let bucket = bucket(&world, plan).await.ok_or("no bucket could be created")?;
+        let bucket = create_bucket(&world, plan).await.ok_or("no bucket could be created")?;
         world.sim.sleep(SETUP_TIME).await;
         let keys: Vec<String> = (0..plan.keys).map(key).collect();
         let rows = Rows::of(&bucket, &keys, world.cluster.first_layout());
@@ -118,9 +120,9 @@ impl Harness {
             Some(scenario) => Some(Blocks::begin(plan, scenario, (&world, &interceptor), &bucket).await?),
             None => None,
         };
-        let is_election = plan.deeds.iter().any(|op_spec| op_spec.kind == Kind::Elect);
+        let is_election = plan.deeds.iter().any(|operation| operation.kind == Kind::Elect);
         interceptor.begin(match &blocks {
-            Some(blocks) => Subject::Rows(blocks.among(rows, plan)),
+            Some(blocks) => Subject::Rows(blocks.add_to_rows(rows, plan)),
             None if is_election => Subject::NextLayout,
             None => Subject::Rows(rows),
         });
@@ -130,7 +132,7 @@ impl Harness {
         };
         plan.dead
             .iter()
-            .for_each(|dead| world.cluster.node(usize::from(*dead)).crash());
+            .for_each(|node| world.cluster.node(usize::from(*node)).crash());
         let session = |op: usize| {
             Arc::new(Session::new(
                 u32::try_from(op + 1).unwrap_or(0),
@@ -138,9 +140,9 @@ impl Harness {
                 WaitMode::Forever,
             ))
         };
-        let sessions: Vec<Arc<Session>> = (0..ops).map(session).collect();
+        let sessions: Vec<Arc<Session>> = (0..op_count).map(session).collect();
         let bodies = match &blocks {
-            Some(blocks) => vec![blocks.body.clone(); ops],
+            Some(blocks) => vec![blocks.body.clone(); op_count],
             None => sessions.iter().map(|session| body(session, &sequence)).collect(),
         };
         Ok(Harness {
@@ -151,12 +153,12 @@ impl Harness {
             blocks,
             inspection: Inspection::default(),
             lost: plan.force.as_ref().map_or_else(Vec::new, |force| force.lost.clone()),
-            deeds: plan.deeds.clone(),
+            operations: plan.deeds.clone(),
             replicas,
             client_host: simulation.node("clients"),
             bucket,
             sessions,
-            progress: vec![Progress::Waiting; ops],
+            progress: vec![Progress::Waiting; op_count],
             received: Arc::default(),
             world,
         })
@@ -176,8 +178,8 @@ impl Harness {
         self.progress[index] = Progress::Started;
         let client = Client {
             session: self.sessions[index].clone(),
-            at: self.coordinator_of(op),
-            path: self.path(self.deeds[index].key.0),
+            node: self.coordinator_of(op),
+            path: self.path(self.operations[index].key.0),
             body: self.bodies[index].clone(),
         };
         let (received, client_request) = (self.received.clone(), self.client_request(index));
@@ -191,11 +193,12 @@ impl Harness {
         self.client_host.env().spawner.spawn("client", Box::pin(request));
     }
 
-    /// Makes the collector check whether the version of an operation is dead. This can be repeated.
-    pub(super) fn inquire(&mut self, of: OpIndex) -> Result<(), String> {
-        let (collector, at) = (self.deeds.len() - 1, self.coordinator_of(of));
+    /// Makes the collector check whether the version of an operation is dead (can never be read again). This can be
+    /// repeated.
+    pub(super) fn inquire(&mut self, op: OpIndex) -> Result<(), String> {
+        let (collector, node) = (self.operations.len() - 1, self.coordinator_of(op));
         let blocks = self.blocks.as_mut().ok_or("there is no collector")?;
-        blocks.prepare_inquiry(at)?;
+        blocks.prepare_inquiry(node)?;
         self.outcomes().remove(&collector);
         self.progress[collector] = Progress::Waiting;
         self.start(OpIndex(u8::try_from(collector).unwrap_or(u8::MAX)));
@@ -204,11 +207,11 @@ impl Harness {
 
     /// The request that the client of an operation sends.
     fn client_request(&mut self, op: usize) -> ClientRequest {
-        let at = self.replicas + op;
-        if let Some(client_request) = self.blocks.as_mut().and_then(|blocks| blocks.client_request(at)) {
+        let node = self.replicas + op;
+        if let Some(client_request) = self.blocks.as_mut().and_then(|blocks| blocks.client_request(node)) {
             return client_request;
         }
-        match self.deeds[op].kind {
+        match self.operations[op].kind {
             Kind::Write => ClientRequest::Put(Condition::Always),
             Kind::Put(guard) => ClientRequest::Put(self.condition(guard)),
             Kind::Delete => ClientRequest::Delete(Condition::Always),
@@ -260,17 +263,17 @@ impl Harness {
 
     /// Compares a client's outcome with the model's. If the model's operation gives up because it has run out of stamps
     /// or rounds, its coordinator is crashed.
-    pub(crate) async fn expect(&mut self, op: OpIndex, modelled: &Modelled) -> Result<(), String> {
-        let gives_up = matches!(modelled, Modelled::Unknown | Modelled::Nothing);
-        if gives_up && self.received(op).is_none() {
+    pub(crate) async fn expect_outcome(&mut self, op: OpIndex, model_outcome: &ModelOutcome) -> Result<(), String> {
+        let is_abandoned = matches!(model_outcome, ModelOutcome::Unknown | ModelOutcome::Nothing);
+        if is_abandoned && self.received(op).is_none() {
             self.crash(op);
             self.world.sim.sleep(POLL_INTERVAL).await;
         }
         let Some(received) = self.received(op) else {
-            let pending = self.interceptor.requests_of(self.coordinator_of(op));
+            let pending = self.interceptor.describe_requests(self.coordinator_of(op));
             return Err(format!("#{} has no response; {pending}", op.0));
         };
-        if !self.is_same(modelled, &received) {
+        if !self.outcomes_match(model_outcome, &received) {
             return Err(format!("#{} received {received:?}", op.0));
         }
         self.progress[usize::from(op.0)] = Progress::Matched;
@@ -292,20 +295,22 @@ impl Harness {
         }
     }
 
-    fn is_same(&self, modelled: &Modelled, received: &Outcome) -> bool {
-        let tag = |op: &OpIndex| self.bodies[usize::from(op.0)].1.as_str();
-        match (modelled, received) {
-            (Modelled::Wrote | Modelled::Dropped, Outcome::Done) => true,
-            (Modelled::Refused(_), Outcome::Refused) => true,
-            (Modelled::Found(None), Outcome::NotFound) => true,
-            (Modelled::Found(Some(by)), Outcome::Found { value }) => value == tag(by),
-            (Modelled::Listed(rows), Outcome::Page { entries, .. }) => rows
+    fn outcomes_match(&self, model_outcome: &ModelOutcome, received: &Outcome) -> bool {
+        let etag_of = |op: &OpIndex| self.bodies[usize::from(op.0)].1.as_str();
+        match (model_outcome, received) {
+            (ModelOutcome::Wrote | ModelOutcome::Dropped, Outcome::Done) => true,
+            (ModelOutcome::Refused(_), Outcome::Refused) => true,
+            (ModelOutcome::Found(None), Outcome::NotFound) => true,
+            (ModelOutcome::Found(Some(writer)), Outcome::Found { value }) => value == etag_of(writer),
+            (ModelOutcome::Listed(rows), Outcome::Page { entries, .. }) => rows
                 .iter()
-                .map(|(_, by)| tag(by))
+                .map(|(_, writer)| etag_of(writer))
                 .eq(entries.iter().map(|entry| entry.value.as_str())),
-            (Modelled::Unknown | Modelled::Nothing, Outcome::Unknown { .. } | Outcome::Failed { .. }) => true,
-            (Modelled::Wrote | Modelled::Refused(_) | Modelled::Found(_) | Modelled::Listed(_), _) => false,
-            (Modelled::Dropped | Modelled::Synced | Modelled::Unknown | Modelled::Nothing, _) => false,
+            (ModelOutcome::Unknown | ModelOutcome::Nothing, Outcome::Unknown { .. } | Outcome::Failed { .. }) => true,
+            (ModelOutcome::Wrote | ModelOutcome::Refused(_) | ModelOutcome::Found(_) | ModelOutcome::Listed(_), _) => {
+                false
+            }
+            (ModelOutcome::Dropped | ModelOutcome::Synced | ModelOutcome::Unknown | ModelOutcome::Nothing, _) => false,
         }
     }
 
@@ -336,7 +341,7 @@ impl Harness {
     pub(super) async fn finish(mut self) -> (Vec<Operation>, Vec<String>) {
         self.interceptor.end();
         if let Some(sequence) = &self.sequence {
-            sequence.settle(&mut self.inspection).await;
+            sequence.finish_transitions(&mut self.inspection).await;
         }
         let started = self
             .progress
@@ -356,9 +361,14 @@ impl Harness {
         self.inspection.inspect(&self.world);
         let (inspector, last) = (
             Session::new(0, &self.world, WaitMode::Forever),
-            self.replicas + self.deeds.len(),
+            self.replicas + self.operations.len(),
         );
-        let objects = self.deeds.iter().map(|op_spec| op_spec.key.0 + 1).max().unwrap_or(0);
+        let objects = self
+            .operations
+            .iter()
+            .map(|operation| operation.key.0 + 1)
+            .max()
+            .unwrap_or(0);
         for object in 0..objects {
             inspector.get(last, &self.path(object)).await;
         }
@@ -374,12 +384,12 @@ fn key(object: u8) -> String {
 }
 
 /// Creates the scenario's bucket. If layouts change, its rows must be in a different partition from the bucket names.
-async fn bucket(world: &World, plan: &ReplayPlan) -> Option<BucketInfo> {
+async fn create_bucket(world: &World, plan: &ReplayPlan) -> Option<BucketInfo> {
     let (inspector, last) = (Session::new(0, world, WaitMode::Forever), world.cluster.len() - 1);
     for _ in 0..BUCKETS_MAX {
         inspector.create_bucket(last, MAIN_BUCKET).await;
         let bucket = world.journal.main_bucket()?;
-        if plan.layouts.len() < 2 || layouts::is_in_place(plan, world) {
+        if plan.layouts.len() < 2 || layouts::is_in_suitable_partition(plan, world) {
             return Some(bucket);
         }
         inspector.remove_bucket(last, &bucket).await;
@@ -390,7 +400,9 @@ async fn bucket(world: &World, plan: &ReplayPlan) -> Option<BucketInfo> {
 
 /// The body that an operation writes. If layouts change, its block is in a partition that does not move.
 fn body(session: &Session, sequence: &Option<LayoutSequence>) -> (Bytes, String) {
-    let stays = |body: &Bytes| sequence.as_ref().is_none_or(|sequence| sequence.is_auxiliary(body));
+    let is_stationary = |body: &Bytes| sequence.as_ref().is_none_or(|sequence| sequence.is_auxiliary(body));
     let mut bodies = std::iter::repeat_with(|| session.body(Size::Small));
-    bodies.find(|(body, _)| stays(body)).expect("the iterator is infinite")
+    bodies
+        .find(|(body, _)| is_stationary(body))
+        .expect("the iterator is infinite")
 }

@@ -1,4 +1,5 @@
-//! The layouts of a scenario, and how nodes learn them.
+//! The layouts of a [scenario](super), and how nodes learn them. docs/design/layouts.md explains *views*, *syncs*,
+//! *announcements* and *certificates*.
 //!
 //! In each layout, the partition with the scenario's rows has the same replicas as in the model. All other partitions,
 //! including those of bucket names and blocks, are always on one additional *auxiliary* node, so data that the model
@@ -29,6 +30,7 @@
 //!   the layout like any other.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_model::worlds::rows::{Collection, Force, ReplayPlan};
@@ -45,7 +47,7 @@ use crate::simulation::World;
 use crate::simulation::cluster::SimulatedCluster;
 use crate::simulation::config::params::Params;
 use crate::simulation::inspection::{Inspection, partition_of};
-use crate::simulation::interceptor::{Interceptor, name};
+use crate::simulation::interceptor::{Interceptor, node_name};
 use crate::stored;
 
 /// The successive layouts of a scenario.
@@ -61,26 +63,27 @@ pub(super) struct LayoutSequence {
 }
 
 /// Builds the initial layout. If the scenario has several layouts, the last member is the auxiliary node.
-pub(crate) fn first(plan: &ReplayPlan, params: &Params, members: &[Member]) -> Layout {
+pub(crate) fn first_layout(plan: &ReplayPlan, params: &Params, members: &[Member]) -> Layout {
     let holders = members.iter().take(plan.replicas.into()).cloned().collect();
-    let place = |members, replicas| initial(members, replicas, params.partitions).expect("each node has its own zone");
+    let build_layout =
+        |members, replicas| initial(members, replicas, params.partitions).expect("each node has its own zone");
     let Some(nodes) = plan.layouts.first().filter(|_| plan.layouts.len() > 1) else {
-        return place(holders, params.replicas);
+        return build_layout(holders, params.replicas);
     };
-    let layout = place(members.to_vec(), 1);
-    let (everywhere, auxiliary) = (places(&layout, members, nodes), members.len() - 1);
-    let is_auxiliary = |line| match &plan.block {
+    let layout = build_layout(members.to_vec(), 1);
+    let (model_positions, auxiliary) = (positions(&layout, members, nodes), members.len() - 1);
+    let is_auxiliary = |row_partition| match &plan.block {
         // The partition of the scenario's rows is not known yet.
-        None => line == Placement::System.partition(&layout),
-        Some(_) => line != block_partition_pair(&layout).0,
+        None => row_partition == Placement::System.partition(&layout),
+        Some(_) => row_partition != block_partition_pair(&layout).0,
     };
-    let replicas = |line| match is_auxiliary(line) {
-        true => places(
+    let replicas = |row_partition| match is_auxiliary(row_partition) {
+        true => positions(
             &layout,
             members,
             &[u8::try_from(auxiliary).expect("a scenario has few nodes")],
         ),
-        false => everywhere.clone(),
+        false => model_positions.clone(),
     };
     Layout {
         replication_factor: u8::try_from(nodes.len()).unwrap_or(u8::MAX),
@@ -91,7 +94,7 @@ pub(crate) fn first(plan: &ReplayPlan, params: &Params, members: &[Member]) -> L
 
 /// Whether the bucket's rows are in a suitable partition: one that moves, or one on the auxiliary node if the scenario
 /// concerns a block.
-pub(super) fn is_in_place(plan: &ReplayPlan, world: &World) -> bool {
+pub(super) fn is_in_suitable_partition(plan: &ReplayPlan, world: &World) -> bool {
     let first = world.cluster.first_layout();
     let avoided = match &plan.block {
         None => Placement::System.partition(first),
@@ -104,22 +107,24 @@ pub(super) fn is_in_place(plan: &ReplayPlan, world: &World) -> bool {
 /// holds the scenario's block.
 pub(super) fn block_partition_pair(layout: &Layout) -> (Partition, Partition) {
     let system = Placement::System.partition(layout);
-    let mut lines = layout.row_partitions().zip(layout.block_partitions());
-    lines
+    let mut pairs = layout.row_partitions().zip(layout.block_partitions());
+    pairs
         .find(|(rows, _)| *rows != system)
         .expect("a scenario has several partitions")
 }
 
-/// The positions of the nodes `which` among the members of a layout, which are sorted by ID.
-fn places(layout: &Layout, nodes: &[Member], which: &[u8]) -> Vec<u16> {
-    let ids = which.iter().filter_map(|at| nodes.get(usize::from(*at)));
-    let of = |node: &Member| layout.members.iter().position(|member| member.id == node.id);
-    let mut places: Vec<u16> = ids
-        .filter_map(of)
-        .filter_map(|place| u16::try_from(place).ok())
+/// The positions of the nodes `indices` among the members of a layout, which are sorted by ID.
+fn positions(layout: &Layout, nodes: &[Member], indices: &[u8]) -> Vec<u16> {
+    let ids = indices
+        .iter()
+        .filter_map(|node_index| nodes.get(usize::from(*node_index)));
+    let position_of = |node: &Member| layout.members.iter().position(|member| member.id == node.id);
+    let mut positions: Vec<u16> = ids
+        .filter_map(position_of)
+        .filter_map(|position| u16::try_from(position).ok())
         .collect();
-    places.sort_unstable();
-    places
+    positions.sort_unstable();
+    positions
 }
 
 impl LayoutSequence {
@@ -134,13 +139,13 @@ impl LayoutSequence {
         let (cluster, bucket) = (&world.cluster, world.journal.main_bucket().ok_or("there is no bucket")?);
         let first = cluster.first_layout();
         let rows = partition_of(world, first).ok_or("there is no bucket")?;
-        let (line, partition) = match &plan.block {
+        let (row_partition, partition) = match &plan.block {
             None => (rows, rows),
             Some(_) => block_partition_pair(first),
         };
         let id = BucketId(bucket.id.0);
         let sequence = LayoutSequence {
-            layouts: all(plan, cluster, line),
+            layouts: build_layouts(plan, cluster, row_partition),
             world: world.clone(),
             interceptor: interceptor.clone(),
             partition,
@@ -151,9 +156,9 @@ impl LayoutSequence {
             replicas: plan.replicas.into(),
         };
         if plan.collection == Collection::Off {
-            (0..sequence.replicas).for_each(|at| sequence.store_zero_floors(at));
+            (0..sequence.replicas).for_each(|node| sequence.store_zero_watermarks(node));
         }
-        (0..sequence.replicas).for_each(|at| sequence.start_sync_task(at));
+        (0..sequence.replicas).for_each(|node| sequence.start_sync_task(node));
         Ok(sequence)
     }
 
@@ -166,178 +171,182 @@ impl LayoutSequence {
     }
 
     /// Stores purge watermarks of zero, so that a node that enters the partition does not have to request them.
-    fn store_zero_floors(&self, at: usize) {
-        let Some(table) = self.world.cluster.table(at) else {
+    fn store_zero_watermarks(&self, node: usize) {
+        let Some(row_store) = self.world.cluster.row_store(node) else {
             return;
         };
-        let key = |layout: &Layout| Bytes::from(stored::floor(self.partition, layout.version));
-        let floors = self.layouts.iter().skip(1).map(key);
-        let floors = floors.map(|key| (key, Change::Put(encode(&Stamp::ZERO))));
-        table.apply(floors.collect()).expect("the disk has no faults");
+        let key = |layout: &Layout| Bytes::from(stored::purge_watermark(self.partition, layout.version));
+        let watermarks = self.layouts.iter().skip(1).map(key);
+        let watermarks = watermarks.map(|key| (key, Change::Put(encode(&Stamp::ZERO))));
+        row_store.apply(watermarks.collect()).expect("the disk has no faults");
     }
 
     /// Starts a task that syncs the scenario's partition on a node whenever a sync is due.
-    fn start_sync_task(&self, at: usize) {
+    fn start_sync_task(&self, node: usize) {
         let (cluster, interceptor, partition) = (&self.world.cluster, self.interceptor.clone(), self.partition);
-        let (Some(movers), Some(layouts)) = (cluster.movers(at), cluster.layouts(at)) else {
+        let (Some(migrator), Some(layouts)) = (cluster.migrator(node), cluster.layouts(node)) else {
             return;
         };
-        let env = cluster.node(at).env();
+        let env = cluster.node(node).env();
         let spawner = env.spawner.clone();
         let syncing = async move {
             let mut changes = layouts.changes();
             while !interceptor.is_over() {
                 changes.mark_unchanged();
-                match is_due(&layouts, partition) {
-                    true => _ = movers.sync(partition).await,
+                match is_sync_due(&layouts, partition) {
+                    true => _ = migrator.sync(partition).await,
                     false => changes.changed().await,
                 }
-                pause(&env).await;
+                wait_before_retry(&env).await;
             }
         };
         spawner.spawn("sync", Box::pin(syncing));
     }
 
-    fn layouts_of(&self, at: usize) -> Result<Arc<Layouts>, String> {
+    fn layouts_of(&self, node: usize) -> Result<Arc<Layouts>, String> {
         self.world
             .cluster
-            .layouts(at)
+            .layouts(node)
             .ok_or_else(|| "its node is down".to_owned())
     }
 
     /// A node's view of the scenario's partition.
-    pub(crate) fn view(&self, at: usize) -> Option<View> {
-        let layouts = self.world.cluster.layouts(at)?;
+    pub(crate) fn view(&self, node: usize) -> Option<View> {
+        let layouts = self.world.cluster.layouts(node)?;
         Some(layouts.now().peer.knowledge.view(self.partition))
     }
 
     /// Gives a node the next layout.
-    pub(crate) fn learn(&self, at: usize) -> Result<(), String> {
-        let layouts = self.layouts_of(at)?;
+    pub(crate) fn learn(&self, node: usize) -> Result<(), String> {
+        let layouts = self.layouts_of(node)?;
         let next = layouts.now().newest().next();
-        self.give_layouts(at, next)
+        self.give_layouts(node, next)
     }
 
-    fn give_layouts(&self, at: usize, until: LayoutVersion) -> Result<(), String> {
-        let new: Vec<Layout> = self
+    fn give_layouts(&self, node: usize, until: LayoutVersion) -> Result<(), String> {
+        let new_layouts: Vec<Layout> = self
             .layouts
             .iter()
             .filter(|layout| layout.version <= until)
             .cloned()
             .collect();
-        let layouts = self.layouts_of(at)?;
-        layouts.learn(&new, |_| None).map_err(|error| error.to_string())
+        let layouts = self.layouts_of(node)?;
+        layouts.learn(&new_layouts, |_| None).map_err(|error| error.to_string())
     }
 
-    /// Gives node `at` the layouts and the view of node `by`.
-    pub(super) fn inform(&self, at: usize, by: usize) -> Result<(), String> {
-        let view = self.view(by).ok_or("its node is down")?;
-        self.give_layouts(at, view.hi)?;
-        let layouts = self.layouts_of(at)?;
+    /// Gives a node the layouts and the view of the node `source`.
+    pub(super) fn inform(&self, node: usize, source: usize) -> Result<(), String> {
+        let view = self.view(source).ok_or("its node is down")?;
+        self.give_layouts(node, view.hi)?;
+        let layouts = self.layouts_of(node)?;
         layouts
-            .hear_view(self.partition, view)
+            .adopt_view(self.partition, view)
             .map_err(|error| error.to_string())
     }
 
     /// Gives a node all sync announcements, and checks that it retires the layouts before `to`.
-    pub(super) fn retire(&self, at: usize, to: u8) -> Result<(), String> {
-        let known = (0..self.replicas).filter_map(|at| self.world.cluster.layouts(at));
-        let announcements: Vec<Announcement> = known
-            .flat_map(|layouts| layouts.now().heard().announcements().collect::<Vec<_>>())
+    pub(super) fn retire(&self, node: usize, to: u8) -> Result<(), String> {
+        let all_layouts = (0..self.replicas).filter_map(|node| self.world.cluster.layouts(node));
+        let announcements: Vec<Announcement> = all_layouts
+            .flat_map(|layouts| layouts.now().announcements().announcements().collect::<Vec<_>>())
             .collect();
-        let layouts = self.layouts_of(at)?;
-        layouts.hear_synced(&announcements).map_err(|error| error.to_string())?;
+        let layouts = self.layouts_of(node)?;
+        layouts
+            .record_announcements(&announcements)
+            .map_err(|error| error.to_string())?;
         let lo = layouts.now().peer.knowledge.view(self.partition).lo;
         match lo >= LayoutVersion(to.into()) {
             true => Ok(()),
-            false => Err(format!("{} still needs layout {}", name(at), lo.0)),
+            false => Err(format!("{} still needs layout {}", node_name(node), lo.0)),
         }
     }
 
     /// Lets a node drop the rows that it no longer owns, and checks that none is left.
-    pub(super) async fn drop_rows(&self, at: usize) -> Result<(), String> {
-        let movers = self.world.cluster.movers(at).ok_or("its node is down")?;
-        let node = self.world.cluster.node(at);
-        let worked = node.run(async move { movers.work().await });
-        worked.await.map_err(|_| "its node crashed".to_owned())?;
+    pub(super) async fn drop_rows(&self, node_index: usize) -> Result<(), String> {
+        let migrator = self.world.cluster.migrator(node_index).ok_or("its node is down")?;
+        let node = self.world.cluster.node(node_index);
+        let result = node.run(async move { migrator.work().await });
+        result.await.map_err(|_| "its node crashed".to_owned())?;
         self.world.sim.sleep(super::STEP_DELAY).await;
-        match self.has_rows(at) {
-            true => Err(format!("{} keeps its rows", name(at))),
+        match self.has_rows(node_index) {
+            true => Err(format!("{} keeps its rows", node_name(node_index))),
             false => Ok(()),
         }
     }
 
-    fn has_rows(&self, at: usize) -> bool {
-        let disk = self.world.cluster.rows(at);
-        let mut places = self.layouts.iter().flat_map(|layout| {
+    fn has_rows(&self, node: usize) -> bool {
+        let disk = self.world.cluster.row_disk(node);
+        let mut storage_keys = self.layouts.iter().flat_map(|layout| {
             self.keys
                 .iter()
                 .map(|key| stored::row(self.partition, layout.version, key))
         });
-        places.any(|place| disk.durable(&place).is_some())
+        storage_keys.any(|storage_key| disk.durable(&storage_key).is_some())
     }
 
     /// Whether a node reports itself synced for this layout or a newer one.
-    pub(crate) fn is_synced(&self, at: usize, version: u8) -> bool {
-        let layouts = self.world.cluster.layouts(at);
+    pub(crate) fn is_synced(&self, node: usize, version: u8) -> bool {
+        let layouts = self.world.cluster.layouts(node);
         layouts.is_some_and(|layouts| {
-            let known = layouts.now();
-            known.synced(self.partition, known.peer.me) >= LayoutVersion(version.into())
+            let layout_state = layouts.now();
+            layout_state.synced(self.partition, layout_state.peer.me) >= LayoutVersion(version.into())
         })
     }
 
     /// Restarts the syncs that a newer view has overtaken.
     pub(super) fn outdate_syncs(&self) {
-        for at in 0..self.replicas {
-            if let Some(view) = self.view(at) {
-                self.interceptor.outdate(at, view);
+        for node in 0..self.replicas {
+            if let Some(view) = self.view(node) {
+                self.interceptor.fail_outdated_requests(node, view);
             }
         }
     }
 
     /// Lets the nodes gossip, sync and drop rows, until the newest layout is the only active one on all running nodes.
-    pub(crate) async fn settle(&self, inspection: &mut Inspection) {
+    pub(crate) async fn finish_transitions(&self, inspection: &mut Inspection) {
         let cluster = self.world.cluster.clone();
-        (0..cluster.len()).for_each(|at| cluster.start_layout_workers(at));
-        let mut waited = std::time::Duration::ZERO;
-        while !self.is_settled() && waited < super::SETTLED_WITHIN {
+        (0..cluster.len()).for_each(|node| cluster.start_layout_workers(node));
+        let mut waited = Duration::ZERO;
+        while !self.are_transitions_finished() && waited < super::TRANSITION_TIMEOUT {
             self.world.sim.sleep(super::STEP_DELAY).await;
             waited += super::STEP_DELAY;
             inspection.inspect(&self.world);
         }
     }
 
-    fn is_settled(&self) -> bool {
-        let views: Vec<View> = (0..self.world.cluster.len()).filter_map(|at| self.view(at)).collect();
+    fn are_transitions_finished(&self) -> bool {
+        let views: Vec<View> = (0..self.world.cluster.len())
+            .filter_map(|node| self.view(node))
+            .collect();
         let newest = views.iter().map(|view| view.hi).max();
         views.iter().all(|view| view.lo == view.hi && Some(view.hi) == newest)
     }
 }
 
 /// Builds all layouts, starting with the cluster's initial one. Only the partitions with the replicas of `moving` move.
-fn all(plan: &ReplayPlan, cluster: &SimulatedCluster, moving: Partition) -> Vec<Layout> {
+fn build_layouts(plan: &ReplayPlan, cluster: &SimulatedCluster, moving: Partition) -> Vec<Layout> {
     let (mut layouts, mut nodes) = (vec![cluster.first_layout().clone()], cluster.members());
     // Use the scenario's numbering instead of the order of IDs.
-    nodes.sort_by_key(|member| cluster.at(member.id));
+    nodes.sort_by_key(|member| cluster.index_of(member.id));
     let auxiliary = u8::try_from(cluster.len() - 1).expect("a scenario has few nodes");
     for (number, replicas) in (1_u8..).zip(&plan.layouts).skip(1) {
         let forced = plan.force.as_ref().filter(|force| force.layout == number);
         let forced = forced.map(|force| forced_declaration(&layouts, force, cluster));
-        let mut before = layouts.last().expect("there is an initial layout").clone();
-        let (version, previous) = (before.version.next(), before.hash());
+        let mut current = layouts.last().expect("there is an initial layout").clone();
+        let (version, previous) = (current.version.next(), current.hash());
         let lost = forced.iter().flat_map(|forced| &forced.lost);
-        lost.for_each(|lost| before.members.retain(|member| member.id != *lost));
-        let of = |line: Partition| match line == moving {
-            true => places(&before, &nodes, replicas),
-            false => places(&before, &nodes, &[auxiliary]),
+        lost.for_each(|lost| current.members.retain(|member| member.id != *lost));
+        let assign = |row_partition: Partition| match row_partition == moving {
+            true => positions(&current, &nodes, replicas),
+            false => positions(&current, &nodes, &[auxiliary]),
         };
         let next = Layout {
             version,
             previous,
             replication_factor: u8::try_from(replicas.len()).unwrap_or(u8::MAX),
-            assignment: before.row_partitions().map(of).collect(),
+            assignment: current.row_partitions().map(assign).collect(),
             forced,
-            ..before
+            ..current
         };
         layouts.push(next);
     }
@@ -355,14 +364,16 @@ fn forced_declaration(layouts: &[Layout], force: &Force, cluster: &SimulatedClus
 }
 
 /// Whether the node has to sync the partition.
-fn is_due(layouts: &Layouts, partition: Partition) -> bool {
-    let known = layouts.now();
-    let me = known.peer.me;
-    let newest = known.peer.knowledge.newest();
-    newest.is_some_and(|newest| newest.holds(me, partition) && known.synced(partition, me) < newest.version)
+fn is_sync_due(layouts: &Layouts, partition: Partition) -> bool {
+    let layout_state = layouts.now();
+    let node_id = layout_state.peer.me;
+    let newest = layout_state.peer.knowledge.newest();
+    newest.is_some_and(|newest| {
+        newest.holds(node_id, partition) && layout_state.synced(partition, node_id) < newest.version
+    })
 }
 
 /// Waits between two attempts of a sync.
-async fn pause(env: &Env) {
+async fn wait_before_retry(env: &Env) {
     env.clock.sleep(super::SYNC_RETRY_DELAY).await;
 }

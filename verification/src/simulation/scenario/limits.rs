@@ -1,4 +1,7 @@
-//! The limits of the nodes in a scenario replay. No timer fires unless the scenario requires it.
+//! The limits of the nodes in a [scenario replay](super). No timer fires unless the scenario requires it.
+//!
+//! The *straggler timeout* (`patience_ms`) is how long a coordinator waits for slow replicas before it continues
+//! without them.
 
 use std::time::Duration;
 
@@ -11,19 +14,21 @@ use trellis_spec::register::WriteMode;
 /// The straggler timeout of operations that time out in the scenario. All others use [`FOREVER`].
 pub(super) const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(60);
 const FOREVER: Duration = Duration::from_secs(24 * 3600);
-/// Retries start immediately.
+/// The longest backoff under contention. It is so short that retries start immediately.
 const CONTENTION_PAUSE_MAX_MS: u64 = 1;
 /// One unit of the model's clocks. It is longer than anything that nodes do without a step.
 pub(super) const CLOCK_UNIT: Duration = Duration::from_secs(10);
 
-/// The limits of node `at`.
-pub(crate) fn of(plan: &ReplayPlan, at: usize) -> Limits {
+/// The limits of the node with this index.
+pub(crate) fn node_limits(plan: &ReplayPlan, node_index: usize) -> Limits {
     let limits = Limits {
-        patience_ms: ms(straggler_timeout(plan, at)),
-        ..of_all(plan)
+        patience_ms: ms(straggler_timeout(plan, node_index)),
+        ..shared_limits(plan)
     };
-    let op_spec = at.checked_sub(plan.replicas.into()).and_then(|op| plan.deeds.get(op));
-    let (Some(scenario), Some(op_spec)) = (&plan.block, op_spec) else {
+    let operation = node_index
+        .checked_sub(plan.replicas.into())
+        .and_then(|op| plan.deeds.get(op));
+    let (Some(scenario), Some(operation)) = (&plan.block, operation) else {
         return limits;
     };
     // The deadline for proposing a version matters here. It is computed from the node's clock plus the maximum skew, so
@@ -33,7 +38,7 @@ pub(crate) fn of(plan: &ReplayPlan, at: usize) -> Limits {
         clock_skew_max_ms: 0,
         upload_valid_s: valid_s,
         upload_least_s: valid_s,
-        unconditional_writes: match op_spec.kind == Kind::Delete {
+        unconditional_writes: match operation.kind == Kind::Delete {
             true => WriteMode::Strict,
             false => plan.mode,
         },
@@ -42,7 +47,7 @@ pub(crate) fn of(plan: &ReplayPlan, at: usize) -> Limits {
 }
 
 /// The limits that all nodes share.
-pub(super) fn of_all(plan: &ReplayPlan) -> Limits {
+pub(super) fn shared_limits(plan: &ReplayPlan) -> Limits {
     let forever = ms(FOREVER);
     Limits {
         unconditional_writes: plan.mode,
@@ -67,14 +72,14 @@ pub(super) fn of_all(plan: &ReplayPlan) -> Limits {
 
 /// The straggler timeout of a node. It is short only if the node times out in the scenario, or pulls from itself after
 /// its peers have had time to reply.
-fn straggler_timeout(plan: &ReplayPlan, at: usize) -> Duration {
-    let is_at = |op: OpIndex| match plan.syncer(op) {
-        Some(node) => usize::from(node) == at,
-        None => usize::from(plan.replicas) + usize::from(op.0) == at,
+fn straggler_timeout(plan: &ReplayPlan, node_index: usize) -> Duration {
+    let runs_on_node = |op: OpIndex| match plan.syncer(op) {
+        Some(node) => usize::from(node) == node_index,
+        None => usize::from(plan.replicas) + usize::from(op.0) == node_index,
     };
     let times_out = |action: &ReplayAction| match action {
-        ReplayAction::Patience(op) => is_at(*op),
-        ReplayAction::Message { op, node, .. } => is_at(*op) && usize::from(*node) == at,
+        ReplayAction::Patience(op) => runs_on_node(*op),
+        ReplayAction::Message { op, node, .. } => runs_on_node(*op) && usize::from(*node) == node_index,
         ReplayAction::Hear { .. }
         | ReplayAction::Late { .. }
         | ReplayAction::GiveUp(_)

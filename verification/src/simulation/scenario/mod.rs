@@ -9,6 +9,9 @@
 //! has *diverged*, as correct nodes must at some step of a mutant's counterexample. All held messages are then
 //! released, and the history checkers validate the clients' responses.
 //!
+//! In the model's [`ReplayPlan`], `deeds` are the operations and `beats` are the steps. The `cue` of a step is its
+//! action, and `told` lists the responses that clients receive in it.
+//!
 //! # Approximations
 //!
 //! - No timer fires. Deadlines and intervals are hours long, unless an operation times out in the scenario. A minute
@@ -19,7 +22,8 @@
 //!   are not held either.
 //! - The replay diverges at a step that a node cannot be made to take: losing unflushed writes, taking a stamp at a
 //!   given moment, reading for a pull before adopting the view, or purging a row that the scenario does not name.
-//! - Lost disks are not replayed. Nodes detect them through greetings, which the interceptor does not hold.
+//! - Lost disks are not replayed. Nodes detect them through their periodic status messages, which the interceptor does
+//!   not hold.
 
 mod blocks;
 mod client;
@@ -39,8 +43,8 @@ use trellis_model::worlds::rows::{
 };
 use trellis_node::testing::simulation::Simulation;
 
-use super::interceptor::subject::{show, without_content};
-use super::interceptor::{Which, name};
+use super::interceptor::subject::{describe_request, without_content};
+use super::interceptor::{MessageAge, node_name};
 use crate::history::report::Report;
 use crate::history::{self, Operation};
 use harness::Harness;
@@ -55,7 +59,7 @@ const STEP_DELAY: Duration = Duration::from_millis(40);
 /// The delay before an interrupted sync restarts.
 const SYNC_RETRY_DELAY: Duration = Duration::from_millis(1);
 /// The time allowed for transitions once all messages are released. Some cannot finish, because nodes are down.
-const SETTLED_WITHIN: Duration = Duration::from_secs(30);
+const TRANSITION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of replaying a scenario.
 #[derive(Debug)]
@@ -82,7 +86,7 @@ pub struct Divergence {
     /// The model's description of the step.
     pub line: String,
     /// The difference.
-    pub why: String,
+    pub reason: String,
 }
 
 /// Replays a scenario on complete nodes.
@@ -94,12 +98,12 @@ async fn replay_and_check(title: String, plan: ReplayPlan, simulation: Simulatio
     let (steps, verdict) = (plan.beats.len(), plan.verdict);
     let divergence = match Replay::begin(&plan, &simulation).await {
         Ok(mut replay) => {
-            let divergence = replay.follow().await;
+            let divergence = replay.run_steps().await;
             let (history, mut violations) = replay.harness.finish().await;
-            let checked = history::check(&history);
-            if !checked.is_good() {
+            let history_verdict = history::check(&history);
+            if !history_verdict.is_good() {
                 let report = Report {
-                    verdict: &checked,
+                    verdict: &history_verdict,
                     history: &history,
                 };
                 violations.push(report.to_string());
@@ -126,11 +130,11 @@ async fn replay_and_check(title: String, plan: ReplayPlan, simulation: Simulatio
 }
 
 /// The divergence of a scenario that cannot be set up.
-fn setup_failure(why: &str) -> Divergence {
+fn setup_failure(reason: &str) -> Divergence {
     Divergence {
         step: 0,
         line: "before the first step".to_owned(),
-        why: why.to_owned(),
+        reason: reason.to_owned(),
     }
 }
 
@@ -153,24 +157,24 @@ impl<'a> Replay<'a> {
     }
 
     /// Takes one step after another, until the nodes diverge.
-    async fn follow(&mut self) -> Option<Divergence> {
+    async fn run_steps(&mut self) -> Option<Divergence> {
         for (index, step) in self.plan.beats.iter().enumerate() {
-            let taken = match self.take(step).await {
+            let result = match self.take_step(step).await {
                 Ok(()) => self.compare(index, step).await,
-                Err(why) => Err(why),
+                Err(reason) => Err(reason),
             };
-            if let Err(why) = taken {
+            if let Err(reason) = result {
                 return Some(Divergence {
                     step: index + 1,
                     line: step.line.clone(),
-                    why,
+                    reason,
                 });
             }
         }
         None
     }
 
-    async fn take(&mut self, step: &ReplayStep) -> Result<(), String> {
+    async fn take_step(&mut self, step: &ReplayStep) -> Result<(), String> {
         match &step.cue {
             ReplayAction::Message {
                 op,
@@ -186,9 +190,13 @@ impl<'a> Replay<'a> {
                 self.harness.interceptor.release(held_reply);
                 Ok(())
             }
-            ReplayAction::Late { op, node, asked } => {
+            ReplayAction::Late {
+                op,
+                node,
+                asked: request,
+            } => {
                 let op = op.ok_or("the message belongs to no known operation")?;
-                self.deliver(op, *node, *asked, Which::Oldest).await.map(|_| ())
+                self.deliver(op, *node, *request, MessageAge::Oldest).await.map(|_| ())
             }
             // Let the operation's straggler timeout expire, which is set in its node's limits.
             ReplayAction::Patience(_) => {
@@ -211,20 +219,21 @@ impl<'a> Replay<'a> {
             ReplayAction::Drop { node } => {
                 self.sequence()?.drop_rows(usize::from(*node)).await?;
                 match &self.harness.blocks {
-                    Some(blocks) => blocks.check_left(usize::from(*node)),
+                    Some(blocks) => blocks.check_references_dropped(usize::from(*node)),
                     None => Ok(()),
                 }
             }
             ReplayAction::Inform { op, node } => self.sequence()?.inform(self.sender(*op), usize::from(*node)),
             ReplayAction::Report { node, row } => self.harness.purger.report((*node).into(), *row).await,
             ReplayAction::Forget { node, row } => self.purge((*node).into(), *row).await,
-            ReplayAction::Block(action) => self.take_with_block(*action).await,
+            ReplayAction::Block(action) => self.take_block_step(*action).await,
             ReplayAction::Crash { .. } => Err("the loss of state in a crash cannot be replayed".to_owned()),
             ReplayAction::Other(action) => Err(unsupported_reason(*action).to_owned()),
         }
     }
 
-    /// With one layout, the scenario has no report steps: all replicas report before any of them purges.
+    /// Makes a node purge the tombstone of a row. With one layout, the scenario has no report steps: all replicas
+    /// report before any of them purges.
     async fn purge(&mut self, node: usize, row: Key) -> Result<(), String> {
         let purger = &mut self.harness.purger;
         if self.plan.layouts.len() < 2 {
@@ -260,7 +269,7 @@ impl<'a> Replay<'a> {
             return self.call_self(request).await;
         }
         self.harness.start(op);
-        let (id, reply) = self.deliver(op, node, request, Which::Newest).await?;
+        let (id, reply) = self.deliver(op, node, request, MessageAge::Newest).await?;
         let expected = if request.row.is_some_and(|row| row.0 >= self.plan.keys) {
             without_content(expected)
         } else {
@@ -276,8 +285,8 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// A syncing node pulls its own rows once its peers have had time to reply. Other requests to itself are served
-    /// immediately.
+    /// Handles a node's request to itself. A syncing node pulls its own rows once its peers have had time to reply.
+    /// Other requests to itself are served immediately.
     async fn call_self(&self, request: RequestSummary) -> Result<(), String> {
         if request.deed == RequestKind::Pull {
             self.simulation.sleep(limits::STRAGGLER_TIMEOUT).await;
@@ -291,26 +300,26 @@ impl<'a> Replay<'a> {
         op: OpIndex,
         node: u8,
         request: RequestSummary,
-        which: Which,
+        age: MessageAge,
     ) -> Result<(u64, ReplySummary), String> {
-        let request = self.request(op, node, request, which).await?;
+        let request = self.request(op, node, request, age).await?;
         let delivered = self.harness.interceptor.deliver(request).await;
-        delivered.ok_or_else(|| format!("{} does not reply to #{}", name(usize::from(node)), op.0))
+        delivered.ok_or_else(|| format!("{} does not reply to #{}", node_name(usize::from(node)), op.0))
     }
 
     /// Waits until an operation has sent a request to a node, and returns the message's ID.
-    async fn request(&self, op: OpIndex, node: u8, request: RequestSummary, which: Which) -> Result<u64, String> {
+    async fn request(&self, op: OpIndex, node: u8, request: RequestSummary, age: MessageAge) -> Result<u64, String> {
         let (interceptor, from) = (&self.harness.interceptor, self.sender(op));
         let mut waited = Duration::ZERO;
         loop {
-            match interceptor.request((from, usize::from(node)), request, which) {
+            match interceptor.request((from, usize::from(node)), request, age) {
                 Some(id) => return Ok(id),
                 None if waited >= STEP_TIMEOUT => {
-                    let (request, name) = (show(request), name(usize::from(node)));
+                    let (request, name) = (describe_request(request), node_name(usize::from(node)));
                     return Err(format!(
                         "#{} sends no {request} to {name}: {}",
                         op.0,
-                        interceptor.requests_of(from)
+                        interceptor.describe_requests(from)
                     ));
                 }
                 None => self.simulation.sleep(POLL_INTERVAL).await,
@@ -324,7 +333,7 @@ impl<'a> Replay<'a> {
         let mut waited = Duration::ZERO;
         while !self.sequence()?.is_synced(node, version) {
             if waited >= STEP_TIMEOUT {
-                return Err(format!("{} is not synced for layout {version}", name(node)));
+                return Err(format!("{} is not synced for layout {version}", node_name(node)));
             }
             self.simulation.sleep(POLL_INTERVAL).await;
             waited += POLL_INTERVAL;
@@ -341,7 +350,7 @@ impl<'a> Replay<'a> {
                 self.simulation.sleep(POLL_INTERVAL).await;
                 waited += POLL_INTERVAL;
             }
-            self.harness.expect(*op, outcome).await?;
+            self.harness.expect_outcome(*op, outcome).await?;
         }
         for (node, version) in &step.synced {
             self.expect_synced((*node).into(), *version).await?;
@@ -396,13 +405,13 @@ impl Display for ScenarioReport {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}: the model's verdict is {:?}", self.title, self.verdict)?;
         writeln!(f, "followed to step {} of {}", self.followed(), self.steps)?;
-        if let Some(Divergence { step, line, why }) = &self.divergence {
-            writeln!(f, "diverged at step {step}: {line}\n    but {why}")?;
+        if let Some(Divergence { step, line, reason }) = &self.divergence {
+            writeln!(f, "diverged at step {step}: {line}\n    but {reason}")?;
         }
         for violation in &self.violations {
             writeln!(f, "FAULT {violation}")?;
         }
-        let word = if self.is_good() { "no violations" } else { "BAD" };
-        write!(f, "{} operations: {word}", self.history.len())
+        let summary = if self.is_good() { "no violations" } else { "BAD" };
+        write!(f, "{} operations: {summary}", self.history.len())
     }
 }

@@ -1,4 +1,4 @@
-//! Purges tombstones when a step of the scenario requires it.
+//! Purges tombstones when a step of the [scenario](super) requires it.
 //!
 //! The harness replaces the tombstone collector, which would query all replicas at once and then order all of them to
 //! purge. Each node applies its usual guards.
@@ -15,7 +15,7 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Reports;
 
 use crate::simulation::World;
-use crate::simulation::interceptor::name;
+use crate::simulation::interceptor::node_name;
 use crate::simulation::interceptor::subject::Rows;
 
 /// How far a node's clock is set ahead, so that a tombstone is old enough to purge.
@@ -42,48 +42,51 @@ impl Purger {
     }
 
     /// Collects a node's report of the ballot that it holds for a row.
-    pub(crate) async fn report(&mut self, at: usize, row: Key) -> Result<(), String> {
-        let held = self.held(at, row).await?;
-        let (knowledge, node) = (self.knowledge(at)?, self.world.cluster.id(at));
+    pub(crate) async fn report(&mut self, node_index: usize, row: Key) -> Result<(), String> {
+        let ballot = self.reported_ballot(node_index, row).await?;
+        let (knowledge, node) = (self.knowledge(node_index)?, self.world.cluster.id(node_index));
         let view = knowledge.view(self.partition);
-        let none = || Reports::new(knowledge.replica_sets::<Sound>(self.partition, view));
-        self.reports.entry((view, row)).or_insert_with(none).insert(node, held);
+        let empty_reports = || Reports::new(knowledge.replica_sets::<Sound>(self.partition, view));
+        self.reports
+            .entry((view, row))
+            .or_insert_with(empty_reports)
+            .insert(node, ballot);
         Ok(())
     }
 
     /// Makes a node purge a row's tombstone, if all replicas have reported under the node's view that they hold it.
-    pub(crate) async fn purge(&mut self, at: usize, row: Key) -> Result<(), String> {
-        let tombstone = self.held(at, row).await?;
-        let view = self.knowledge(at)?.view(self.partition);
+    pub(crate) async fn purge(&mut self, node: usize, row: Key) -> Result<(), String> {
+        let tombstone = self.reported_ballot(node, row).await?;
+        let view = self.knowledge(node)?.view(self.partition);
         let reports = self.reports.get(&(view, row));
         if !reports.is_some_and(|reports| reports.allow::<Sound>(tombstone)) {
             return Err(format!(
                 "not all replicas hold the tombstone that {} must purge",
-                name(at)
+                node_name(node)
             ));
         }
-        let order = Call::Forget(vec![(self.key(row)?, tombstone)]);
-        let later_us = i64::try_from(CLOCK_ADVANCE.as_micros()).unwrap_or(i64::MAX);
-        self.world.cluster.set_clock(at, later_us, 0);
-        let reply = self.send(at, order).await;
-        self.world.cluster.set_clock(at, 0, 0);
+        let request = Call::Forget(vec![(self.key(row)?, tombstone)]);
+        let advance_us = i64::try_from(CLOCK_ADVANCE.as_micros()).unwrap_or(i64::MAX);
+        self.world.cluster.set_clock(node, advance_us, 0);
+        let reply = self.send(node, request).await;
+        self.world.cluster.set_clock(node, 0, 0);
         match reply? == CallReply::Forgotten(1) {
             true => Ok(()),
-            false => Err(format!("{} keeps row {}", name(at), row.0)),
+            false => Err(format!("{} keeps row {}", node_name(node), row.0)),
         }
     }
 
     /// The ballot that a node reports for a row.
-    async fn held(&self, at: usize, row: Key) -> Result<Stamp, String> {
-        let reply = self.send(at, Call::Report(vec![self.key(row)?])).await?;
-        let CallReply::Reported(held) = reply else {
-            return Err(format!("{} does not report on row {}", name(at), row.0));
+    async fn reported_ballot(&self, node: usize, row: Key) -> Result<Stamp, String> {
+        let reply = self.send(node, Call::Report(vec![self.key(row)?])).await?;
+        let CallReply::Reported(ballots) = reply else {
+            return Err(format!("{} does not report on row {}", node_name(node), row.0));
         };
-        held.first().copied().ok_or_else(|| "the report is empty".to_owned())
+        ballots.first().copied().ok_or_else(|| "the report is empty".to_owned())
     }
 
-    async fn send(&self, at: usize, call: Call) -> Result<CallReply, String> {
-        let knowledge = self.knowledge(at)?;
+    async fn send(&self, node: usize, call: Call) -> Result<CallReply, String> {
+        let knowledge = self.knowledge(node)?;
         let newest = knowledge.newest().map(|newest| LayoutMark::of(&newest.hash()));
         let envelope = Envelope {
             partition: self.partition,
@@ -91,15 +94,15 @@ impl Purger {
             newest: newest.unwrap_or_default(),
             call,
         };
-        let reply = self.world.cluster.call_replica(at, &envelope).await;
-        reply.ok_or_else(|| format!("{} is down", name(at)))
+        let reply = self.world.cluster.call_replica(node, &envelope).await;
+        reply.ok_or_else(|| format!("{} is down", node_name(node)))
     }
 
-    fn knowledge(&self, at: usize) -> Result<Knowledge, String> {
-        let layouts = self.world.cluster.layouts(at);
+    fn knowledge(&self, node: usize) -> Result<Knowledge, String> {
+        let layouts = self.world.cluster.layouts(node);
         layouts
             .map(|layouts| layouts.knowledge())
-            .ok_or_else(|| format!("{} is down", name(at)))
+            .ok_or_else(|| format!("{} is down", node_name(node)))
     }
 
     fn key(&self, row: Key) -> Result<RowKey, String> {

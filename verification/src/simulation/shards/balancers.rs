@@ -1,4 +1,5 @@
-//! The nodes' background workers that plan and drive moves.
+//! The *balancers*: the nodes' background workers that plan and drive the moves of key ranges between
+//! [shards](trellis_spec::shard).
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

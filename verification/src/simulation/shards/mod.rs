@@ -1,4 +1,7 @@
-//! Splits and merges [range shards](trellis_spec::shard) during another workload, and checks the result after the faults.
+//! Splits and merges [range shards](trellis_spec::shard) during another workload, and checks the result after the
+//! faults.
+//!
+//! A *move* transfers a range of a bucket's keys from one shard to another, and the *shard map* lists the shards.
 
 mod balancers;
 mod operator;
@@ -25,16 +28,16 @@ fn permanent_buckets(world: &World) -> Vec<BucketInfo> {
 
 /// Counts an event if a range of a permanent bucket is moving. Takes no time and draws no random number.
 pub(super) fn count_if_moving(world: &World, event: &'static str) {
-    let is_moving = |bucket: &BucketInfo| current_map(world, bucket).moving().is_some();
+    let is_moving = |bucket: &BucketInfo| current_map(world, bucket).current_move().is_some();
     if world.params.sharding.is_some() && permanent_buckets(world).iter().any(is_moving) {
         world.counters.count(event);
     }
 }
 
-/// Counts the moves that have finished since the last map without a move. The counts are lower bounds, because a boundary can
-/// appear and disappear between two maps.
+/// Counts the moves that have finished since the last map without a move. The counts are lower bounds, because a
+/// boundary can appear and disappear between two maps.
 fn count_finished(world: &World, bucket: &BucketInfo, map: &ShardMap) {
-    if map.moving().is_some() {
+    if map.current_move().is_some() {
         return;
     }
     let previous = world.journal.replace_shard_map(map);

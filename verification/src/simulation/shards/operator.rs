@@ -1,4 +1,4 @@
-//! An operator who requests splits and merges through random nodes.
+//! An operator who requests splits and merges of [shards](super) through random nodes.
 
 use std::time::Duration;
 
@@ -27,8 +27,8 @@ struct Operator<'a> {
     active_key: &'a dyn Fn(&BucketInfo) -> String,
 }
 
-/// Runs `work` and, in a run with shards, an operator until `until`. Other runs poll only `work`, so that their seeds keep their
-/// meaning.
+/// Runs `work` and, in a run with shards, an operator until `until`. Other runs poll only `work`, so that their seeds
+/// keep their meaning.
 pub(crate) async fn with_operator<T>(
     world: &World,
     until: Duration,
@@ -44,7 +44,7 @@ pub(crate) async fn with_operator<T>(
     };
     let operate = async {
         while world.sim.now() < until {
-            operator.act().await;
+            operator.send_random_request().await;
             world.sim.sleep_up_to(sharding.pause_max).await;
         }
     };
@@ -52,19 +52,21 @@ pub(crate) async fn with_operator<T>(
 }
 
 impl Operator<'_> {
-    async fn act(&self) {
+    async fn send_random_request(&self) {
         let (world, sim) = (&self.session.world, &self.session.world.sim);
         let Some((bucket, key)) = self.target().await else {
             return;
         };
-        let read = bucket.clone();
-        let map = world.cluster.send(self.node(), Some(TIMEOUT), |store| async move {
-            store.shard_map(&read).await
-        });
+        let queried_bucket = bucket.clone();
+        let map = world
+            .cluster
+            .send(self.random_node(), Some(TIMEOUT), |store| async move {
+                store.shard_map(&queried_bucket).await
+            });
         let Response::Received(Ok(map)) = map.await else { return };
         count_finished(world, &bucket, &map);
         // A request notifies the planner of the move in progress, and would hide it if no node took that move over.
-        if map.moving().is_some() && sim.percent(90) {
+        if map.current_move().is_some() && sim.percent(90) {
             return;
         }
         let boundary = self.boundary(&map);
@@ -84,8 +86,8 @@ impl Operator<'_> {
         } else {
             TIMEOUT
         };
-        let (at, name) = (self.node(), bucket.name.clone());
-        let response = world.cluster.send(at, Some(timeout), |store| async move {
+        let (node, name) = (self.random_node(), bucket.name.clone());
+        let response = world.cluster.send(node, Some(timeout), |store| async move {
             Ok(match boundary {
                 Some(boundary) => store.merge_shards(&bucket, &boundary).await,
                 None => store.split_shard(&bucket, key.as_ref()).await,
@@ -106,10 +108,10 @@ impl Operator<'_> {
         };
         world
             .journal
-            .log_fault(format!("{request} in {name}, from node {at}: {outcome}"));
+            .log_fault(format!("{request} in {name}, from node {node}: {outcome}"));
     }
 
-    fn node(&self) -> usize {
+    fn random_node(&self) -> usize {
         let world = &self.session.world;
         world.sim.below(world.cluster.len())
     }
@@ -119,7 +121,7 @@ impl Operator<'_> {
         let (world, sim) = (&self.session.world, &self.session.world.sim);
         if world.params.deletes_buckets() && sim.percent(30) {
             let name = *sim.pick(&transient::NAMES);
-            return match self.session.find_bucket(self.node(), name).await? {
+            return match self.session.find_bucket(self.random_node(), name).await? {
                 BucketLookup::Bucket(bucket) => Some((bucket, transient::random_key(sim))),
                 BucketLookup::Missing => None,
             };
@@ -129,7 +131,8 @@ impl Operator<'_> {
         Some((bucket, key))
     }
 
-    /// The boundary to remove, if the next request is a merge. The last one is preferred, because clients use the highest keys.
+    /// The boundary to remove, if the next request is a merge. The last one is preferred, because clients use the
+    /// highest keys.
     fn boundary(&self, map: &ShardMap) -> Option<ObjectKey> {
         let (sim, shards) = (&self.session.world.sim, map.shards());
         let (last, others) = shards.get(1..)?.split_last()?;

@@ -1,4 +1,7 @@
 //! The checks after the faults: every move finishes, the rows that have moved are removed, and the usage is exact.
+//!
+//! A *move* transfers a range of keys between [shards](super), and a *fence* is the row in each shard that records its
+//! range (docs/design/sharding.md).
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -18,7 +21,8 @@ use crate::simulation::clients::transient::bucket_name;
 use crate::simulation::cluster::Response;
 use crate::simulation::inspection::location::departed_row;
 
-/// Enough for several moves, and for anti-entropy repair to bring the last fence to every replica.
+/// The time allowed for the checks to pass. It is enough for several moves, and for anti-entropy repair to bring the
+/// last fence to every replica.
 const DEADLINE: Duration = Duration::from_secs(10 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -31,8 +35,8 @@ struct Snapshot {
     usage: Option<Usage>,
 }
 
-/// In a run with shards, waits until all checks pass, and then stops the balancers. Later checks require a definite outcome of
-/// every conditional write, with which a mover could conflict.
+/// In a run with shards, waits until all checks pass, and then stops the balancers. Later checks require a definite
+/// outcome of every conditional write, with which a move could conflict.
 pub(crate) async fn verify(world: &World) {
     if world.params.sharding.is_none() {
         return;
@@ -57,22 +61,24 @@ pub(crate) async fn verify(world: &World) {
 async fn check(world: &World) -> Result<(), String> {
     let buckets = world.journal.buckets();
     let names: BTreeSet<&str> = buckets.iter().map(|bucket| bucket.name.as_str()).collect();
-    for at in 0..world.cluster.len() {
+    for node in 0..world.cluster.len() {
         for name in &names {
-            check_bucket(world, at, name).await?;
+            check_bucket(world, node, name).await?;
         }
     }
-    (0..world.cluster.len()).try_for_each(|at| match departed_row(world, at) {
+    (0..world.cluster.len()).try_for_each(|node| match departed_row(world, node) {
         Some(row) => Err(format!(
-            "node {at} stores the row {} beyond the end of its shard",
+            "node {node} stores the row {} beyond the end of its shard",
             row.escape_ascii()
         )),
         None => Ok(()),
     })
 }
 
-async fn check_bucket(world: &World, at: usize, name: &str) -> Result<(), String> {
-    let response = world.cluster.send(at, None, |store| snapshot(store, bucket_name(name)));
+async fn check_bucket(world: &World, node: usize, name: &str) -> Result<(), String> {
+    let response = world
+        .cluster
+        .send(node, None, |store| snapshot(store, bucket_name(name)));
     let Snapshot {
         bucket,
         map,
@@ -81,26 +87,27 @@ async fn check_bucket(world: &World, at: usize, name: &str) -> Result<(), String
     } = match response.await {
         Response::Received(Ok(snapshot)) => snapshot,
         Response::Received(Err(StoreError::NoSuchBucket)) => return Ok(()),
-        Response::Received(Err(error)) => return Err(format!("node {at} cannot list {name}: {error}")),
+        Response::Received(Err(error)) => return Err(format!("node {node} cannot list {name}: {error}")),
         Response::NotSent | Response::Crashed | Response::Abandoned => {
-            return Err(format!("node {at} does not respond"));
+            return Err(format!("node {node} does not respond"));
         }
     };
     count_finished(world, &bucket, &map);
-    if map.moving().is_some() {
+    if map.current_move().is_some() {
         return Err(format!("a move in {name} does not finish: {map:?}"));
     }
     match usage.is_some_and(|usage| usage.is_exact && (usage.objects, usage.bytes) == listed) {
         true => Ok(()),
         false => Err(format!(
-            "node {at} lists {listed:?} versions and bytes in {name}, but reports {usage:?} under {map:?}"
+            "node {node} lists {listed:?} versions and bytes in {name}, but reports {usage:?} under {map:?}"
         )),
     }
 }
 
 async fn snapshot(store: ClusterStore, name: BucketName) -> Result<Snapshot, StoreError> {
     let bucket = store.bucket(&name).await?;
-    // This refreshes the node's cached map. The listing then stores the fences, by which the planner finds a small bucket.
+    // This refreshes the node's cached map. The listing then stores the fences, by which the planner finds a small
+    // bucket.
     let map = store.shard_map(&bucket).await?;
     let (mut listed, mut next) = ((0, 0), Some(VersionBound::Key(Bound::Unbounded)));
     while let Some(from) = next {

@@ -1,4 +1,4 @@
-//! The buckets of the workload, their keys and their settings.
+//! The buckets of the [versioned workload](super), their keys and their settings.
 
 use std::time::Duration;
 
@@ -24,14 +24,14 @@ pub(super) const EXPIRING: &str = "expiring/";
 pub(super) const OPERATOR: u32 = 0;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const SETUP_DEADLINE: Duration = Duration::from_secs(60);
-const CREATE_TRIES: usize = 5;
+const CREATE_ATTEMPTS: usize = 5;
 
-/// Both buckets start without versioning, and with objects.
+/// The two buckets of a run. Both start without versioning, and with objects.
 #[derive(Clone)]
 pub(super) struct Buckets {
-    /// Its versioning is enabled and suspended while clients run.
+    /// A bucket whose versioning is enabled and suspended while clients run.
     pub(super) plain: BucketInfo,
-    /// It gets versioning and Object Lock before clients run, or as soon as they do.
+    /// A bucket that gets versioning and Object Lock before clients run, or as soon as they do.
     pub(super) locked: BucketInfo,
 }
 
@@ -41,14 +41,14 @@ impl Buckets {
     }
 }
 
-/// The keys of one epoch. The last one is subject to the lifecycle rule.
-pub(super) fn keys(world: &World, bucket: &BucketInfo, epoch: u128) -> Vec<ObjectPath> {
-    let kept = (0..world.params.keys).map(|number| format!("{epoch:02}/{number}"));
+/// The set of keys with this number. The last key is subject to the lifecycle rule.
+pub(super) fn keys(world: &World, bucket: &BucketInfo, key_set: u128) -> Vec<ObjectPath> {
+    let permanent = (0..world.params.keys).map(|number| format!("{key_set:02}/{number}"));
     let path = |key| ObjectPath {
         bucket: bucket.clone(),
         key,
     };
-    kept.chain([format!("{EXPIRING}{epoch:02}")]).map(path).collect()
+    permanent.chain([format!("{EXPIRING}{key_set:02}")]).map(path).collect()
 }
 
 pub(super) async fn create(workload: &Workload) -> Buckets {
@@ -64,15 +64,15 @@ pub(super) async fn create(workload: &Workload) -> Buckets {
 
 async fn create_with_objects(operator: &Requester, name: &str) -> BucketInfo {
     let (session, world) = (&operator.session, &operator.session.world);
-    let mut found = None;
-    for _ in 0..CREATE_TRIES {
+    let mut created = None;
+    for _ in 0..CREATE_ATTEMPTS {
         session.create_bucket(0, name).await;
         if let Some(BucketLookup::Bucket(bucket)) = session.find_bucket(0, name).await {
-            found = Some(bucket);
+            created = Some(bucket);
             break;
         }
     }
-    let bucket = found.expect("no fault has been injected yet");
+    let bucket = created.expect("no fault has been injected yet");
     operator.log.set_versioning(&bucket, Some(Versioning::Unversioned));
     let rule = format!(
         "<LifecycleConfiguration><Rule><ID>expire</ID><Status>Enabled</Status><Filter><Prefix>{EXPIRING}</Prefix></Filter>\
@@ -80,14 +80,14 @@ async fn create_with_objects(operator: &Requester, name: &str) -> BucketInfo {
          <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>\
          </Rule></LifecycleConfiguration>"
     );
-    set(operator, &bucket, Setting::Lifecycle, Some(rule), SETUP_DEADLINE).await;
+    change_setting(operator, &bucket, Setting::Lifecycle, Some(rule), SETUP_DEADLINE).await;
     if let Some(reads) = world.params.local_reads {
         let change = consistency(reads.max_stale_s, 0).change(&Settings::default());
         session.change_settings(&bucket, change, SETUP_DEADLINE).await;
     }
 
-    let epochs = 0..=world.params.fault_time.as_millis() / world.params.epoch.as_millis();
-    let paths = epochs.flat_map(|epoch| keys(world, &bucket, epoch));
+    let key_sets = 0..=world.params.fault_time.as_millis() / world.params.key_period.as_millis();
+    let paths = key_sets.flat_map(|key_set| keys(world, &bucket, key_set));
     let paths: Vec<ObjectPath> = paths.filter(|_| world.sim.percent(60)).collect();
     let put = async |path| {
         let size = *world.sim.pick(&[Size::Small, Size::Large, Size::Large]);
@@ -125,7 +125,7 @@ pub(super) async fn change_versioning(workload: &Workload, buckets: &Buckets, un
 
 async fn set_versioning(operator: &Requester, bucket: &BucketInfo, versioning: Versioning, until: Duration) {
     operator.log.set_versioning(bucket, None);
-    if set(operator, bucket, Setting::Versioning, versioning.document(), until).await {
+    if change_setting(operator, bucket, Setting::Versioning, versioning.document(), until).await {
         operator.log.set_versioning(bucket, Some(versioning));
     }
 }
@@ -133,13 +133,13 @@ async fn set_versioning(operator: &Requester, bucket: &BucketInfo, versioning: V
 async fn enable_object_lock(operator: &Requester, bucket: &BucketInfo, until: Duration) {
     set_versioning(operator, bucket, Versioning::Enabled, until).await;
     let document = ObjectLock::default().document();
-    if set(operator, bucket, Setting::ObjectLock, Some(document), until).await {
+    if change_setting(operator, bucket, Setting::ObjectLock, Some(document), until).await {
         operator.log.set_object_lock(bucket);
     }
 }
 
-/// Returns whether the change was acknowledged in time.
-async fn set(
+/// Changes one setting of a bucket, and returns whether that was acknowledged in time.
+async fn change_setting(
     operator: &Requester,
     bucket: &BucketInfo,
     setting: Setting,
@@ -152,10 +152,10 @@ async fn set(
 
 /// Runs the lifecycle worker on every node, and restarts it after each crash.
 pub(super) async fn apply_lifecycle(world: &World, until: Duration) {
-    let work = async |at| {
-        while let Some(left) = until.checked_sub(world.sim.now()) {
-            let worker = world.cluster.send(at, Some(left), |store| async move {
-                store.with_lifecycle_day(DAY_MS).carry_out_lifecycles().await;
+    let work = async |node| {
+        while let Some(remaining) = until.checked_sub(world.sim.now()) {
+            let worker = world.cluster.send(node, Some(remaining), |store| async move {
+                store.with_lifecycle_day(DAY_MS).run_lifecycle_worker().await;
                 Ok(())
             });
             worker.await;

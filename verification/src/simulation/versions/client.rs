@@ -1,4 +1,4 @@
-//! A client that sends random requests while faults are injected.
+//! A client of the [versioned workload](super), which sends random requests while faults are injected.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(200);
 /// Retention periods that expire during a run, and one that outlasts every clock error.
 const RETENTIONS_MS: [u64; 4] = [500, 2_000, 10_000, 3 * 60 * 60 * 1000];
 /// The number of recent responses from which a client picks a version.
-const RESPONSES_RECALLED: usize = 6;
+const RECENT_RESPONSES: usize = 6;
 
 pub(super) struct Client {
     requester: Requester,
@@ -39,74 +39,74 @@ impl Client {
         let sim = &self.world.sim;
         while sim.now() < until {
             sim.sleep_up_to(self.world.params.think_time).await;
-            if let Outcome::Unknown(_) | Outcome::Failed = self.act().await {
+            if let Outcome::Unknown(_) | Outcome::Failed = self.send_random_request().await {
                 sim.sleep_up_to(BACKOFF_MAX).await;
             }
         }
     }
 
-    async fn act(&self) -> Outcome {
+    async fn send_random_request(&self) -> Outcome {
         let (world, sim, requester) = (&self.world, &self.world.sim, &self.requester);
-        let (at, bucket) = (sim.below(world.cluster.len()), *sim.pick(&self.buckets.all()));
-        let latest = (sim.now() - self.started).as_millis() / world.params.epoch.as_millis();
-        let epoch = match sim.percent(85) {
+        let (node, bucket) = (sim.below(world.cluster.len()), *sim.pick(&self.buckets.all()));
+        let latest = (sim.now() - self.started).as_millis() / world.params.key_period.as_millis();
+        let key_set = match sim.percent(85) {
             true => latest,
             false => sim.between(0, u64::try_from(latest).unwrap_or(0)).into(),
         };
-        let paths = buckets::keys(world, bucket, epoch);
+        let paths = buckets::keys(world, bucket, key_set);
         let (path, has_lock) = (sim.pick(&paths), bucket.id == self.buckets.locked.id);
         let id = self.version(path);
         match sim.below(100) {
             0..26 => {
                 let size = *sim.pick(&[Size::Small, Size::Small, Size::Large]);
                 requester
-                    .put(at, path, size, self.attributes(path), self.condition(path))
+                    .put(node, path, size, self.attributes(path), self.condition(path))
                     .await
             }
-            26..30 => requester.upload(at, path, self.condition(path)).await,
+            26..30 => requester.upload(node, path, self.condition(path)).await,
             30..35 => {
                 let condition = if sim.percent(30) {
                     Condition::Present
                 } else {
                     Condition::Always
                 };
-                requester.create_marker(at, path, condition).await
+                requester.create_marker(node, path, condition).await
             }
             35..41 => {
-                let restored = requester.restore(at, path, id, self.condition(path)).await;
+                let restored = requester.restore(node, path, id, self.condition(path)).await;
                 if matches!(restored, Outcome::Written(new, _) if new != id) && sim.percent(50) {
-                    return requester.delete(at, path, id, self.bypass()).await;
+                    return requester.delete(node, path, id, self.bypass()).await;
                 }
                 restored
             }
-            41..55 => requester.delete(at, path, id, self.bypass()).await,
-            55..59 => requester.set_tags(at, path, id, self.tags()).await,
+            41..55 => requester.delete(node, path, id, self.bypass()).await,
+            55..59 => requester.set_tags(node, path, id, self.tags()).await,
             59..69 if has_lock => {
                 let change = match sim.below(10) {
                     0..4 => LockChange::LegalHold(sim.percent(50)),
                     4 => LockChange::Retention(None, self.bypass()),
                     _ => LockChange::Retention(Some(self.retention()), self.bypass()),
                 };
-                requester.change_lock(at, path, id, change).await
+                requester.change_lock(node, path, id, change).await
             }
             59..80 => match world.params.local_reads.filter(|_| sim.percent(75)) {
                 Some(reads) => {
                     let max_stale = Duration::from_secs(reads.max_stale_s.into());
-                    requester.get_bounded(at, path, max_stale).await
+                    requester.get_bounded(node, path, max_stale).await
                 }
-                None => requester.get(at, path, None).await,
+                None => requester.get(node, path, None).await,
             },
-            80..90 => requester.get(at, path, Some(id)).await,
+            80..90 => requester.get(node, path, Some(id)).await,
             roll => {
                 let prefix = match path.key.starts_with(EXPIRING) {
                     true => path.key.clone(),
-                    false => format!("{epoch:02}/"),
+                    false => format!("{key_set:02}/"),
                 };
                 let limit = *sim.pick(&[1, 3, 7, 1000]);
                 let is_complete = match roll {
-                    90..94 => requester.list_objects(at, &paths, &prefix, limit).await,
+                    90..94 => requester.list_objects(node, &paths, &prefix, limit).await,
                     _ => requester
-                        .list_versions(at, &paths, &prefix, limit.max(3))
+                        .list_versions(node, &paths, &prefix, limit.max(3))
                         .await
                         .is_some(),
                 };
@@ -117,20 +117,20 @@ impl Client {
 
     /// A version that any client has seen recently, which may have been deleted since.
     fn version(&self, path: &ObjectPath) -> Id {
-        let (sim, seen) = (
+        let (sim, recent_versions) = (
             &self.world.sim,
-            self.requester.log.recent_versions(path, RESPONSES_RECALLED),
+            self.requester.log.recent_versions(path, RECENT_RESPONSES),
         );
-        match seen.first() {
+        match recent_versions.first() {
             Some((latest, _)) if sim.percent(40) => *latest,
-            Some(_) if sim.percent(85) => sim.pick(&seen).0,
+            Some(_) if sim.percent(85) => sim.pick(&recent_versions).0,
             Some(_) | None => Id::Null,
         }
     }
 
     fn condition(&self, path: &ObjectPath) -> Condition {
-        let seen = self.requester.log.recent_versions(path, 1).into_iter().next();
-        match (self.world.sim.below(100), seen) {
+        let latest_version = self.requester.log.recent_versions(path, 1).into_iter().next();
+        match (self.world.sim.below(100), latest_version) {
             (0..60, _) => Condition::Always,
             (60..90, Some((_, Some(Content::Object(etag))))) => Condition::Is(etag),
             _ => Condition::Absent,

@@ -20,7 +20,7 @@ pub const OPERATIONS: &str = "operations on versioned keys";
 /// The number of operations that a report shows.
 const SHOWN_MAX: usize = 40;
 
-/// Clones share their state.
+/// The log of a run. Clones share their state.
 #[derive(Clone)]
 pub(super) struct Log {
     world: World,
@@ -36,7 +36,7 @@ struct State {
     /// The buckets for which Object Lock has been enabled.
     object_lock: BTreeSet<String>,
     /// How far all clocks have been advanced.
-    skipped: Duration,
+    clock_offset: Duration,
 }
 
 impl Log {
@@ -50,12 +50,12 @@ impl Log {
 
     /// The time of the history, in nanoseconds.
     pub(super) fn now(&self) -> u64 {
-        self.world.journal.now() + nanos(self.state().skipped)
+        self.world.journal.now() + nanos(self.state().clock_offset)
     }
 
     /// Sets all clocks to `offset` ahead of the simulation's time.
     pub(super) fn advance_clocks(&self, offset: Duration) {
-        self.state().skipped = offset;
+        self.state().clock_offset = offset;
         self.world.cluster.advance_clocks((nanos(offset) / 1000).cast_signed());
         self.world
             .journal
@@ -106,7 +106,9 @@ impl Log {
         let state = self.state();
         let key = state.keys.get(&format!("{}/{}", path.bucket.name, path.key));
         let responses = key.into_iter().flat_map(|(_, operations)| operations).rev();
-        let sightings = responses.map(Operation::sightings).filter(|seen| !seen.is_empty());
+        let sightings = responses
+            .map(Operation::sightings)
+            .filter(|versions| !versions.is_empty());
         let sightings = sightings.take(limit).flatten();
         sightings.map(|(id, content)| (id, content.cloned())).collect()
     }
@@ -123,7 +125,10 @@ impl Log {
             };
             let violation = versions::check(&history).into_iter().next()?;
             let end = Duration::from_nanos(history.operations[violation.operation].span.end);
-            let (operations, faults) = (show(&history.operations, &violation), reporter.faults_until(end));
+            let (operations, faults) = (
+                format_history(&history.operations, &violation),
+                reporter.faults_until(end),
+            );
             Some(format!(
                 "{:?} on {name}, version {:?}\n{operations}{faults}",
                 violation.rule, violation.version
@@ -138,14 +143,14 @@ impl Log {
 }
 
 /// The operations that started before the violation was complete, and that are the latest ones or concern its version.
-fn show(operations: &[Operation], violation: &Violation) -> String {
+fn format_history(operations: &[Operation], violation: &Violation) -> String {
     let culprit = &operations[violation.operation];
     let mut shown: Vec<&Operation> = operations
         .iter()
         .filter(|other| other.span.start < culprit.span.end)
         .collect();
     shown.sort_by_key(|operation| operation.span.start);
-    let recent = shown.len().saturating_sub(SHOWN_MAX);
+    let first_recent = shown.len().saturating_sub(SHOWN_MAX);
     let is_related = |operation: &Operation| {
         let concerns =
             |id| operation.target() == Some(id) || matches!(operation.outcome, Outcome::Written(new, _) if new == id);
@@ -159,7 +164,7 @@ fn show(operations: &[Operation], violation: &Violation) -> String {
     };
     let shown = shown.into_iter().enumerate();
     shown
-        .filter(|(index, operation)| *index >= recent || is_related(operation))
+        .filter(|(index, operation)| *index >= first_recent || is_related(operation))
         .map(line)
         .collect()
 }

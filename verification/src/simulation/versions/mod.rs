@@ -29,7 +29,7 @@ struct Workload {
     log: Log,
 }
 
-pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World) -> Run {
+pub(super) async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run {
     let log = Log::new(&world);
     let workload = Workload { world, log };
     let world = &workload.world;
@@ -47,13 +47,13 @@ pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World)
     });
     let started = simulation.now();
     let active_key = |bucket: &BucketInfo| {
-        let epoch = (simulation.now() - started).as_millis() / world.params.epoch.as_millis();
-        world.sim.pick(&buckets::keys(world, bucket, epoch)).key.clone()
+        let key_set = (simulation.now() - started).as_millis() / world.params.key_period.as_millis();
+        world.sim.pick(&buckets::keys(world, bucket, key_set)).key.clone()
     };
-    let (ended, ..) = shards::with_operator(world, until, &active_key, work).await;
-    assert!(ended.iter().all(Result::is_ok), "clients do not crash");
+    let (results, ..) = shards::with_operator(world, until, &active_key, work).await;
+    assert!(results.iter().all(Result::is_ok), "clients do not crash");
     inject::end(world).await;
-    relayout::settle(world).await;
+    relayout::await_transitions(world).await;
     recovery::verify(&workload, &buckets).await;
 
     let faults = world.journal.faults();

@@ -1,5 +1,8 @@
-//! The checks after the faults have ended: all versions are readable, also after garbage collection, and deleting them releases
-//! everything that they stored.
+//! The checks after the faults have ended: all versions are readable, also after garbage collection, and deleting them
+//! releases everything that they stored.
+//!
+//! docs/design/versioning.md describes the rows of a versioned key, such as its *attempt log* and its *current row*.
+//! The *owner* of a block is the row that refers to it.
 
 use std::time::Duration;
 
@@ -22,16 +25,18 @@ use crate::simulation::inspection::location::{current_map, is_unrouted};
 use crate::simulation::{World, shards};
 use crate::stored;
 
-/// Longer than all retention periods, upload deadlines, clock errors and tombstone ages.
+/// The amount by which all clocks are advanced in each round. It is longer than all retention periods, upload
+/// deadlines, clock errors and tombstone ages.
 const CLOCK_STEP: Duration = Duration::from_secs(2 * 24 * 60 * 60);
-/// Enough for the collectors to remove an attempt log, the parts that it owns, and their blocks.
+/// The time that the garbage collectors need to remove an attempt log, the parts that it owns, and their blocks.
 const COLLECTION_TIME: Duration = Duration::from_secs(8);
-/// A replica whose own row is stale examines an owner only in some rounds.
+/// The number of rounds within which all data must be reclaimed. A replica whose own row is stale examines an owner
+/// only in some rounds.
 const RECLAIM_ROUNDS: u32 = 12;
 /// The tables of annotations, current rows, attempt logs, manifests, null versions, parts and versions.
 const OBJECT_TABLES: &[u8] = b"aclmopv";
-/// Background repairs can make a request lose a race.
-const TRIES: usize = 3;
+/// The number of attempts of a deletion. Background repairs can make a request lose a race.
+const DELETE_ATTEMPTS: usize = 3;
 
 struct Verifier<'a> {
     operator: Requester,
@@ -78,11 +83,11 @@ pub(super) async fn verify(workload: &Workload, buckets: &Buckets) {
 }
 
 impl Verifier<'_> {
-    fn fail(&self, what: &str) {
-        self.world.journal.fail(format!("without faults, {what}"));
+    fn fail(&self, problem: &str) {
+        self.world.journal.fail(format!("without faults, {problem}"));
     }
 
-    fn node(&self) -> usize {
+    fn random_node(&self) -> usize {
         self.world.sim.below(self.world.cluster.len())
     }
 
@@ -96,7 +101,7 @@ impl Verifier<'_> {
         let mut versions = Vec::new();
         for bucket in self.buckets.all() {
             let paths = self.paths(bucket);
-            let Some(listed) = self.operator.list_versions(self.node(), &paths, "", limit).await else {
+            let Some(listed) = self.operator.list_versions(self.random_node(), &paths, "", limit).await else {
                 if !paths.is_empty() {
                     self.fail(&format!("the versions in {} cannot be listed", bucket.name));
                 }
@@ -113,20 +118,20 @@ impl Verifier<'_> {
     /// Returns the first definite outcome of a request.
     async fn require(
         &self,
-        what: &str,
+        operation: &str,
         path: &ObjectPath,
-        tries: usize,
+        attempts: usize,
         request: impl AsyncFn(usize) -> Outcome,
     ) -> Outcome {
         let mut outcome = Outcome::Failed;
-        for _ in 0..tries {
-            outcome = request(self.node()).await;
+        for _ in 0..attempts {
+            outcome = request(self.random_node()).await;
             if !matches!(outcome, Outcome::Unknown(_) | Outcome::Failed) {
                 return outcome;
             }
         }
         self.fail(&format!(
-            "{what} of {}/{} ended with {outcome:?}",
+            "{operation} of {}/{} ended with {outcome:?}",
             path.bucket.name, path.key
         ));
         outcome
@@ -135,21 +140,25 @@ impl Verifier<'_> {
     async fn read_all(&self) {
         let operator = &self.operator;
         for path in operator.log.paths() {
-            self.require("GET", &path, 1, async |at| operator.get(at, &path, None).await)
+            self.require("GET", &path, 1, async |node| operator.get(node, &path, None).await)
                 .await;
         }
         for (path, id) in self.versions(1000).await {
-            let get = async |at| operator.get(at, &path, Some(id)).await;
+            let get = async |node| operator.get(node, &path, Some(id)).await;
             self.require(&format!("GET of version {id:?}"), &path, 1, get).await;
         }
         for bucket in self.buckets.all() {
-            if !operator.list_objects(self.node(), &self.paths(bucket), "", 5).await {
+            if !operator
+                .list_objects(self.random_node(), &self.paths(bucket), "", 5)
+                .await
+            {
                 self.fail(&format!("the objects in {} cannot be listed", bucket.name));
             }
         }
     }
 
-    /// Pagination neither skips nor repeats a version. All replicas are in sync, so no earlier attempt can still appear.
+    /// Checks that pagination neither skips nor repeats a version. All replicas are in sync, so no earlier attempt can
+    /// still appear.
     async fn compare_listings(&self) {
         let names = |versions: Vec<(ObjectPath, Id)>| versions.into_iter().map(|(path, id)| (path.name(), id));
         let unpaginated: Vec<_> = names(self.versions(1000).await).collect();
@@ -161,7 +170,7 @@ impl Verifier<'_> {
         }
     }
 
-    /// The lifecycle rule removes all noncurrent versions that have no legal hold.
+    /// Checks that the lifecycle rule removes all noncurrent versions that have no legal hold.
     async fn expire(&self) {
         let is_expiring = |(path, _): &(ObjectPath, Id)| path.key.starts_with(EXPIRING);
         let before = self.versions(1000).await.into_iter().filter(is_expiring).count();
@@ -173,10 +182,10 @@ impl Verifier<'_> {
             .add("versions: a version expired after the faults", expired);
         for pair in after.windows(2).filter(|pair| pair[0].0.name() == pair[1].0.name()) {
             let (path, id) = &pair[1];
-            let found = self.operator.get(self.node(), path, Some(*id)).await;
-            if !matches!(&found, Outcome::Found(.., Some(attributes)) if attributes.lock.legal_hold) {
+            let outcome = self.operator.get(self.random_node(), path, Some(*id)).await;
+            if !matches!(&outcome, Outcome::Found(.., Some(attributes)) if attributes.lock.legal_hold) {
                 self.fail(&format!(
-                    "a noncurrent version of {} did not expire: {found:?}",
+                    "a noncurrent version of {} did not expire: {outcome:?}",
                     path.key
                 ));
             }
@@ -190,11 +199,16 @@ impl Verifier<'_> {
             if !self.world.sim.percent(percent) {
                 continue;
             }
-            let delete = async |at| operator.delete(at, &path, id, Bypass::None).await;
-            if self.require("DELETE", &path, TRIES, &delete).await == Outcome::Locked {
-                let release = async |at| operator.change_lock(at, &path, id, LockChange::LegalHold(false)).await;
-                self.require("the removal of a legal hold", &path, TRIES, release).await;
-                self.require("DELETE", &path, TRIES, &delete).await;
+            let delete = async |node| operator.delete(node, &path, id, Bypass::None).await;
+            if self.require("DELETE", &path, DELETE_ATTEMPTS, &delete).await == Outcome::Locked {
+                let release = async |node| {
+                    operator
+                        .change_lock(node, &path, id, LockChange::LegalHold(false))
+                        .await
+                };
+                self.require("the removal of a legal hold", &path, DELETE_ATTEMPTS, release)
+                    .await;
+                self.require("DELETE", &path, DELETE_ATTEMPTS, &delete).await;
             }
         }
     }
@@ -203,24 +217,27 @@ impl Verifier<'_> {
     async fn leftover(&self) -> Option<String> {
         let cluster = &self.world.cluster;
         let maps = self.buckets.all().map(|bucket| current_map(self.world, bucket));
-        for at in 0..cluster.len() {
+        for node in 0..cluster.len() {
             let rows = cluster
-                .table(at)?
+                .row_store(node)?
                 .scan(&[stored::ROWS], &[stored::ROWS + 1], usize::MAX)
                 .ok()?;
-            for (physical, value) in rows.value {
-                let key = stored::parse(&physical).map(|(.., key)| key).unwrap_or_default();
-                let held = decode::<Cell<Row>>(&value).ok().and_then(|cell| cell.accepted);
+            for (storage_key, value) in rows.value {
+                let key = stored::parse(&storage_key).map(|(.., key)| key).unwrap_or_default();
+                let accepted = decode::<Cell<Row>>(&value).ok().and_then(|cell| cell.accepted);
                 let is_object = key.first().is_some_and(|table| OBJECT_TABLES.contains(table));
                 // The destination of an abandoned move keeps its copies if its last fence never arrived.
-                if let Some(held) =
-                    held.filter(|held| is_object && !is_unrouted(&maps, &key) && held.content.live().is_some())
+                if let Some(accepted) = accepted
+                    .filter(|accepted| is_object && !is_unrouted(&maps, &key) && accepted.content.live().is_some())
                 {
-                    return Some(format!("node {at} stores the row {} ({held:?})", key.escape_ascii()));
+                    return Some(format!(
+                        "node {node} stores the row {} ({accepted:?})",
+                        key.escape_ascii()
+                    ));
                 }
             }
-            if let Some(block) = cluster.blocks(at)?.list(None, 1).await.ok()?.found.first() {
-                return Some(format!("node {at} stores the block {block}"));
+            if let Some(block) = cluster.blocks(node)?.list(None, 1).await.ok()?.found.first() {
+                return Some(format!("node {node} stores the block {block}"));
             }
         }
         let buckets = self.buckets.all().map(BucketInfo::clone);
@@ -237,10 +254,10 @@ impl Verifier<'_> {
             .counters
             .count("versions: all rows and blocks were reclaimed");
         for bucket in self.buckets.all() {
-            let (session, deleted) = (&self.operator.session, bucket.clone());
+            let (session, target) = (&self.operator.session, bucket.clone());
             let origin = session.origin(None);
-            let response = session.send(self.node(), |store| async move {
-                store.delete_bucket(&origin, &deleted).await
+            let response = session.send(self.random_node(), |store| async move {
+                store.delete_bucket(&origin, &target).await
             });
             if let Response::Received(Err(error)) = response.await {
                 self.fail(&format!("deleting the empty bucket {} failed: {error}", bucket.name));

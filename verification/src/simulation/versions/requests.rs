@@ -10,7 +10,7 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::lock::{Bypass, Lock, LockChange};
 use trellis_s3api::object::version::VersionId;
-use trellis_s3api::object::{BesideChange, Metadata, ObjectInfo, ObjectKey};
+use trellis_s3api::object::{InternalMetadataChange, Metadata, ObjectInfo, ObjectKey};
 use trellis_s3api::reads::Guarantee;
 use trellis_s3api::store::multipart::Completion;
 use trellis_s3api::store::scan::Scan;
@@ -27,7 +27,7 @@ use crate::simulation::clients::session::{ObjectPath, Session, Size, WaitMode, d
 use crate::simulation::cluster::Response;
 
 /// How often an unconditional completion of a multipart upload is sent.
-const COMPLETE_TRIES: usize = 3;
+const COMPLETE_ATTEMPTS: usize = 3;
 
 /// One client's connection to the cluster.
 pub(super) struct Requester {
@@ -51,14 +51,14 @@ impl Requester {
         }
     }
 
-    /// Looks up the bucket first, as the S3 server does. An error is translated to its outcome.
-    async fn send<T, F>(&self, at: usize, path: &ObjectPath, work: impl FnOnce(Request) -> F) -> Result<T, Outcome>
+    /// Sends a request. It looks up the bucket first, as the S3 server does. An error is translated to its outcome.
+    async fn send<T, F>(&self, node: usize, path: &ObjectPath, work: impl FnOnce(Request) -> F) -> Result<T, Outcome>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
         let (name, origin) = (path.bucket.name.clone(), self.session.origin(None));
-        let response = self.session.send(at, |store| {
+        let response = self.session.send(node, |store| {
             let work = work(Request {
                 store: store.clone(),
                 origin,
@@ -130,7 +130,7 @@ impl Requester {
 
     pub(super) async fn put(
         &self,
-        at: usize,
+        node: usize,
         path: &ObjectPath,
         size: Size,
         attributes: Attributes,
@@ -141,43 +141,51 @@ impl Requester {
             metadata: Metadata::default(),
             condition: write_condition(&condition),
         };
-        attributes.lock.put(&mut put.metadata);
+        attributes.lock.write_to(&mut put.metadata);
         put.metadata.change(&tagging(attributes.tags.clone()));
-        let result = self.send(at, path, |r| async move {
+        let result = self.send(node, path, |request| async move {
             let body = Body::from_bytes(body);
-            r.store.put_object(&r.origin, &r.bucket, &r.key, put, body).await
+            request
+                .store
+                .put_object(&request.origin, &request.bucket, &request.key, put, body)
+                .await
         });
-        let result = result.await.map(written);
+        let result = result.await.map(written_outcome);
         self.record_write(path, start, Source::Upload(etag, attributes), condition, result)
     }
 
-    /// Writes an object as a multipart upload. All tries to complete it are one operation.
-    pub(super) async fn upload(&self, mut at: usize, path: &ObjectPath, condition: Condition) -> Outcome {
-        let Some((upload, parts, etag)) = self.session.upload_parts(at, path).await else {
+    /// Writes an object as a multipart upload. All attempts to complete it are one operation.
+    pub(super) async fn upload(&self, mut node: usize, path: &ObjectPath, condition: Condition) -> Outcome {
+        let Some((upload, parts, etag)) = self.session.upload_parts(node, path).await else {
             return Outcome::Failed;
         };
         let (world, start) = (&self.session.world, self.log.now());
         let mut result = Err(Outcome::Failed);
-        for number in 0..if condition.is_always() { COMPLETE_TRIES } else { 1 } {
+        for number in 0..if condition.is_always() { COMPLETE_ATTEMPTS } else { 1 } {
             let (upload, precondition) = (upload.clone(), write_condition(&condition));
             let completion = Completion {
                 parts: parts.clone(),
                 ..Completion::default()
             };
-            let sent = self.send(at, path, |r| async move {
-                let completed =
-                    r.store
-                        .complete_upload(&r.origin, &r.bucket, &r.key, &upload, completion, precondition);
+            let attempt_result = self.send(node, path, |request| async move {
+                let completed = request.store.complete_upload(
+                    &request.origin,
+                    &request.bucket,
+                    &request.key,
+                    &upload,
+                    completion,
+                    precondition,
+                );
                 completed.await
             });
-            let sent = sent.await.map(written);
-            if number == 0 || sent.is_ok() {
-                result = sent;
+            let attempt_result = attempt_result.await.map(written_outcome);
+            if number == 0 || attempt_result.is_ok() {
+                result = attempt_result;
             }
             if !matches!(result, Err(Outcome::Unknown(_))) {
                 break;
             }
-            at = world.sim.below(world.cluster.len());
+            node = world.sim.below(world.cluster.len());
         }
         if result.is_ok() {
             world.counters.count("versions: a multipart upload was completed");
@@ -191,14 +199,17 @@ impl Requester {
         )
     }
 
-    pub(super) async fn create_marker(&self, at: usize, path: &ObjectPath, condition: Condition) -> Outcome {
+    pub(super) async fn create_marker(&self, node: usize, path: &ObjectPath, condition: Condition) -> Outcome {
         let start = self.log.now();
         let delete = DeleteObject {
             condition: write_condition(&condition),
             ..DeleteObject::default()
         };
-        let result = self.send(at, path, |r| async move {
-            r.store.delete(&r.origin, &r.bucket, &r.key, delete).await
+        let result = self.send(node, path, |request| async move {
+            request
+                .store
+                .delete(&request.origin, &request.bucket, &request.key, delete)
+                .await
         });
         let result = result.await.map(|deletion| match deletion.version {
             Some(id) => Outcome::Written(id_of(&id), Content::Marker),
@@ -207,42 +218,61 @@ impl Requester {
         self.record_write(path, start, Source::Marker, condition, result)
     }
 
-    pub(super) async fn restore(&self, at: usize, path: &ObjectPath, source: Id, condition: Condition) -> Outcome {
+    pub(super) async fn restore(&self, node: usize, path: &ObjectPath, source: Id, condition: Condition) -> Outcome {
         let (start, precondition) = (self.log.now(), write_condition(&condition));
-        let result = self.send(at, path, |r| async move {
-            let (key, version) = (&r.key, &version_id(source));
-            r.store
-                .restore_version(&r.origin, &r.bucket, ObjectVersion { key, version }, precondition)
+        let result = self.send(node, path, |request| async move {
+            let (key, version) = (&request.key, &version_id(source));
+            request
+                .store
+                .restore_version(
+                    &request.origin,
+                    &request.bucket,
+                    ObjectVersion { key, version },
+                    precondition,
+                )
                 .await
         });
         // Without versioning, a restore writes nothing.
-        let result = result.await.map(|info| match VersionId::of(&info.metadata) {
-            Some(_) => written(info),
+        let result = result.await.map(|info| match VersionId::from_metadata(&info.metadata) {
+            Some(_) => written_outcome(info),
             None => Outcome::Failed,
         });
         self.record_write(path, start, Source::Restore(source), condition, result)
     }
 
     /// Reads a version, and verifies its bytes.
-    pub(super) async fn get(&self, at: usize, path: &ObjectPath, id: Option<Id>) -> Outcome {
+    pub(super) async fn get(&self, node: usize, path: &ObjectPath, id: Option<Id>) -> Outcome {
         let start = self.log.now();
-        let result = self.send(at, path, |r| async move {
-            let key = &r.key;
+        let result = self.send(node, path, |request| async move {
+            let key = &request.key;
             match &id.map(version_id) {
-                Some(version) => download(r.store.get_version(&r.bucket, ObjectVersion { key, version }).await?).await,
-                None => download(r.store.get_object(&r.bucket, key).await?).await,
+                Some(version) => {
+                    download(
+                        request
+                            .store
+                            .get_version(&request.bucket, ObjectVersion { key, version })
+                            .await?,
+                    )
+                    .await
+                }
+                None => download(request.store.get_object(&request.bucket, key).await?).await,
             }
         });
-        let result = result.await.map(|(info, bytes)| self.found(path, &info, &bytes));
+        let result = result
+            .await
+            .map(|(info, bytes)| self.found_outcome(path, &info, &bytes));
         self.record(path, start, Action::Get(id), result)
     }
 
     /// Reads the current version in bounded mode, and records a linearizable read that started at its
     /// [horizon](crate::history::reads).
-    pub(super) async fn get_bounded(&self, at: usize, path: &ObjectPath, max_stale: Duration) -> Outcome {
+    pub(super) async fn get_bounded(&self, node: usize, path: &ObjectPath, max_stale: Duration) -> Outcome {
         let mut start = self.log.now();
-        let response = self.send(at, path, |r| async move {
-            let read = r.store.get_object_with(&r.bucket, &r.key, Guarantee::Bounded).await;
+        let response = self.send(node, path, |request| async move {
+            let read = request
+                .store
+                .get_object_with(&request.bucket, &request.key, Guarantee::Bounded)
+                .await;
             Ok((async { download(read.result?).await }.await, read.staleness))
         });
         let result = response.await.and_then(|(result, staleness)| {
@@ -251,64 +281,75 @@ impl Requester {
                 start = start.saturating_sub(nanos(staleness.min(max_stale)) + STALENESS_RESOLUTION_NS);
             }
             let (info, bytes) = result.map_err(|error| self.outcome_of(&error))?;
-            Ok(self.found(path, &info, &bytes))
+            Ok(self.found_outcome(path, &info, &bytes))
         });
         self.record(path, start, Action::Get(None), result)
     }
 
-    fn found(&self, path: &ObjectPath, info: &ObjectInfo, bytes: &[u8]) -> Outcome {
+    fn found_outcome(&self, path: &ObjectPath, info: &ObjectInfo, bytes: &[u8]) -> Outcome {
         let journal = &self.session.world.journal;
         if journal.body(info.etag.as_str()).is_none_or(|written| written != bytes) {
             journal.fail_key(path.key.clone(), format!("the bytes are not those of {}", info.etag));
         }
         let attributes = Attributes {
             tags: info.metadata.beside.get(tags::HEADER).cloned(),
-            lock: Lock::of(&info.metadata),
+            lock: Lock::from_metadata(&info.metadata),
         };
         let (id, content) = version_in(info);
         Outcome::Found(id, content, Some(attributes))
     }
 
-    pub(super) async fn delete(&self, at: usize, path: &ObjectPath, id: Id, bypass: Bypass) -> Outcome {
+    pub(super) async fn delete(&self, node: usize, path: &ObjectPath, id: Id, bypass: Bypass) -> Outcome {
         let start = self.log.now();
         let delete = DeleteObject {
             version: Some(version_id(id)),
             bypass,
             ..DeleteObject::default()
         };
-        let result = self.send(at, path, |r| async move {
-            r.store.delete(&r.origin, &r.bucket, &r.key, delete).await
+        let result = self.send(node, path, |request| async move {
+            request
+                .store
+                .delete(&request.origin, &request.bucket, &request.key, delete)
+                .await
         });
         let result = result.await.map(|_| Outcome::Done);
         self.record(path, start, Action::Delete(id, bypass), result)
     }
 
-    pub(super) async fn set_tags(&self, at: usize, path: &ObjectPath, id: Id, tags: String) -> Outcome {
+    pub(super) async fn set_tags(&self, node: usize, path: &ObjectPath, id: Id, tags: String) -> Outcome {
         let (start, change) = (self.log.now(), tagging(Some(tags.clone())));
-        let result = self.send(at, path, |r| async move {
-            let (key, version) = (&r.key, &version_id(id));
-            r.store
-                .change_version_beside(&r.origin, &r.bucket, ObjectVersion { key, version }, change)
+        let result = self.send(node, path, |request| async move {
+            let (key, version) = (&request.key, &version_id(id));
+            request
+                .store
+                .change_version_beside(&request.origin, &request.bucket, ObjectVersion { key, version }, change)
                 .await
         });
         let result = result.await.map(|_| Outcome::Done);
         self.record(path, start, Action::SetTags(id, tags), result)
     }
 
-    pub(super) async fn change_lock(&self, at: usize, path: &ObjectPath, id: Id, change: LockChange) -> Outcome {
+    pub(super) async fn change_lock(&self, node: usize, path: &ObjectPath, id: Id, change: LockChange) -> Outcome {
         let start = self.log.now();
-        let result = self.send(at, path, |r| async move {
-            r.store
-                .change_lock(&r.origin, &r.bucket, &r.key, Some(&version_id(id)), change)
+        let result = self.send(node, path, |request| async move {
+            request
+                .store
+                .change_lock(
+                    &request.origin,
+                    &request.bucket,
+                    &request.key,
+                    Some(&version_id(id)),
+                    change,
+                )
                 .await
         });
         let result = result.await.map(|_| Outcome::Done);
         self.record(path, start, Action::ChangeLock(id, change), result)
     }
 
-    /// Lists the objects with a prefix page by page, and records each page for those of `paths` that it covers. Returns whether
-    /// the listing reached its end.
-    pub(super) async fn list_objects(&self, at: usize, paths: &[ObjectPath], prefix: &str, limit: usize) -> bool {
+    /// Lists the objects with a prefix page by page, and records each page for those of `paths` that it covers. Returns
+    /// whether the listing reached its end.
+    pub(super) async fn list_objects(&self, node: usize, paths: &[ObjectPath], prefix: &str, limit: usize) -> bool {
         let mut after = Some(String::new());
         while let (Some(from), Some(first)) = (after, paths.first()) {
             let start = self.log.now();
@@ -318,7 +359,9 @@ impl Requester {
                 limit,
             };
             let Ok(page) = self
-                .send(at, first, |r| async move { r.store.scan(&r.bucket, scan).await })
+                .send(node, first, |request| async move {
+                    request.store.scan(&request.bucket, scan).await
+                })
                 .await
             else {
                 return false;
@@ -341,13 +384,13 @@ impl Requester {
     /// reached its end.
     pub(super) async fn list_versions(
         &self,
-        at: usize,
+        node: usize,
         paths: &[ObjectPath],
         prefix: &str,
         limit: usize,
     ) -> Option<Vec<ListedVersion>> {
-        let (mut all, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
-        let mut nodes = (0..self.session.world.cluster.len()).cycle().skip(at);
+        let (mut entries_so_far, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
+        let mut nodes = (0..self.session.world.cluster.len()).cycle().skip(node);
         while let Some(from) = next {
             let start = self.log.now();
             let scan = VersionScan {
@@ -355,21 +398,21 @@ impl Requester {
                 from: from.clone(),
                 limit,
             };
-            let page = self.send(nodes.next()?, paths.first()?, |r| async move {
-                r.store.scan_versions(&r.bucket, scan).await
+            let page = self.send(nodes.next()?, paths.first()?, |request| async move {
+                request.store.scan_versions(&request.bucket, scan).await
             });
             let page = page.await.ok()?;
             for path in paths.iter().filter(|path| path.key.starts_with(prefix)) {
                 if let Some(window) = window(&path.key, &from, page.resume.as_ref()) {
                     let entries = page.entries.iter().filter(|entry| entry.key.as_str() == path.key);
-                    let outcome = Outcome::Versions(entries.map(listed).collect());
+                    let outcome = Outcome::Versions(entries.map(listed_version).collect());
                     self.record(path, start, Action::ListVersions(window), Ok(outcome));
                 }
             }
-            all.extend(page.entries);
+            entries_so_far.extend(page.entries);
             next = page.resume;
         }
-        Some(all)
+        Some(entries_so_far)
     }
 }
 
@@ -387,21 +430,21 @@ fn window(key: &str, from: &VersionBound, resume: Option<&VersionBound>) -> Opti
     ((starts_before || below.is_some()) && !ends_before).then_some(Window { below, down_to })
 }
 
-fn tagging(tags: Option<String>) -> BesideChange {
-    BesideChange::from([(tags::HEADER.to_owned(), tags)])
+fn tagging(tags: Option<String>) -> InternalMetadataChange {
+    InternalMetadataChange::from([(tags::HEADER.to_owned(), tags)])
 }
 
-fn written(info: ObjectInfo) -> Outcome {
+fn written_outcome(info: ObjectInfo) -> Outcome {
     let (id, content) = version_in(&info);
     Outcome::Written(id, content)
 }
 
 fn version_in(info: &ObjectInfo) -> (Id, Content) {
-    let id = VersionId::of(&info.metadata).map_or(Id::Null, |id| id_of(&id));
+    let id = VersionId::from_metadata(&info.metadata).map_or(Id::Null, |id| id_of(&id));
     (id, Content::Object(info.etag.as_str().to_owned()))
 }
 
-fn listed(entry: &ListedVersion) -> (Id, Content, bool) {
+fn listed_version(entry: &ListedVersion) -> (Id, Content, bool) {
     let etag = entry.object.as_ref().map(|object| object.etag.as_str().to_owned());
     (
         id_of(&entry.version),

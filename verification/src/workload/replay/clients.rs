@@ -1,4 +1,4 @@
-//! The requests that the clients of a scenario send.
+//! The requests that the clients of a [scenario](super) send.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -8,8 +8,9 @@ use trellis_model::operations::value::{Condition as Guard, OpIndex};
 use trellis_model::worlds::blocks::Program;
 
 use super::Replay;
+use crate::clock::Clock;
 use crate::history::Condition;
-use crate::s3client::{PART_MIN_BYTES, Session, tag_of};
+use crate::s3client::{PART_MIN_BYTES, Session, etag_of};
 
 /// The prefix of all object keys in the scenario.
 pub(super) const PREFIX: &str = "object-";
@@ -23,7 +24,7 @@ const BLOCK_BYTES: usize = 1 << 20;
 pub(super) struct Candidates(Arc<Mutex<Vec<(u64, OpIndex)>>>);
 
 impl Candidates {
-    fn elected(&self, version: u64, op: OpIndex) {
+    fn record_election(&self, version: u64, op: OpIndex) {
         let mut elected = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         elected.push((version, op));
     }
@@ -32,10 +33,10 @@ impl Candidates {
     pub(super) fn contradiction(&self) -> Option<String> {
         let mut elected = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         elected.sort_unstable();
-        let same = elected.windows(2).find(|pair| pair[0].0 == pair[1].0)?;
+        let pair = elected.windows(2).find(|pair| pair[0].0 == pair[1].0)?;
         Some(format!(
             "#{} and #{} were both elected as layout {}",
-            same[0].1.0, same[1].1.0, same[0].0
+            pair[0].1.0, pair[1].1.0, pair[0].0
         ))
     }
 }
@@ -46,32 +47,35 @@ impl Replay<'_> {
         let Some(session) = self.sessions.get_mut(usize::from(op.0)).and_then(Option::take) else {
             return;
         };
-        let op_spec = self.plan.deeds[usize::from(op.0)];
-        let key = format!("{PREFIX}{:02}", op_spec.key.0);
-        self.last_start = crate::clock::Clock::start();
+        let operation = self.plan.deeds[usize::from(op.0)];
+        let key = format!("{PREFIX}{:02}", operation.key.0);
+        self.last_start = Clock::start();
         match &self.plan.block {
             // The operation after the clients' is the collector. It needs no request, because each node runs its own.
             Some(scenario) => {
                 if let Some(program) = scenario.programs.get(usize::from(op.0)) {
-                    self.clients.spawn(run(session, *program, op, key));
+                    self.clients.spawn(send_block_request(session, *program, op, key));
                 }
             }
-            None if op_spec.kind == Kind::Elect => {
+            None if operation.kind == Kind::Elect => {
                 let (operator, candidates) = (self.operator.clone(), self.candidates.clone());
                 let coordinator = u16::try_from(self.coordinator_of(op.0.into()) + 1).unwrap_or(u16::MAX);
                 self.clients.spawn(async move {
-                    if let Some(version) = operator.propose_tag(coordinator, &format!("put-up-by-{}", op.0)).await {
-                        candidates.elected(version, op);
+                    if let Some(version) = operator
+                        .propose_tag(coordinator, &format!("proposed-by-{}", op.0))
+                        .await
+                    {
+                        candidates.record_election(version, op);
                     }
                 });
             }
-            None => _ = self.clients.spawn(send(session, op_spec.kind, op, key)),
+            None => _ = self.clients.spawn(send_row_request(session, operation.kind, op, key)),
         }
     }
 }
 
 /// Sends the request of a row operation. The session records its outcome.
-async fn send(mut session: Session, kind: Kind, op: OpIndex, key: String) {
+async fn send_row_request(mut session: Session, kind: Kind, op: OpIndex, key: String) {
     match kind {
         Kind::Write => drop(session.put(&key, body(op), Condition::Always).await),
         Kind::Put(guard) => drop(session.put(&key, body(op), condition(guard)).await),
@@ -86,10 +90,14 @@ async fn send(mut session: Session, kind: Kind, op: OpIndex, key: String) {
 }
 
 /// Sends the request of an operation in a block scenario.
-async fn run(mut session: Session, program: Program, op: OpIndex, key: String) {
+async fn send_block_request(mut session: Session, program: Program, op: OpIndex, key: String) {
     match program {
-        Program::Put => drop(session.put(&key, with_block(BLOCK_BYTES, op), Condition::Always).await),
-        Program::Copy => drop(session.copy(SOURCE, &key, tag_of(&body_of_source())).await),
+        Program::Put => drop(
+            session
+                .put(&key, body_with_block(BLOCK_BYTES, op), Condition::Always)
+                .await,
+        ),
+        Program::Copy => drop(session.copy(SOURCE, &key, etag_of(&source_body())).await),
         Program::Delete => drop(session.delete(&key, Condition::Always).await),
         Program::Upload => {
             let parts = [vec![7; PART_MIN_BYTES].into(), body(op)];
@@ -102,22 +110,22 @@ async fn run(mut session: Session, program: Program, op: OpIndex, key: String) {
 }
 
 /// The body of the object that is copied. It starts with the shared block.
-pub(super) fn body_of_source() -> Bytes {
+pub(super) fn source_body() -> Bytes {
     [&vec![7; BLOCK_BYTES][..], b"the source"].concat().into()
 }
 
-fn with_block(bytes: usize, op: OpIndex) -> Bytes {
+fn body_with_block(bytes: usize, op: OpIndex) -> Bytes {
     [&vec![7; bytes][..], &body(op)].concat().into()
 }
 
 fn body(op: OpIndex) -> Bytes {
-    format!("what #{} writes\n", op.0).into()
+    format!("the body of #{}\n", op.0).into()
 }
 
 fn condition(guard: Guard) -> Condition {
     match guard {
         Guard::Absent => Condition::Absent,
         Guard::Present => Condition::Present,
-        Guard::WrittenBy(op) => Condition::Is(tag_of(&body(op))),
+        Guard::WrittenBy(op) => Condition::Is(etag_of(&body(op))),
     }
 }

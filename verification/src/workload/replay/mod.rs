@@ -1,5 +1,5 @@
-//! Replays a scenario of the model on real processes, with approximately the same order of operations, message losses
-//! and crashes.
+//! Replays a scenario, a fixed sequence of steps from the model checker, on real processes, with approximately the same
+//! order of operations, message losses and crashes.
 //!
 //! As in the simulation (`simulation::scenario`), each operation is sent to a dedicated node without a role, and the
 //! nodes that correspond to the model's replicas store everything. Their links pass through proxies that hold all
@@ -22,6 +22,9 @@
 //! - Each candidate in an election applies a different layout, and no two may be elected under the same version.
 //! - A layout is forced with `trellis layout force`, or elected if the nodes report that no force is needed. Writes
 //!   that were acknowledged earlier are then treated as having unknown outcomes.
+//!
+//! In the model's [`ReplayPlan`], `deeds` are the operations and `beats` are the steps. docs/concepts/glossary.md
+//! defines *layout*, *role*, *sync* and *block*.
 
 mod clients;
 mod steps;
@@ -37,18 +40,18 @@ use trellis_model::worlds::rows::{Collection, ReplayPlan};
 use trellis_spec::register::WriteMode;
 
 use super::experiment::ExperimentError;
-use super::operator::{Operator, SETTLED_WITHIN};
+use super::operator::{Operator, TRANSITION_TIMEOUT};
 use super::{INSPECTOR, Outcome, WorkloadError, prepare, read_with_retries};
 use crate::clock::Clock;
 use crate::cluster::{CLOCK_SKEW_VARIABLE, Cluster, Flow, Harness, Launch, Shape, Wiring, binary_contains};
 use crate::history::{self, Action, Condition, Operation};
 use crate::s3client::{Recorder, Session, Target};
-use clients::{Candidates, PREFIX, SOURCE, body_of_source};
+use clients::{Candidates, PREFIX, SOURCE, source_body};
 
 /// The straggler timeout, which a step waits for if an operation times out in the scenario.
 const STRAGGLER_TIMEOUT_MS: u64 = 1_000;
 /// How long after its start an upload may refer to its blocks. No scenario takes longer to store them.
-const VALID: Duration = Duration::from_secs(5);
+const UPLOAD_DEADLINE: Duration = Duration::from_secs(5);
 /// One unit of the model's clocks, if the binary supports setting its clock.
 const CLOCK_STEP_MS: u64 = 10;
 
@@ -75,7 +78,7 @@ impl ScenarioRunner {
         let nodes = u16::from(plan.replicas) + u16::try_from(plan.deeds.len()).unwrap_or(0);
         Launch {
             binary: self.binary.clone(),
-            folder: self.directory.clone(),
+            directory: self.directory.clone(),
             nodes,
             shape: Shape::Servers,
             trace: None,
@@ -103,7 +106,7 @@ fn settings(plan: &ReplayPlan) -> String {
         None => String::new(),
         Some(_) => format!(
             "upload_least_s = {}\ncollect_pause_ms = 10\ncollect_grace_ms = 0\ncollect_steps_per_s = 1000000\n",
-            VALID.as_secs()
+            UPLOAD_DEADLINE.as_secs()
         ),
     };
     format!(
@@ -137,56 +140,56 @@ struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    async fn begin(replay: &ScenarioRunner, plan: &'a ReplayPlan) -> Result<Self, ExperimentError> {
-        let setup_failed = |last: &str| WorkloadError::NotServing {
-            what: "apply the scenario's first layout",
-            last: last.to_owned(),
+    async fn begin(runner: &ScenarioRunner, plan: &'a ReplayPlan) -> Result<Self, ExperimentError> {
+        let setup_failed = |reason: &str| WorkloadError::NotServing {
+            action: "apply the scenario's first layout",
+            last_response: reason.to_owned(),
         };
-        let mut cluster = Cluster::start(&replay.launch(plan)).await?;
-        let operator = Operator::of(
-            &replay.binary,
-            &replay.directory,
+        let mut cluster = Cluster::start(&runner.launch(plan)).await?;
+        let operator = Operator::manual(
+            &runner.binary,
+            &runner.directory,
             u16::try_from(cluster.len()).unwrap_or(0),
         );
-        let all = || (0..plan.replicas).collect();
-        let first = plan.layouts.first().cloned().unwrap_or_else(all);
-        let placed = operator.place(1, &numbers(&first)).await;
-        if placed.is_none() {
+        let all_replicas = || (0..plan.replicas).collect();
+        let first = plan.layouts.first().cloned().unwrap_or_else(all_replicas);
+        let applied = operator.apply_layout(1, &node_numbers(&first)).await;
+        if applied.is_none() {
             return Err(setup_failed("the first layout was not applied").into());
         }
-        if let Some(moving) = operator.wait_until_settled(SETTLED_WITHIN).await {
-            return Err(setup_failed(&moving).into());
+        if let Some(unfinished) = operator.wait_until_settled(TRANSITION_TIMEOUT).await {
+            return Err(setup_failed(&unfinished).into());
         }
         let earliest = plan.clocks.iter().min().copied().unwrap_or(0);
         // Purging tombstones quickly requires nearly synchronised clocks.
-        let is_settable =
-            plan.collection == Collection::Off && binary_contains(&replay.binary, CLOCK_SKEW_VARIABLE).unwrap_or(false);
-        for (op, clock) in plan.clocks.iter().enumerate().filter(|_| is_settable) {
+        let can_set_clocks =
+            plan.collection == Collection::Off && binary_contains(&runner.binary, CLOCK_SKEW_VARIABLE).unwrap_or(false);
+        for (op, clock) in plan.clocks.iter().enumerate().filter(|_| can_set_clocks) {
             let (coordinator, ahead_ms) = (usize::from(plan.replicas) + op, (clock - earliest) * CLOCK_STEP_MS);
             cluster.set_clock(coordinator, i64::try_from(ahead_ms).unwrap_or(0));
             cluster.kill(coordinator).await?;
-            cluster.start_again(coordinator)?;
+            cluster.restart_process(coordinator)?;
             cluster.wait_until_ready(coordinator).await?;
         }
         let recorder = Arc::new(Recorder::start());
-        let (mut author, target) = prepare(cluster.target(), &recorder).await?;
+        let (mut setup_session, target) = prepare(cluster.target(), &recorder).await?;
         if plan.block.is_some() {
-            author.put(SOURCE, body_of_source(), Condition::Always).await;
+            setup_session.put(SOURCE, source_body(), Condition::Always).await;
         }
         let mut sessions = Vec::new();
         for op in 0..plan.deeds.len() {
-            let at = Target {
+            let coordinator_target = Target {
                 endpoints: vec![target.endpoints[usize::from(plan.replicas) + op].clone()],
                 ..target.clone()
             };
             let number = u32::try_from(op + 1).unwrap_or(INSPECTOR);
-            let mut session = Session::new(number, &at, &recorder);
+            let mut session = Session::new(number, &coordinator_target, &recorder);
             // This read puts the bucket into the node's cache.
             read_with_retries(&mut session, "elsewhere").await?;
             sessions.push(Some(session));
         }
-        for dead in &plan.dead {
-            cluster.kill(usize::from(*dead)).await?;
+        for node in &plan.dead {
+            cluster.kill(usize::from(*node)).await?;
         }
         let replay = Replay {
             plan,
@@ -207,11 +210,11 @@ impl<'a> Replay<'a> {
             let coordinator = replay.coordinator_of(op);
             replicas
                 .clone()
-                .for_each(|node| replay.set(coordinator, node, Flow::Stalled, Flow::Stalled));
+                .for_each(|node| replay.set_link(coordinator, node, Flow::Stalled, Flow::Stalled));
         }
         // In other scenarios, the replicas exchange no relevant messages.
         if plan.layouts.len() > 1 || plan.block.is_some() || plan.collection != Collection::Off {
-            replay.set_among(replicas, Flow::Stalled);
+            replay.set_links_among(replicas, Flow::Stalled);
         }
         Ok(replay)
     }
@@ -227,12 +230,12 @@ impl<'a> Replay<'a> {
             .map_or_else(|| self.coordinator_of(op.0.into()), usize::from)
     }
 
-    fn set(&self, from: usize, to: usize, there: Flow, back: Flow) {
-        self.cluster.set_flow(from, to, there);
-        self.cluster.set_flow(to, from, back);
+    fn set_link(&self, from: usize, to: usize, outbound: Flow, inbound: Flow) {
+        self.cluster.set_flow(from, to, outbound);
+        self.cluster.set_flow(to, from, inbound);
     }
 
-    fn set_among(&self, nodes: impl Iterator<Item = usize> + Clone, flow: Flow) {
+    fn set_links_among(&self, nodes: impl Iterator<Item = usize> + Clone, flow: Flow) {
         for from in nodes.clone() {
             let others = nodes.clone().filter(|to| *to != from);
             others.for_each(|to| self.cluster.set_flow(from, to, flow));
@@ -240,7 +243,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Opens all links, waits for all clients, and reads every object once more if a usable layout remains.
-    async fn finish(mut self, taken: usize) -> Result<Outcome, ExperimentError> {
+    async fn finish(mut self, steps_taken: usize) -> Result<Outcome, ExperimentError> {
         self.cluster.open_links();
         while self.clients.join_next().await.is_some() {}
         let lost = self.plan.force.iter().flat_map(|force| &force.lost);
@@ -252,7 +255,7 @@ impl<'a> Replay<'a> {
         };
         let mut inspector = Session::new(INSPECTOR, &inspected, &self.recorder);
         let steps = self.plan.beats.len();
-        let mut summary = format!("scenario: {taken} of {steps} steps taken");
+        let mut summary = format!("scenario: {steps_taken} of {steps} steps taken");
         let force = self.plan.force.as_ref().filter(|_| self.forced_at.is_some());
         if force.is_some_and(|force| self.elected < usize::from(force.layout)) {
             summary += "; the newest layout still has lost nodes, so the final reads were skipped";
@@ -261,22 +264,22 @@ impl<'a> Replay<'a> {
                 read_with_retries(&mut inspector, &format!("{PREFIX}{object:02}")).await?;
             }
         }
-        let nothing = (taken == 0).then(|| "no step of the scenario has a counterpart".to_owned());
+        let no_steps = (steps_taken == 0).then(|| "no step of the scenario has a counterpart".to_owned());
         if let Some(forced_at) = self.forced_at {
-            let (mut history, complaints) = self.recorder.take();
+            let (mut history, contradictions) = self.recorder.take();
             mark_unknown_before(&mut history, forced_at);
             self.recorder.resume(history);
-            complaints
+            contradictions
                 .into_iter()
-                .for_each(|complaint| self.recorder.complain(complaint));
+                .for_each(|description| self.recorder.record_contradiction(description));
         }
-        let violations = nothing.into_iter().chain(self.candidates.contradiction());
+        let violations = no_steps.into_iter().chain(self.candidates.contradiction());
         Ok(Outcome::check(&self.recorder, violations.collect(), summary))
     }
 }
 
 /// Converts the model's node indices to the operator's node numbers, which start at one.
-fn numbers(nodes: &[u8]) -> Vec<u16> {
+fn node_numbers(nodes: &[u8]) -> Vec<u16> {
     nodes.iter().map(|node| u16::from(*node) + 1).collect()
 }
 
@@ -287,9 +290,9 @@ fn mark_unknown_before(history: &mut Vec<Operation>, forced_at: u64) {
         operation.call >= forced_at || matches!(operation.action, Action::Put { .. } | Action::Delete { .. })
     });
     for operation in history.iter_mut().filter(|operation| operation.call < forced_at) {
-        operation.answer = None;
+        operation.response_time = None;
         operation.outcome = history::Outcome::Unknown {
-            why: "a layout was forced later".to_owned(),
+            reason: "a layout was forced later".to_owned(),
         };
     }
 }

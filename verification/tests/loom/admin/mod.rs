@@ -1,4 +1,5 @@
-//! Redundancy surveys, which concurrent callers share.
+//! Redundancy surveys, in which a node queries all others for the state of their replicas. Concurrent callers share one
+//! survey.
 
 #[path = "../../../../node/admin/src/status/survey.rs"]
 mod survey;
@@ -9,19 +10,19 @@ use loom::future::block_on;
 
 use crate::cluster::Coordinator;
 use crate::{explore, spawn};
-use survey::{QUICK, Surveys};
+use survey::{HEALTH_CHECK_WAIT, Surveys};
 
-/// Detects: subscribing after checking for a result; starting a second survey just after the first has finished; waking
-/// callers before the result is stored.
+/// This test detects the following bugs: subscribing after checking for a result; starting a second survey just after
+/// the first has finished; waking callers before the result is stored.
 #[test]
 fn concurrent_callers_share_one_survey() {
     explore(2, || {
         let (surveys, coordinator) = (Arc::new(Surveys::default()), Arc::new(Coordinator::new()));
         let other = {
             let (surveys, coordinator) = (surveys.clone(), coordinator.clone());
-            spawn(move || block_on(surveys.newest(&coordinator, QUICK)).is_some())
+            spawn(move || block_on(surveys.newest(&coordinator, HEALTH_CHECK_WAIT)).is_some())
         };
-        assert!(block_on(surveys.newest(&coordinator, QUICK)).is_some());
+        assert!(block_on(surveys.newest(&coordinator, HEALTH_CHECK_WAIT)).is_some());
         assert!(other.join().unwrap());
         assert_eq!(coordinator.assessments(), 1);
     });

@@ -1,4 +1,7 @@
 //! Knowledge of layouts, which is visible locally before it is durable, but is sent to peers only afterwards.
+//!
+//! A *layout* assigns partitions to nodes. A node *announces* that it is *synced* once it has copied a partition for a
+//! new layout (docs/design/layouts.md).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,105 +17,107 @@ use crate::storage::{Disk, Engine, Store, open, run};
 use crate::trace::{Recorder, resumption_record};
 use crate::{explore, spawn};
 
-const HERE: Partition = Partition(0);
+const PARTITION: Partition = Partition(0);
 
 /// One of two nodes that replicate the only partition, in both the first and the second layout.
 fn node() -> Peer {
     let members = [1, 2].map(|number| Member::storage([number; 32], [number; 16], format!("zone-{number}"), 1 << 40));
-    let me = members[0].id;
+    let node_id = members[0].id;
     let first = initial(members.to_vec(), 2, 1).unwrap();
-    let second = successor(&first, first.wanted(), BTreeMap::new()).unwrap();
+    let second = successor(&first, first.requirements(), BTreeMap::new()).unwrap();
     let mut knowledge = Knowledge::of(first);
     knowledge.learn(second).unwrap();
-    Peer { me, knowledge }
+    Peer { me: node_id, knowledge }
 }
 
 /// The announcements that both nodes have synced the partition.
-fn announced(peer: &Peer) -> Vec<Announcement> {
+fn sync_announcements(peer: &Peer) -> Vec<Announcement> {
     let layout = peer.knowledge.newest().unwrap();
-    let announced = |member: &Member| Announcement {
+    let announcement = |member: &Member| Announcement {
         node: member.id,
-        partition: HERE,
+        partition: PARTITION,
         version: layout.version,
     };
-    layout.members.iter().map(announced).collect()
+    layout.members.iter().map(announcement).collect()
 }
 
 fn layouts(engine: &Arc<Engine>, peer: &Peer) -> Arc<Layouts> {
     Arc::new(Layouts::open(env(), Arc::new(Store(engine.clone())), peer.clone()).unwrap())
 }
 
-/// Detects: publishing an update before it is in the log; publishing an update without its log position.
+/// This test detects the following bugs: publishing an update before it is in the log; publishing an update without its
+/// log position.
 #[test]
 fn layout_knowledge_is_durable_before_it_is_reported() {
     let peer = node();
     explore(2, move || {
         let disk = Disk::default();
         let engine = open(&disk);
-        let (layouts, announced) = (layouts(&engine, &peer), announced(&peer));
-        let writes = run(&engine, Engine::run_writer);
+        let (layouts, announcements) = (layouts(&engine, &peer), sync_announcements(&peer));
+        let writer = run(&engine, Engine::run_writer);
         let receiver = {
-            let (layouts, announced) = (layouts.clone(), announced.clone());
-            spawn(move || layouts.hear_synced(&announced).unwrap())
+            let (layouts, announcements) = (layouts.clone(), announcements.clone());
+            spawn(move || layouts.record_announcements(&announcements).unwrap())
         };
-        let known = layouts.now();
+        let snapshot = layouts.now();
         block_on(layouts.durable()).unwrap();
         let recovered = self::layouts(&open(&disk.after_power_cut()), &peer);
-        for announced in announced {
+        for announcement in announcements {
             assert!(
-                recovered.synced(HERE, announced.node) >= known.synced(HERE, announced.node),
+                recovered.synced(PARTITION, announcement.node) >= snapshot.synced(PARTITION, announcement.node),
                 "reported before it was durable"
             );
         }
         receiver.join().unwrap();
         engine.abandon();
-        writes.join().unwrap();
+        writer.join().unwrap();
     });
 }
 
-/// Detects: applying an update to a snapshot from before the lock was acquired; signalling before the update is
-/// visible.
+/// This test detects the following bugs: applying an update to a snapshot from before the lock was acquired; signalling
+/// before the update is visible.
 #[test]
 fn concurrent_announcements_are_all_applied_and_wake_waiters() {
     let peer = node();
     explore(2, move || {
-        let announced = announced(&peer);
+        let announcements = sync_announcements(&peer);
         let layouts = layouts(&open(&Disk::default()), &peer);
         let mut changes = layouts.changes();
         let notifiers = [0, 1].map(|number| {
-            let (layouts, announced) = (layouts.clone(), announced[number]);
-            spawn(move || layouts.hear_synced(&[announced]).unwrap())
+            let (layouts, announcement) = (layouts.clone(), announcements[number]);
+            spawn(move || layouts.record_announcements(&[announcement]).unwrap())
         });
-        let is_known = |announced: &Announcement| layouts.synced(HERE, announced.node) == announced.version;
-        while !announced.iter().all(is_known) {
+        let is_applied = |sent: &Announcement| layouts.synced(PARTITION, sent.node) == sent.version;
+        while !announcements.iter().all(is_applied) {
             block_on(changes.changed());
         }
         notifiers.into_iter().for_each(|notifier| notifier.join().unwrap());
     });
 }
 
-/// Detects: reading the knowledge without waiting for a thread that is changing it, or before that wait.
+/// This test detects the following bugs: reading the knowledge without waiting for a thread that is changing it, or
+/// before that wait.
 #[test]
 fn trace_preamble_includes_all_lost_announcements() {
     let peer = node();
     explore(2, move || {
-        let announced = announced(&peer);
+        let announcements = sync_announcements(&peer);
         let layouts = layouts(&open(&Disk::default()), &peer);
         // Only the record of the initial knowledge fits into the buffer.
         let recorder = Recorder::new(peer.me, 0, 0, 100);
         layouts.record_to(&recorder);
         let receiver = {
-            let (layouts, announced) = (layouts.clone(), announced.clone());
-            spawn(move || layouts.hear_synced(&announced).unwrap())
+            let (layouts, announcements) = (layouts.clone(), announcements.clone());
+            spawn(move || layouts.record_announcements(&announcements).unwrap())
         };
         if let Some(record) = resumption_record(&recorder) {
-            let Record::Known(known) = record else {
+            let Record::Known(snapshot) = record else {
                 panic!("{record:?}")
             };
             assert!(
-                announced
+                announcements
                     .iter()
-                    .all(|announced| known.heard.synced(HERE, announced.node) == announced.version)
+                    .all(|sent| snapshot.heard.synced(PARTITION, sent.node) == sent.version)
             );
         }
         receiver.join().unwrap();

@@ -7,20 +7,21 @@ use super::changes::Signal;
 use crate::sync::{Arc, AtomicU64, Ordering};
 use crate::{explore, spawn};
 
-/// Detects: reading the counter before subscribing; incrementing the counter after the wake-up.
+/// This test detects the following bugs: reading the counter before subscribing; incrementing the counter after the
+/// wake-up.
 #[test]
 fn no_change_is_missed() {
     explore(3, || {
-        let (signal, facts) = (Arc::new(Signal::default()), Arc::new(AtomicU64::new(0)));
+        let (signal, bits) = (Arc::new(Signal::default()), Arc::new(AtomicU64::new(0)));
         let mut changes = signal.subscribe();
-        let notifiers = [1, 2].map(|fact| {
-            let (signal, facts) = (signal.clone(), facts.clone());
+        let notifiers = [1, 2].map(|bit| {
+            let (signal, bits) = (signal.clone(), bits.clone());
             spawn(move || {
-                facts.fetch_or(fact, Ordering::SeqCst);
+                bits.fetch_or(bit, Ordering::SeqCst);
                 signal.changed();
             })
         });
-        while facts.load(Ordering::SeqCst) != 3 {
+        while bits.load(Ordering::SeqCst) != 3 {
             block_on(changes.changed());
         }
         notifiers.into_iter().for_each(|notifier| notifier.join().unwrap());
@@ -31,15 +32,15 @@ fn no_change_is_missed() {
 fn no_change_is_seen_twice() {
     explore(0, || {
         let signal = Signal::default();
-        let (mut one, mut other) = (signal.subscribe(), signal.subscribe());
-        assert_eq!(one.changed().now_or_never(), None);
+        let (mut first, mut second) = (signal.subscribe(), signal.subscribe());
+        assert_eq!(first.changed().now_or_never(), None);
         signal.changed();
         signal.changed();
-        assert_eq!(one.changed().now_or_never(), Some(()));
-        assert_eq!(one.changed().now_or_never(), None);
-        other.mark_unchanged();
-        assert_eq!(other.changed().now_or_never(), None);
-        let mut waiting = Box::pin(other.changed());
+        assert_eq!(first.changed().now_or_never(), Some(()));
+        assert_eq!(first.changed().now_or_never(), None);
+        second.mark_unchanged();
+        assert_eq!(second.changed().now_or_never(), None);
+        let mut waiting = Box::pin(second.changed());
         assert_eq!(waiting.as_mut().now_or_never(), None);
         signal.changed();
         assert_eq!(waiting.now_or_never(), Some(()));

@@ -13,6 +13,7 @@ use super::queue::{Queue, Share};
 use super::{Lane, LinkError, Message};
 use crate::{explore, spawn};
 
+/// How much of the queue one batch may contain.
 const SHARE: Share = Share {
     bytes: 1,
     can_fragment: false,
@@ -31,7 +32,8 @@ fn frames(mut batch: Batch) -> Vec<Frame> {
     frames
 }
 
-/// Detects: finishing without waking the writer; finishing before the queued frames are written.
+/// This test detects the following bugs: finishing without waking the writer; finishing before the queued frames are
+/// written.
 #[test]
 fn frames_queued_before_finish_are_written_once() {
     explore(3, || {
@@ -48,15 +50,15 @@ fn frames_queued_before_finish_are_written_once() {
         };
         let sent = [1, 2].map(|number| Frame::Failed { number });
         for frame in sent.clone() {
-            queue.push(|waiting| waiting.short.push_back((frame, None)));
+            queue.push(|queued| queued.short.push_back((frame, None)));
         }
         queue.finish();
         assert_eq!(writer.join().unwrap(), sent);
     });
 }
 
-/// Detects: waking the writer before the frame is queued; sending a request before its call is registered; a close that
-/// keeps pending calls, or admits new ones.
+/// This test detects the following bugs: waking the writer before the frame is queued; sending a request before its
+/// call is registered; a close that keeps pending calls, or admits new ones.
 #[test]
 fn every_call_gets_a_reply_or_a_connection_error() {
     explore(2, || {

@@ -49,7 +49,7 @@ pub(crate) mod connection {
 
     impl Connection {
         pub(crate) fn send(&self, frame: Frame, permit: Option<ServingPermit>) {
-            self.queue.push(|waiting| waiting.short.push_back((frame, permit)));
+            self.queue.push(|queued| queued.short.push_back((frame, permit)));
         }
 
         pub(crate) fn abandon(&self, number: u64) -> bool {

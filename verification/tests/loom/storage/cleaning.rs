@@ -1,4 +1,6 @@
 //! Rows that are changed, removed and read while the cleaner rewrites them and deletes their segment.
+//!
+//! The *cleaner* is the thread that compacts the commit log. The [parent module](super) defines the other threads.
 
 use std::sync::Arc;
 
@@ -10,9 +12,9 @@ use super::rows::Change;
 use super::store::{finish, get, open, put, remove, run, single};
 use crate::explore;
 
-/// Too long to be stored inline in the index.
+/// A value that is too long to be stored inline in the index.
 const VALUE: &[u8] = &[1; 600];
-const ANOTHER: &[u8] = &[2; 600];
+const OTHER_VALUE: &[u8] = &[2; 600];
 const FIRST_SEGMENT: &str = "/log/00000001.log";
 
 /// A store whose first segment holds the row `kept`, and enough garbage to be cleaned.
@@ -29,7 +31,7 @@ fn write_garbage(engine: &Engine) {
     ] {
         engine.apply(batch).unwrap();
         engine.write_step();
-        engine.settle_step();
+        engine.index_step();
     }
 }
 
@@ -39,8 +41,8 @@ fn assert_change_is_permanent(change: (Bytes, Change)) {
     explore(1, move || {
         let disk = Disk::default();
         let engine = store_with_garbage(&disk);
-        let works = [Engine::run_writer, Engine::run_settler, Engine::run_cleaner];
-        let threads = works.map(|work| run(&engine, work));
+        let workers = [Engine::run_writer, Engine::run_indexer, Engine::run_cleaner];
+        let threads = workers.map(|work| run(&engine, work));
         engine.apply(single(change.clone())).unwrap();
         let value = change.1.clone().into_value();
         assert_eq!(get(&engine, "kept"), value);
@@ -53,46 +55,49 @@ fn assert_change_is_permanent(change: (Bytes, Change)) {
     });
 }
 
-/// Detects: copying a row without checking it again under the table's lock, or checking it only in the table, or only
-/// in the index.
+/// This test detects the following bugs: copying a row without checking it again under the table's lock, or checking it
+/// only in the table, or only in the index.
 #[test]
 fn cleaning_does_not_undo_a_write() {
-    assert_change_is_permanent(put("kept", ANOTHER));
+    assert_change_is_permanent(put("kept", OTHER_VALUE));
 }
 
-/// Detects: the bugs of the previous test; deleting a segment before the changes that superseded its rows are settled;
-/// a settler that does not wake the cleaner; a cleaner that reads the settler's progress only when it goes to sleep.
+/// This test detects the following bugs: the bugs of the previous test; deleting a segment before the changes that
+/// superseded its rows are indexed; an indexer that does not wake the cleaner; a cleaner that reads the indexer's
+/// progress only when it goes to sleep.
 #[test]
 fn cleaning_does_not_restore_a_removed_row() {
     assert_change_is_permanent(remove("kept"));
 }
 
-/// Detects: a read that does not retry when its segment has been deleted; a scan that omits rows that have moved.
+/// This test detects the following bugs: a read that does not retry when its segment has been deleted; a scan that
+/// omits rows that have moved.
 #[test]
 fn row_is_readable_while_the_cleaner_moves_it() {
     explore(3, || {
         let engine = store_with_garbage(&Disk::default());
-        let cleans = run(&engine, finish);
+        let cleaner = run(&engine, finish);
         for _ in 0..2 {
             assert_eq!(get(&engine, "kept").as_deref(), Some(VALUE));
             assert_eq!(engine.scan(b"a", b"z", 9).unwrap().value.len(), 1);
         }
-        cleans.join().unwrap();
+        cleaner.join().unwrap();
     });
 }
 
-/// Detects: a check of the last segment that is not retried, or that compares the number of segments.
+/// This test detects the following bugs: a check of the last segment that is not retried, or that compares the number
+/// of segments.
 #[test]
 fn cleaned_log_is_not_mistaken_for_a_deleted_one() {
     explore(3, || {
         let engine = store_with_garbage(&Disk::default());
         // The segment that is initially the last one is eventually deleted.
-        let cleans = run(&engine, |engine| {
+        let cleaner = run(&engine, |engine| {
             finish(engine);
             write_garbage(engine);
             finish(engine);
         });
         engine.check().unwrap();
-        cleans.join().unwrap();
+        cleaner.join().unwrap();
     });
 }

@@ -1,4 +1,6 @@
-//! The path of a batch to the disk and into the index: the writer, the settler, waiting callers, and shutdown.
+//! The path of a batch to the disk and into the index: the writer, the indexer, waiting callers, and shutdown.
+//!
+//! The [parent module](super) defines these threads.
 
 use loom::future::block_on;
 
@@ -12,18 +14,18 @@ use crate::{explore, spawn};
 fn write_durably(engine: &Engine, disk: &Disk, key: &'static str) -> Result<(), RowsError> {
     let position = engine.apply(single(put(key, b"")))?;
     block_on(engine.durable(position))?;
-    assert!(disk.has(key.as_bytes()), "reported before it was durable");
+    assert!(disk.has_durable(key.as_bytes()), "reported before it was durable");
     Ok(())
 }
 
-/// Detects: a writer that checks for work before acquiring the lock under which it sleeps; notifying waiters before the
-/// append.
+/// This test detects the following bugs: a writer that checks for work before acquiring the lock under which it sleeps;
+/// notifying waiters before the append.
 #[test]
 fn caller_is_notified_once_its_batch_is_durable() {
     explore(2, || {
         let disk = Disk::default();
         let engine = open(&disk);
-        let writes = run(&engine, Engine::run_writer);
+        let writer = run(&engine, Engine::run_writer);
         let other = {
             let (engine, disk) = (engine.clone(), disk.clone());
             spawn(move || write_durably(&engine, &disk, "row b").unwrap())
@@ -31,18 +33,18 @@ fn caller_is_notified_once_its_batch_is_durable() {
         write_durably(&engine, &disk, "row a").unwrap();
         other.join().unwrap();
         engine.abandon();
-        writes.join().unwrap();
+        writer.join().unwrap();
     });
 }
 
-/// Detects: a failure that does not wake the callers that wait for durability.
+/// This test detects the following bugs: a failure that does not wake the callers that wait for durability.
 #[test]
 fn disk_failure_fails_exactly_the_unwritten_batches() {
     explore(2, || {
         let disk = Disk::default();
         let engine = open(&disk);
         disk.break_after(1);
-        let writes = run(&engine, Engine::run_writer);
+        let writer = run(&engine, Engine::run_writer);
         let other = {
             let (engine, disk) = (engine.clone(), disk.clone());
             spawn(move || write_durably(&engine, &disk, "row b"))
@@ -54,33 +56,35 @@ fn disk_failure_fails_exactly_the_unwritten_batches() {
         for (key, result) in results {
             assert_eq!(
                 result.is_ok(),
-                disk.has(key.as_bytes()),
+                disk.has_durable(key.as_bytes()),
                 "exactly the durable writes succeed"
             );
         }
         engine.abandon();
-        writes.join().unwrap();
+        writer.join().unwrap();
     });
 }
 
-/// Detects: a settler that exits while the writer is still writing a group; a close that does not wake all threads.
+/// This test detects the following bugs: an indexer that exits while the writer is still writing a group; a close that
+/// does not wake all threads.
 #[test]
-fn clean_shutdown_settles_all_applied_batches() {
+fn clean_shutdown_indexes_all_applied_batches() {
     explore(2, || {
         let disk = Disk::default();
         let engine = open(&disk);
-        let threads = [run(&engine, Engine::run_writer), run(&engine, Engine::run_settler)];
+        let threads = [run(&engine, Engine::run_writer), run(&engine, Engine::run_indexer)];
         engine.apply(single(put("row a", b""))).unwrap();
         engine.begin_close();
         threads.into_iter().for_each(|thread| thread.join().unwrap());
         engine.finish_close().unwrap();
-        assert!(disk.has(b"row a"));
-        // Opening fails if a batch was not settled, because the log and the index then differ.
+        assert!(disk.has_durable(b"row a"));
+        // Opening fails if a batch was not indexed, because the log and the index then differ.
         open(&disk);
     });
 }
 
-/// Detects: a settler that does not notify tasks when memory is released; a task that checks before it subscribes.
+/// This test detects the following bugs: an indexer that does not notify tasks when memory is released; a task that
+/// checks before it subscribes.
 #[test]
 fn caller_waiting_for_memory_is_woken() {
     explore(3, || {
@@ -94,8 +98,8 @@ fn caller_waiting_for_memory_is_woken() {
         }
         assert_eq!(engine.write_step(), Step::Worked);
         // A single step causes a single wake-up, so no later one can hide that it was missed.
-        let settles = run(&engine, |engine| assert_eq!(engine.settle_step(), Step::Worked));
+        let indexer = run(&engine, |engine| assert_eq!(engine.index_step(), Step::Worked));
         block_on(engine.ready()).unwrap();
-        settles.join().unwrap();
+        indexer.join().unwrap();
     });
 }

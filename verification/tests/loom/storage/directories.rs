@@ -1,4 +1,4 @@
-//! Concurrent syncs of one directory.
+//! Concurrent syncs (`fsync`) of one directory, which callers share.
 
 use std::path::Path;
 
@@ -13,8 +13,8 @@ fn create_and_sync(disk: &Disk, syncs: &DirSyncs, name: &str) -> std::io::Result
     syncs.sync(disk, Path::new("/"))
 }
 
-/// Detects: a caller that relies on a sync that was already in progress; a sync that finishes without waking the
-/// waiters.
+/// This test detects the following bugs: a caller that relies on a sync that was already in progress; a sync that
+/// finishes without waking the waiters.
 #[test]
 fn directory_sync_returns_only_when_the_change_is_durable() {
     explore(3, || {
@@ -30,8 +30,8 @@ fn directory_sync_returns_only_when_the_change_is_durable() {
     });
 }
 
-/// A sync that follows a failed one may succeed without persisting anything. Detects: reporting the error only to the
-/// first caller.
+/// A sync that follows a failed one may succeed without persisting anything. This test detects the following bugs:
+/// reporting the error only to the first caller.
 #[test]
 fn failed_directory_sync_is_reported_to_all_callers() {
     explore(3, || {

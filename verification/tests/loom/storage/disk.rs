@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::files::{FileHandle, Files, OpenFor};
 use crate::sync::{Condvar, Mutex, MutexGuard};
 
-/// Clones share the same contents.
+/// A handle to the disk. Clones share the same contents.
 #[derive(Clone, Default)]
 pub(crate) struct Disk(Arc<Shared>);
 
@@ -45,28 +45,28 @@ impl Disk {
     }
 
     /// Whether some file would contain these bytes after a power cut.
-    pub(crate) fn has(&self, what: &[u8]) -> bool {
+    pub(crate) fn has_durable(&self, bytes: &[u8]) -> bool {
         let contents = self.contents();
         let mut files = contents.synced_names.values().map(|file| &contents.files[*file].synced);
-        files.any(|synced| synced.windows(what.len()).any(|there| there == what))
+        files.any(|synced| synced.windows(bytes.len()).any(|window| window == bytes))
     }
 
     /// A copy of the disk with only the contents that would survive a power cut.
     pub(crate) fn after_power_cut(&self) -> Disk {
         let contents = self.contents();
-        let left = |file: &File| File {
+        let synced_file = |file: &File| File {
             data: file.synced.clone(),
             synced: file.synced.clone(),
         };
-        let left = Contents {
+        let surviving = Contents {
             names: contents.synced_names.clone(),
             synced_names: contents.synced_names.clone(),
-            files: contents.files.iter().map(left).collect(),
+            files: contents.files.iter().map(synced_file).collect(),
             syncs_left: None,
         };
         drop(contents);
         let removed = Condvar::new();
-        let contents = Mutex::new(left);
+        let contents = Mutex::new(surviving);
         Disk(Arc::new(Shared { contents, removed }))
     }
 
@@ -107,10 +107,10 @@ impl Files for Disk {
         Ok(())
     }
 
-    fn list(&self, folder: &Path) -> io::Result<Vec<String>> {
+    fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
         let contents = self.contents();
-        let inside = contents.names.keys().filter(|path| path.parent() == Some(folder));
-        let names = inside.filter_map(|path| path.file_name());
+        let children = contents.names.keys().filter(|path| path.parent() == Some(directory));
+        let names = children.filter_map(|path| path.file_name());
         Ok(names.map(|name| name.to_string_lossy().into_owned()).collect())
     }
 
@@ -156,7 +156,7 @@ impl Files for Disk {
 }
 
 impl Handle {
-    fn with<T>(&self, work: impl FnOnce(&mut File) -> T) -> T {
+    fn with_file<T>(&self, work: impl FnOnce(&mut File) -> T) -> T {
         work(&mut self.disk.contents().files[self.file])
     }
 }
@@ -164,7 +164,7 @@ impl Handle {
 impl FileHandle for Handle {
     fn read_at(&self, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
         let offset = usize::try_from(offset).unwrap();
-        Ok(self.with(|file| {
+        Ok(self.with_file(|file| {
             let end = file.data.len().min(offset + bytes);
             file.data[offset.min(end)..end].to_vec()
         }))
@@ -172,7 +172,7 @@ impl FileHandle for Handle {
 
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let offset = usize::try_from(offset).unwrap();
-        self.with(|file| {
+        self.with_file(|file| {
             let length = file.data.len().max(offset + data.len());
             file.data.resize(length, 0);
             file.data[offset..offset + data.len()].copy_from_slice(data);
@@ -186,12 +186,12 @@ impl FileHandle for Handle {
     }
 
     fn truncate(&self, bytes: u64) -> io::Result<()> {
-        self.with(|file| file.data.truncate(usize::try_from(bytes).unwrap()));
+        self.with_file(|file| file.data.truncate(usize::try_from(bytes).unwrap()));
         Ok(())
     }
 
     fn size(&self) -> io::Result<u64> {
-        Ok(self.with(|file| file.data.len() as u64))
+        Ok(self.with_file(|file| file.data.len() as u64))
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -7,13 +7,14 @@ use super::rows::{Position, RowsError};
 use crate::sync::{Arc, AtomicU64, Ordering};
 use crate::{explore, spawn};
 
-/// Detects: checking the durable position before subscribing; returning without checking it.
+/// This test detects the following bugs: checking the durable position before subscribing; returning without checking
+/// it.
 #[test]
 fn durability_waiter_returns_only_when_its_position_is_durable() {
     explore(3, || {
         let progress = Arc::new(Progress::new(Position::default()));
         let disk = Arc::new(AtomicU64::new(0));
-        let waiting = [1, 2].map(|position| {
+        let waiters = [1, 2].map(|position| {
             let (progress, disk) = (progress.clone(), disk.clone());
             spawn(move || {
                 block_on(progress.wait(Position(position))).unwrap();
@@ -25,24 +26,24 @@ fn durability_waiter_returns_only_when_its_position_is_durable() {
         });
         for position in [1, 2] {
             disk.store(position, Ordering::SeqCst);
-            progress.durable(Position(position));
+            progress.record_durable(Position(position));
         }
-        waiting.into_iter().for_each(|waiting| waiting.join().unwrap());
+        waiters.into_iter().for_each(|waiter| waiter.join().unwrap());
     });
 }
 
-/// Detects: a close that does not wake the waiters.
+/// This test detects the following bugs: a close that does not wake the waiters.
 #[test]
 fn durability_waiter_gets_error_when_disk_fails() {
     explore(3, || {
         let progress = Arc::new(Progress::new(Position::default()));
-        let waiting = {
+        let waiter = {
             let progress = progress.clone();
             spawn(move || block_on(progress.wait(Position(2))))
         };
-        progress.durable(Position(1));
-        progress.closed("it failed".into());
-        assert!(matches!(waiting.join().unwrap(), Err(RowsError::Closed(_))));
+        progress.record_durable(Position(1));
+        progress.record_closed("it failed".into());
+        assert!(matches!(waiter.join().unwrap(), Err(RowsError::Closed(_))));
         assert!(
             block_on(progress.wait(Position(1))).is_ok(),
             "a durable position stays durable"

@@ -1,4 +1,8 @@
 //! The node's complete row store on an in-memory disk, and directory syncs.
+//!
+//! A *row* is a key with a value. A batch of changes first enters an in-memory *table*. The *writer* thread appends it
+//! to the commit log, the *settler* thread then moves (*settles*) it into the index, and the *cleaner* thread compacts
+//! the log (docs/design/storage-engine.md).
 
 #[path = "../../../../node/storage/src/blocks/dir_syncs.rs"]
 mod dir_syncs;
@@ -36,7 +40,8 @@ pub(crate) use rows::{Batch, CORRUPT_VALUE, Change, Position, Rows, RowsError, S
 pub(crate) use store::{Store, open, run};
 
 pub(crate) mod data_dir {
-    //! A stub of the error for a data directory that cannot be opened, which never occurs in these tests.
+    //! A stub of the error for a data directory that cannot be opened, which never occurs in these tests. Its fields
+    //! must have the names of the node's type.
 
     use std::io;
     use std::path::{Path, PathBuf};

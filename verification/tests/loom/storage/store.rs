@@ -35,7 +35,7 @@ pub(crate) fn run(engine: &Arc<Engine>, work: impl Fn(&Engine) + Send + 'static)
 
 /// Performs all pending background work.
 pub(crate) fn finish(engine: &Engine) {
-    while [engine.write_step(), engine.settle_step(), engine.clean_step()].contains(&Step::Worked) {}
+    while [engine.write_step(), engine.index_step(), engine.clean_step()].contains(&Step::Worked) {}
 }
 
 pub(crate) fn put(key: &'static str, value: &'static [u8]) -> (Bytes, Change) {

@@ -1,4 +1,4 @@
-//! The trace recorder.
+//! The recorder of traces, which log the inputs and outputs of a node's protocol code.
 
 #[path = "../../../../node/cluster/src/trace/queue.rs"]
 mod queue;

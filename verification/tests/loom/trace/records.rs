@@ -10,7 +10,7 @@ use super::recorder::Recorder;
 use crate::{explore, spawn};
 
 /// A timeout that never expires; see [`crate::sync::Condvar`].
-const LONG: Duration = Duration::MAX;
+const NO_TIMEOUT: Duration = Duration::MAX;
 
 /// Drains the recorder. If records were lost, returns the record with which the trace would resume.
 pub(crate) fn resumption_record(recorder: &Recorder) -> Option<Record> {
@@ -25,7 +25,7 @@ pub(crate) fn resumption_record(recorder: &Recorder) -> Option<Record> {
 const LOST: u8 = 0;
 
 /// Mimics the thread of `TraceFiles`, and returns all that it writes. Its first wait times out immediately.
-fn written(queue: &Queue) -> Vec<u8> {
+fn run_writer(queue: &Queue) -> Vec<u8> {
     let (mut written, mut timeout) = (Vec::new(), Duration::ZERO);
     loop {
         let Drained { frames, lost, is_last } = queue.take_after(timeout, Vec::new());
@@ -34,12 +34,12 @@ fn written(queue: &Queue) -> Vec<u8> {
         if is_last {
             return written;
         }
-        timeout = LONG;
+        timeout = NO_TIMEOUT;
     }
 }
 
-/// Detects: a count of lost records that is too low, or is delivered with later records; checking for the end after the
-/// buffer was drained.
+/// This test detects the following bugs: a count of lost records that is too low, or is delivered with later records;
+/// checking for the end after the buffer was drained.
 #[test]
 fn every_record_is_written_once_and_in_order_or_counted() {
     explore(3, || {
@@ -47,11 +47,11 @@ fn every_record_is_written_once_and_in_order_or_counted() {
         let queue = Arc::new(Queue::new(1));
         let writer = {
             let queue = queue.clone();
-            spawn(move || written(&queue))
+            spawn(move || run_writer(&queue))
         };
         let record = |queue: &Queue, records: [u8; 2]| {
             for record in records {
-                if queue.has_room() {
+                if queue.has_capacity() {
                     queue.append(&[record]);
                 }
             }
@@ -65,38 +65,43 @@ fn every_record_is_written_once_and_in_order_or_counted() {
         queue.end(Some(&[5]));
         let written = writer.join().unwrap();
         assert_eq!(written.len(), 5, "{written:?}");
-        let at = |record| written.iter().position(|found| *found == record);
-        for (one, next) in [(1, 2), (3, 4), (2, 5), (4, 5)] {
+        let position_of = |record| written.iter().position(|byte| *byte == record);
+        for (earlier, next) in [(1, 2), (3, 4), (2, 5), (4, 5)] {
             // If a record is lost, a gap must precede the next one.
-            let is_in_order = at(next).is_none_or(|next| at(one).or(at(LOST)).is_some_and(|before| before < next));
+            let is_in_order = position_of(next).is_none_or(|next| {
+                position_of(earlier)
+                    .or(position_of(LOST))
+                    .is_some_and(|before| before < next)
+            });
             assert!(is_in_order, "{written:?}");
         }
     });
 }
 
-/// Detects: draining the last record before the end is flagged; an end that does not wake the writer.
+/// This test detects the following bugs: draining the last record before the end is flagged; an end that does not wake
+/// the writer.
 #[test]
 fn no_record_follows_the_last_one() {
     explore(3, || {
         let queue = Arc::new(Queue::new(100));
         let writer = {
             let queue = queue.clone();
-            spawn(move || written(&queue))
+            spawn(move || run_writer(&queue))
         };
-        let late = {
+        let late_recorder = {
             let queue = queue.clone();
             spawn(move || queue.append(&[2]))
         };
         queue.append(&[1]);
         queue.end(Some(&[3]));
-        late.join().unwrap();
+        late_recorder.join().unwrap();
         let written = writer.join().unwrap();
         assert!(written.contains(&1) && written.ends_with(&[3]), "{written:?}");
     });
 }
 
-/// Detects: a missing wake-up when the threshold is reached; a writer that checks the buffer's size before acquiring
-/// the lock under which it sleeps.
+/// This test detects the following bugs: a missing wake-up when the threshold is reached; a writer that checks the
+/// buffer's size before acquiring the lock under which it sleeps.
 #[test]
 fn large_backlog_wakes_the_writer_early() {
     static HALF: [u8; WAKE_BYTES / 2] = [0; WAKE_BYTES / 2];
@@ -106,7 +111,7 @@ fn large_backlog_wakes_the_writer_early() {
             let queue = queue.clone();
             spawn(move || queue.append(&HALF))
         });
-        assert_eq!(queue.take_after(LONG, Vec::new()).frames.len(), WAKE_BYTES);
+        assert_eq!(queue.take_after(NO_TIMEOUT, Vec::new()).frames.len(), WAKE_BYTES);
         recorders.into_iter().for_each(|recorder| recorder.join().unwrap());
     });
 }

@@ -8,10 +8,13 @@
 //! - *Obstruction freedom.* From every state, if the operations continue one at a time, each with stamps above all
 //!   others and with all live replicas replying, then each returns within a few rounds. An operation that may retry
 //!   with a new stamp does not end without a result.
+//!
+//! [`rows`](crate::worlds::rows) defines *stamp*, *sync* and *seat*.
 
 use std::sync::Arc;
 
 use stateright::Model;
+
 use trellis_spec::layout::LayoutVersion;
 
 use crate::operations::coordinator::Outcome;
@@ -31,7 +34,7 @@ const PASSES: usize = 6;
 pub fn nothing_is_stuck(world: &World, state: &State) -> bool {
     let mut actions = Vec::new();
     world.actions(state, &mut actions);
-    !actions.is_empty() || state.is_over()
+    !actions.is_empty() || state.has_finished()
 }
 
 /// Whether every operation finishes if the operations run one at a time.
@@ -40,7 +43,7 @@ pub fn operations_finish(world: &World, state: &State) -> bool {
     relaxed.retries = u8::MAX;
     relaxed.restamp = Restamp::CloseOrFar;
     let mut state = state.clone();
-    (0..state.ops.len()).all(|op| finishes(&relaxed, &mut state, op as u8))
+    (0..state.ops.len()).all(|op| run_to_completion(&relaxed, &mut state, op as u8))
 }
 
 /// Whether, without further faults or contention, the newest layout becomes the only active one and every operation
@@ -58,28 +61,28 @@ pub fn transition_finishes(world: &World, state: &State) -> bool {
     // Restart the syncs that had reached their limit of stamps.
     relaxed.normalize(&mut state);
     (0..PASSES).any(|_| {
-        pass(&relaxed, &mut state);
-        has_moved(&relaxed, &state)
+        run_pass(&relaxed, &mut state);
+        has_finished_transition(&relaxed, &state)
     })
 }
 
 /// One pass without faults: nodes learn of layouts, the syncs and operations run one at a time, and old layouts are
 /// retired.
-fn pass(world: &World, state: &mut State) {
-    let is_wanted = |action: &Action| matches!(action, Action::Learn { .. } | Action::Decide);
-    exhaust(world, state, is_wanted);
+fn run_pass(world: &World, state: &mut State) {
+    let is_selected = |action: &Action| matches!(action, Action::Learn { .. } | Action::Decide);
+    run_while_enabled(world, state, is_selected);
     for op in (0..state.ops.len()).rev() {
-        finishes(world, state, op as u8);
+        run_to_completion(world, state, op as u8);
     }
-    let is_wanted = |action: &Action| matches!(action, Action::Retire { .. } | Action::Drop { .. });
-    exhaust(world, state, is_wanted);
+    let is_selected = |action: &Action| matches!(action, Action::Retire { .. } | Action::Drop { .. });
+    run_while_enabled(world, state, is_selected);
 }
 
-fn exhaust(world: &World, state: &mut State, wanted: impl Fn(&Action) -> bool) {
+fn run_while_enabled(world: &World, state: &mut State, is_selected: impl Fn(&Action) -> bool) {
     loop {
         let mut actions = Vec::new();
         world.actions(state, &mut actions);
-        let Some(action) = actions.into_iter().find(|action| wanted(action)) else {
+        let Some(action) = actions.into_iter().find(|action| is_selected(action)) else {
             return;
         };
         match world.next_state(state, action) {
@@ -89,22 +92,22 @@ fn exhaust(world: &World, state: &mut State, wanted: impl Fn(&Action) -> bool) {
     }
 }
 
-fn has_moved(world: &World, state: &State) -> bool {
+fn has_finished_transition(world: &World, state: &State) -> bool {
     let last = LayoutVersion(world.layouts.len() as u64);
-    let settled = |(index, column): (usize, &Arc<Column>)| {
+    let is_up_to_date = |(index, column): (usize, &Arc<Column>)| {
         let is_current = column.seat.view.lo == last && column.seat.synced == last;
-        column.dead || !world.holds(last, index) || is_current
+        column.dead || !world.is_replica_in(last, index) || is_current
     };
-    state.is_over() && state.columns.iter().enumerate().all(settled)
+    state.has_finished() && state.columns.iter().enumerate().all(is_up_to_date)
 }
 
-fn finishes(world: &World, state: &mut State, op: u8) -> bool {
+fn run_to_completion(world: &World, state: &mut State, op: u8) -> bool {
     let is_running = |state: &State| matches!(state.ops[usize::from(op)].progress, Progress::Running(_));
     if !is_running(state) {
         return matches!(state.ops[usize::from(op)].progress, Progress::Told { .. });
     }
     for _ in 0..STEPS_MAX {
-        let Some(action) = next(world, state, op) else {
+        let Some(action) = next_action(world, state, op) else {
             return false;
         };
         match world.next_state(state, action) {
@@ -120,20 +123,20 @@ fn finishes(world: &World, state: &mut State, op: u8) -> bool {
 
 /// The next step if only `op` runs. In order of preference: a stamp above all others, a reply, or the straggler
 /// timeout.
-fn next(world: &World, state: &State, op: u8) -> Option<Action> {
+fn next_action(world: &World, state: &State, op: u8) -> Option<Action> {
     let mut actions = Vec::new();
     world.actions(state, &mut actions);
     let stamp = Action::Restamp { op, far: true };
-    let deliver = |action: &Action| matches!(action, Action::Deliver { op: other, .. } | Action::Hear { op: other, .. } | Action::GoOn { op: other } if *other == op);
-    let patience = Action::Patience { op };
+    let is_delivery = |action: &Action| matches!(action, Action::Deliver { op: other, .. } | Action::Hear { op: other, .. } | Action::GoOn { op: other } if *other == op);
+    let timeout = Action::Patience { op };
     if actions.contains(&stamp) {
         return Some(stamp);
     }
     let deadline = Action::GiveUp { op };
-    let found = actions.iter().copied().find(deliver);
-    let found = found.or(actions.contains(&patience).then_some(patience));
+    let action = actions.iter().copied().find(is_delivery);
+    let action = action.or(actions.contains(&timeout).then_some(timeout));
     // An operation that waits only for lost nodes can only reach its deadline.
-    found.or((world.force.is_some() && actions.contains(&deadline)).then_some(deadline))
+    action.or((world.force.is_some() && actions.contains(&deadline)).then_some(deadline))
 }
 
 fn outcome(state: &State, op: u8) -> Option<&Outcome> {

@@ -2,6 +2,8 @@
 //!
 //! A short history may not reveal a missing replica, because no read may happen to reach it. These invariants therefore
 //! inspect the rows directly.
+//!
+//! [`rows`](crate::worlds::rows) defines *column*, *seat*, *sync*, *floor* and *gate*.
 
 use std::sync::Arc;
 
@@ -17,18 +19,20 @@ use crate::worlds::rows::{Column, State, World};
 
 /// I2: a node that is synced for a layout holds every value that was acknowledged before that layout, or a newer value.
 pub fn synced_nodes_hold_what_was_acknowledged(_: &World, state: &State) -> bool {
-    let holds = |column: &Arc<Column>| {
-        let seat = column.seat;
-        let exempt = has_dropped(column) || seat.entered > seat.synced;
-        exempt || acknowledged_before(state, seat.synced).all(|(key, stamp)| holds(state, column, key) >= stamp)
+    let is_complete = |column: &Arc<Column>| {
+        let layout_state = column.seat;
+        let is_exempt = has_dropped(column) || layout_state.entered > layout_state.synced;
+        is_exempt
+            || acknowledged_before(state, layout_state.synced)
+                .all(|(key, stamp)| effective_ballot(state, column, key) >= stamp)
     };
-    state.columns.iter().all(holds)
+    state.columns.iter().all(is_complete)
 }
 
 /// I3: every acknowledged value, or a newer one, is on a majority of the oldest active layout.
 pub fn a_majority_holds_what_was_acknowledged(world: &World, state: &State) -> bool {
-    let mut answered = acknowledged_before(state, LayoutVersion(u64::MAX));
-    answered.all(|(key, stamp)| world.on_majority(state, |column| holds(state, column, key) >= stamp))
+    let mut acknowledged = acknowledged_before(state, LayoutVersion(u64::MAX));
+    acknowledged.all(|(key, stamp)| world.on_majority(state, |column| effective_ballot(state, column, key) >= stamp))
 }
 
 /// I4: once a node has dropped its rows for a layout, every replica of that layout holds all values that were
@@ -37,11 +41,12 @@ pub fn every_new_owner_holds_what_an_old_one_dropped(world: &World, state: &Stat
     let dropped = state.columns.iter().filter(|column| has_dropped(column));
     let mut layouts = dropped.map(|column| column.seat.dropped);
     layouts.all(|layout| {
-        let owners = (0..state.columns.len()).filter(|index| world.holds(layout, *index));
+        let owners = (0..state.columns.len()).filter(|index| world.is_replica_in(layout, *index));
         let mut owners = owners.map(|index| &state.columns[index]);
         owners.all(|owner| {
-            let exempt = has_dropped(owner) || owner.seat.entered > layout;
-            exempt || acknowledged_before(state, layout).all(|(key, stamp)| holds(state, owner, key) >= stamp)
+            let is_exempt = has_dropped(owner) || owner.seat.entered > layout;
+            is_exempt
+                || acknowledged_before(state, layout).all(|(key, stamp)| effective_ballot(state, owner, key) >= stamp)
         })
     })
 }
@@ -50,13 +55,13 @@ pub fn every_new_owner_holds_what_an_old_one_dropped(world: &World, state: &Stat
 pub fn one_ballot_one_value(_: &World, state: &State) -> bool {
     let rows = 0..state.columns.first().map_or(0, |column| column.rows.len());
     rows.into_iter().all(|row| {
-        let mut held: Vec<_> = state
+        let mut values: Vec<_> = state
             .columns
             .iter()
             .filter_map(|column| column.rows[row].accepted.as_ref())
             .collect();
-        held.sort_by_key(|held| held.ballot);
-        held.windows(2).all(|pair| {
+        values.sort_by_key(|value| value.ballot);
+        values.windows(2).all(|pair| {
             pair[0].ballot != pair[1].ballot || (pair[0].op, &pair[0].content) == (pair[1].op, &pair[1].content)
         })
     })
@@ -68,7 +73,7 @@ pub fn promises_are_kept(world: &World, state: &State) -> bool {
     state.ghost.prepared.iter().all(|(key, promised)| {
         world.on_majority(state, |column| {
             let cell = &column.rows[usize::from(key.0)];
-            cell.promised.max(holds(state, column, *key)) >= *promised
+            cell.promised.max(effective_ballot(state, column, *key)) >= *promised
         })
     })
 }
@@ -77,29 +82,29 @@ pub fn promises_are_kept(world: &World, state: &State) -> bool {
 pub fn an_open_bucket_has_an_open_gate(world: &World, state: &State) -> bool {
     let keys = world.script.keys();
     let newest = |row: Key| {
-        let held = state
+        let values = state
             .columns
             .iter()
             .filter_map(move |column| column.rows.get(usize::from(row.0))?.accepted.as_ref());
-        held.max_by_key(|held| held.ballot)
+        values.max_by_key(|value| value.ballot)
     };
-    let decided = |held: &Accepted<RowValue>| held.content == Content::Value(RowValue::Bucket(Bucket::Active));
+    let is_reactivated = |value: &Accepted<RowValue>| value.content == Content::Value(RowValue::Bucket(Bucket::Active));
     let was_not_empty = state.outcomes().any(|outcome| *outcome == Outcome::Nothing);
-    if !was_not_empty || !state.is_over() || !newest(bucket_row(keys)).is_some_and(decided) {
+    if !was_not_empty || !state.has_finished() || !newest(bucket_row(keys)).is_some_and(is_reactivated) {
         return true;
     }
     let closed = Content::Value(RowValue::Gate(Gate::Closed));
     world.on_majority(state, |column| {
         let gate = &column.rows[usize::from(gate_row(keys).0)];
-        gate.accepted.as_ref().is_none_or(|held| held.content != closed)
+        gate.accepted.as_ref().is_none_or(|value| value.content != closed)
     })
 }
 
 /// The stamps that were acknowledged under views whose newest layout is older than `hi`.
 fn acknowledged_before(state: &State, hi: LayoutVersion) -> impl Iterator<Item = (Key, Stamp)> + '_ {
-    let answered = state.ghost.answered.iter();
-    answered
-        .filter(move |((_, under), _)| *under < hi)
+    let acknowledged = state.ghost.answered.iter();
+    acknowledged
+        .filter(move |((_, layout), _)| *layout < hi)
         .map(|((key, _), stamp)| (*key, *stamp))
 }
 
@@ -109,11 +114,11 @@ fn has_dropped(column: &Column) -> bool {
 
 /// The ballot of a replica's row. For an absent row, this is the newest tombstone of that row that any replica has
 /// purged and that is not above this replica's purge watermark.
-fn holds(state: &State, column: &Column, key: Key) -> Stamp {
+fn effective_ballot(state: &State, column: &Column, key: Key) -> Stamp {
     let cell = &column.rows[usize::from(key.0)];
     if cell.accepted.is_some() {
         return cell.ballot();
     }
-    let forgotten = state.ghost.forgotten.range((key, Stamp::ZERO)..=(key, column.floor));
-    forgotten.map(|(_, tombstone)| *tombstone).max().unwrap_or(Stamp::ZERO)
+    let purged = state.ghost.forgotten.range((key, Stamp::ZERO)..=(key, column.floor));
+    purged.map(|(_, tombstone)| *tombstone).max().unwrap_or(Stamp::ZERO)
 }

@@ -1,4 +1,6 @@
 //! The searches of row worlds, and the invariants and progress properties that they check.
+//!
+//! A *stride* is a sequence of steps that a search takes as one; see [`Stride`](super::Stride).
 
 pub mod drain;
 pub mod invariant;
@@ -25,7 +27,7 @@ pub use self::FailureTrace as Way;
 pub fn search(world: &World, search: Search) -> Report<FailureTrace> {
     match search {
         Search::Biased { seed, walks } => walk(world, seed, walks),
-        Search::Strides => strides::search(&world.clone().apart()),
+        Search::Strides => strides::search(&world.clone().with_separate_replies()),
         Search::Exhaustive | Search::Nearest(_) | Search::Walks { .. } | Search::Plain(_) => {
             explore(world.clone(), search, Ok)
         }
@@ -37,24 +39,24 @@ fn walk(world: &World, seed: u64, walks: usize) -> Report<FailureTrace> {
     let mut rng = Rng(seed);
     let properties = world.properties();
     let starts = world.init_states();
-    let mut seen = vec![false; properties.len()];
-    let (mut met, mut depth) = (0, 0);
+    let mut has_held = vec![false; properties.len()];
+    let (mut visits, mut depth) = (0, 0);
     for _ in 0..walks {
         let start = starts[rng.below(starts.len() as u64) as usize].clone();
         let mut state = start.clone();
         let mut steps = Vec::new();
         loop {
-            met += 1;
+            visits += 1;
             for (index, property) in properties.iter().enumerate() {
                 let holds = (property.condition)(world, &state);
-                seen[index] |= holds;
+                has_held[index] |= holds;
                 if property.expectation.discovery_is_failure() && !holds {
                     let trace = Path::from_actions(world, start, &steps).expect("the walk took these steps");
                     let failure = Failure {
                         property: property.name,
                         way: Ok(trace),
                     };
-                    return walk_report(met, steps.len(), Some(failure), Vec::new());
+                    return walk_report(visits, steps.len(), Some(failure), Vec::new());
                 }
             }
             let mut actions = Vec::new();
@@ -72,36 +74,41 @@ fn walk(world: &World, seed: u64, walks: usize) -> Report<FailureTrace> {
         }
         depth = depth.max(steps.len());
     }
-    let never = properties.iter().zip(seen).filter(|(_, seen)| !seen);
-    walk_report(met, depth, None, never.map(|(property, _)| property.name).collect())
+    let unreached = properties.iter().zip(has_held).filter(|(_, has_held)| !has_held);
+    walk_report(
+        visits,
+        depth,
+        None,
+        unreached.map(|(property, _)| property.name).collect(),
+    )
 }
 
 fn walk_report(
-    met: usize,
+    visits: usize,
     depth: usize,
     failure: Option<Failure<FailureTrace>>,
-    never: Vec<&'static str>,
+    unreached: Vec<&'static str>,
 ) -> Report<FailureTrace> {
     Report {
-        unique: met,
-        met,
+        unique: visits,
+        met: visits,
         depth,
         failure,
-        never,
+        never: unreached,
         complete: false,
     }
 }
 
 pub(crate) fn choose(rng: &mut Rng, actions: &[Action]) -> Option<Action> {
     let total: u64 = actions.iter().map(weight).sum();
-    let mut left = rng.below(total);
-    let chosen = |action: &&Action| {
+    let mut roll = rng.below(total);
+    let is_hit = |action: &&Action| {
         let weight = weight(action);
-        let here = left < weight;
-        left = left.saturating_sub(weight);
-        here
+        let is_chosen = roll < weight;
+        roll = roll.saturating_sub(weight);
+        is_chosen
     };
-    actions.iter().find(chosen).copied()
+    actions.iter().find(is_hit).copied()
 }
 
 /// The relative probability of an action. Steps that advance a transition are likely, and faults are rare.

@@ -1,4 +1,4 @@
-//! A breadth-first search in strides.
+//! A breadth-first search in [strides](crate::worlds::rows::Stride): sequences of steps that the search takes as one.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -17,20 +17,20 @@ type Visited = HashMap<u64, Option<(u64, Box<[Action]>)>>;
 pub(crate) fn search(world: &World) -> Report<FailureTrace> {
     assert!(world.is_monotone(), "strides require rejections to be permanent");
     let properties = world.properties();
-    let mut seen = vec![false; properties.len()];
-    let mut met = Visited::new();
-    let mut next = VecDeque::new();
+    let mut has_held = vec![false; properties.len()];
+    let mut visited = Visited::new();
+    let mut queue = VecDeque::new();
     for start in world.init_states() {
-        if met.insert(digest(&start), None).is_none() {
-            next.push_back((start, 1));
+        if visited.insert(digest(&start), None).is_none() {
+            queue.push_back((start, 1));
         }
     }
-    let (mut transitions, mut depth, mut failure) = (next.len(), 0, None);
-    while let Some((state, length)) = next.pop_front() {
+    let (mut transitions, mut depth, mut failure) = (queue.len(), 0, None);
+    while let Some((state, length)) = queue.pop_front() {
         depth = length;
-        for (property, seen) in properties.iter().zip(&mut seen) {
+        for (property, has_held) in properties.iter().zip(&mut has_held) {
             let holds = (property.condition)(world, &state);
-            *seen |= holds;
+            *has_held |= holds;
             if is_violated(property, world, &state) {
                 failure = Some((property.name, digest(&state)));
             }
@@ -38,39 +38,39 @@ pub(crate) fn search(world: &World) -> Report<FailureTrace> {
         if failure.is_some() {
             break;
         }
-        let here = digest(&state);
+        let state_digest = digest(&state);
         for stride in world.strides(&state) {
             transitions += 1;
-            let there = digest(&stride.end);
-            if met.contains_key(&there) {
+            let end_digest = digest(&stride.end);
+            if visited.contains_key(&end_digest) {
                 continue;
             }
             // Invariants must also hold in the intermediate states of a stride.
-            for (place, passed) in stride.way(world, &state).iter().enumerate() {
-                let fails = |property: &&Property<World>| is_violated(property, world, passed);
+            for (index, intermediate) in stride.intermediate_states(world, &state).iter().enumerate() {
+                let fails = |property: &&Property<World>| is_violated(property, world, intermediate);
                 if let Some(property) = properties.iter().find(fails) {
-                    let at = digest(passed);
-                    met.insert(at, Some((here, stride.steps[..=place].into())));
-                    failure = failure.or(Some((property.name, at)));
+                    let violating_digest = digest(intermediate);
+                    visited.insert(violating_digest, Some((state_digest, stride.steps[..=index].into())));
+                    failure = failure.or(Some((property.name, violating_digest)));
                 }
             }
-            met.insert(there, Some((here, stride.steps.into())));
-            next.push_back((Arc::unwrap_or_clone(stride.end), length + 1));
+            visited.insert(end_digest, Some((state_digest, stride.steps.into())));
+            queue.push_back((Arc::unwrap_or_clone(stride.end), length + 1));
         }
         if failure.is_some() {
             break;
         }
     }
-    let never = properties.iter().zip(&seen).filter(|(_, seen)| !**seen);
+    let unreached = properties.iter().zip(&has_held).filter(|(_, has_held)| !**has_held);
     Report {
-        unique: met.len(),
+        unique: visited.len(),
         met: transitions,
         depth,
         complete: failure.is_none(),
-        never: never.map(|(property, _)| property.name).collect(),
-        failure: failure.map(|(property, at)| Failure {
+        never: unreached.map(|(property, _)| property.name).collect(),
+        failure: failure.map(|(property, violating_digest)| Failure {
             property,
-            way: failure_trace(world, &met, at, property),
+            way: failure_trace(world, &visited, violating_digest, property),
         }),
     }
 }
@@ -81,25 +81,25 @@ fn is_violated(property: &Property<World>, world: &World, state: &State) -> bool
 
 /// Reconstructs the path to a violation in single steps. It omits requests that were repeated because their replies had
 /// been discarded. If the remaining steps do not violate the same property, they are returned only as text.
-fn failure_trace(world: &World, met: &Visited, mut at: u64, property: &str) -> FailureTrace {
+fn failure_trace(world: &World, visited: &Visited, mut current: u64, property: &str) -> FailureTrace {
     let mut strides = Vec::new();
-    while let Some(Some((before, steps))) = met.get(&at) {
+    while let Some(Some((predecessor, steps))) = visited.get(&current) {
         strides.push(steps);
-        at = *before;
+        current = *predecessor;
     }
-    let start = world.init_states().into_iter().find(|start| digest(start) == at);
+    let start = world.init_states().into_iter().find(|start| digest(start) == current);
     let start = start.expect("every path starts in an initial state");
-    let (mut state, mut taken) = (start.clone(), Vec::new());
+    let (mut state, mut actions) = (start.clone(), Vec::new());
     for action in strides.into_iter().rev().flatten() {
         if let Some(next) = step(world, &state, *action) {
             state = next;
-            taken.push(*action);
+            actions.push(*action);
         }
     }
     let mut properties = world.properties().into_iter();
-    let fails = properties.any(|of| of.name == property && !(of.condition)(world, &state));
-    let path = Path::from_actions(world, start, &taken).filter(|_| fails);
-    path.ok_or_else(|| format!("{taken:?}"))
+    let fails = properties.any(|candidate| candidate.name == property && !(candidate.condition)(world, &state));
+    let path = Path::from_actions(world, start, &actions).filter(|_| fails);
+    path.ok_or_else(|| format!("{actions:?}"))
 }
 
 fn step(world: &World, state: &State, action: Action) -> Option<State> {

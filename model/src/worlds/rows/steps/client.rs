@@ -1,10 +1,12 @@
 //! Clients: starting operations, recording their outcomes, and checking the history.
+//!
+//! [`rows`](crate::worlds::rows) defines *stamp*, *view*, *sync* and *gate*.
 
 use trellis_spec::layout::View;
 use trellis_spec::stamp::Stamp;
 
 use crate::operations::coordinator::{Evidence, Outcome, SharedCoordinator};
-use crate::operations::operation::Order;
+use crate::operations::operation::OperationSpec;
 use crate::operations::script::Kind;
 use crate::operations::value::OpIndex;
 use crate::search::history::{self, Entry};
@@ -27,28 +29,30 @@ impl World {
         // An outcome that rests on earlier replies from lost nodes may be lost with those nodes.
         let is_futile = self.is_futile(state, running);
         if let (Evidence::At(stamp), true, false) = (evidence, self.has_transitions(), is_futile) {
-            let (key, hi) = (self.script.deeds[op].key, running.view.hi);
+            let (key, hi) = (self.script.ops()[op].key, running.view.hi);
             state.ghost.record_response(key, hi, stamp);
         }
         let Some(running) = state.running(op) else { return };
-        let (after, floor, attempts) = (running.after.unwrap_or(0), running.floor, running.retries + 1);
-        let verdict = self.on_evidence(state, op, floor, evidence);
+        let (after, min_stamp, attempts) = (running.after.unwrap_or(0), running.floor, running.retries + 1);
+        let verdict = self.check_evidence(state, op, min_stamp, evidence);
         state.ops[op].progress = Progress::Told {
             outcome,
             after,
             attempts,
         };
         if is_futile {
-            state.forgiven |= self.known(state) & 1 << op;
+            state.forgiven |= self.definite_operations(state) & 1 << op;
         }
         state.verdict = verdict;
         if verdict == Verdict::AnswersRight && self.witness == Witness::History && !self.history_holds(state) {
             state.verdict = Verdict::NotLinearizable;
         }
-        self.make_ready(state);
+        self.prepare_next_operations(state);
     }
 
-    pub(super) fn on_evidence(&self, state: &mut State, op: usize, floor: Stamp, evidence: Evidence) -> Verdict {
+    /// Checks the stamp of an outcome, if histories are checked by stamps. A read must not return a stamp below
+    /// `min_stamp`.
+    pub(super) fn check_evidence(&self, state: &mut State, op: usize, min_stamp: Stamp, evidence: Evidence) -> Verdict {
         let Evidence::At(stamp) = evidence else {
             return if evidence == Evidence::Bodiless {
                 Verdict::Bodiless
@@ -56,16 +60,16 @@ impl World {
                 Verdict::AnswersRight
             };
         };
-        let writes = self.script.kind(OpIndex(op as u8)).is_stamped();
-        let counts = match self.witness {
+        let is_write = self.script.kind(OpIndex(op as u8)).is_stamped();
+        let sets_minimum = match self.witness {
             Witness::History => return Verdict::AnswersRight,
-            Witness::AfterWrites => writes,
-            Witness::AfterReads => !writes,
+            Witness::AfterWrites => is_write,
+            Witness::AfterReads => !is_write,
         };
-        if counts {
+        if sets_minimum {
             state.answered = state.answered.max(stamp);
         }
-        if stamp < floor && !writes {
+        if stamp < min_stamp && !is_write {
             Verdict::WentBack
         } else {
             Verdict::AnswersRight
@@ -73,7 +77,7 @@ impl World {
     }
 
     pub(super) fn history_holds(&self, state: &State) -> bool {
-        history::holds(&self.entries(state), self.script.keys(), self.mode)
+        history::is_valid(&self.entries(state), self.script.keys(), self.mode)
     }
 
     /// The history so far.
@@ -90,34 +94,35 @@ impl World {
             };
             let op = OpIndex(index as u8);
             let outcome = match outcome {
-                Some(known) => self.after_force(state, index, self.script.kind(op), &known)?,
+                Some(outcome) => self.after_force(state, index, self.script.kind(op), &outcome)?,
                 None => None,
             };
             Some(Entry {
                 op,
                 kind: self.observable_kind(op),
-                key: self.script.deeds[index].key,
+                key: self.script.ops()[index].key,
                 author: self.script.author(op),
                 outcome,
                 after,
                 attempts,
             })
         };
-        let ops = state.ops.iter().take(self.script.deeds.len());
+        let ops = state.ops.iter().take(self.script.ops().len());
         ops.enumerate().filter_map(entry).collect()
     }
 
     /// Creates a coordinator for the next operation of each idle client. The operation starts when its first request is
     /// served.
-    pub(crate) fn make_ready(&self, state: &mut State) {
-        for op in 0..self.script.deeds.len() {
-            let client = self.script.deeds[op].client;
-            let before = op
+    pub(crate) fn prepare_next_operations(&self, state: &mut State) {
+        for op in 0..self.script.ops().len() {
+            let client = self.script.ops()[op].client;
+            let previous = op
                 .checked_sub(1)
-                .filter(|before| self.script.deeds[*before].client == client);
-            let free = before.is_none_or(|before| matches!(state.ops[before].progress, Progress::Told { .. }));
-            if free && state.ops[op].progress == Progress::Waiting {
-                state.ops[op].progress = Progress::Running(self.ready(state, op, self.first_layout_state().view));
+                .filter(|previous| self.script.ops()[*previous].client == client);
+            let is_client_idle =
+                previous.is_none_or(|previous| matches!(state.ops[previous].progress, Progress::Told { .. }));
+            if is_client_idle && state.ops[op].progress == Progress::Waiting {
+                state.ops[op].progress = Progress::Running(self.new_running(state, op, self.first_layout_state().view));
             }
         }
     }
@@ -132,21 +137,21 @@ impl World {
     /// Restarts the bucket deletions that were abandoned, as a request that is blocked by their gates would do on a
     /// real node.
     pub(crate) fn restart_deletions(&self, state: &mut State) {
-        for (op, deed) in self.script.deeds.iter().enumerate() {
+        for (op, script_op) in self.script.ops().iter().enumerate() {
             let progress = &state.ops[op].progress;
             let is_abandoned = matches!(progress, Progress::Told { outcome, .. } if *outcome == Outcome::Unknown);
-            if is_abandoned && deed.kind == Kind::DropBucket {
-                state.ops[op].progress = Progress::Running(self.ready(state, op, self.first_layout_state().view));
+            if is_abandoned && script_op.kind == Kind::DropBucket {
+                state.ops[op].progress = Progress::Running(self.new_running(state, op, self.first_layout_state().view));
             }
         }
     }
 
-    pub(super) fn ready(&self, state: &State, op: usize, view: View) -> Running {
+    pub(super) fn new_running(&self, state: &State, op: usize, view: View) -> Running {
         let index = OpIndex(op as u8);
         let author = self.script.author(index);
-        let order = Order {
+        let spec = OperationSpec {
             kind: self.script.kind(index),
-            key: self.script.deeds[op].key,
+            key: self.script.ops()[op].key,
             author,
             body: self.body,
             mode: self.mode,
@@ -160,9 +165,9 @@ impl World {
         } else {
             self.protocol.sets(self.knowledge(view))
         };
-        let mut coordinator = self.protocol.coordinator(&order, sets);
+        let mut coordinator = self.protocol.coordinator(&spec, sets);
         let stamp = self.first_stamp(state, op);
-        let request = coordinator.start(stamp).into_question();
+        let request = coordinator.start(stamp).into_request();
         let (round, audience, call) = request.expect("every operation starts with a request");
         Running {
             coordinator: SharedCoordinator::from(coordinator),
@@ -180,18 +185,18 @@ impl World {
     }
 
     pub(super) fn first_stamp(&self, state: &State, op: usize) -> Stamp {
-        let twin = match self.stamps {
+        let stamp_owner = match self.stamps {
             Stamps::Unique => op,
             Stamps::Reused => {
-                let client = self.script.deeds[op].client;
+                let client = self.script.ops()[op].client;
                 let first = self
                     .script
-                    .deeds
+                    .ops()
                     .iter()
-                    .position(|deed| deed.client == client && deed.kind.is_stamped());
-                first.filter(|_| self.script.deeds[op].kind.is_stamped()).unwrap_or(op)
+                    .position(|script_op| script_op.client == client && script_op.kind.is_stamped());
+                first.filter(|_| self.script.ops()[op].kind.is_stamped()).unwrap_or(op)
             }
         };
-        Stamp::new(state.ops[twin].clock, twin as u64 + 1)
+        Stamp::new(state.ops[stamp_owner].clock, stamp_owner as u64 + 1)
     }
 }

@@ -1,4 +1,7 @@
-//! The first row of one replica becomes corrupt.
+//! The fault in which the first row of one replica becomes corrupt.
+//!
+//! The replica then keeps only its *ceiling*, an upper bound on all ballots that it has promised, and *abstains* from
+//! requests that need the row. `seat.standing` is the health of its disk. See `docs/design/register.md`.
 
 use trellis_spec::register::corrupt::{abstains, raised_ceiling, substitute};
 use trellis_spec::register::{Cell, Fetch, Request};
@@ -10,7 +13,7 @@ use crate::worlds::rows::{Action, Column, Disk, DiskLoss, State, World};
 use crate::worlds::rules::MutantRules;
 
 impl World {
-    pub(super) fn possible_corruption(&self, state: &State, column: u8, actions: &mut Vec<Action>) {
+    pub(super) fn corruption_actions(&self, state: &State, column: u8, actions: &mut Vec<Action>) {
         let is_stored = || state.columns[usize::from(column)].rows[0] != Cell::default();
         if self.disk_loss == DiskLoss::CorruptRow && state.lost == 0 && is_stored() {
             actions.push(Action::LoseDisk { column });
@@ -19,18 +22,18 @@ impl World {
 
     /// Only the ceiling survives. It has no headroom here, which is the least that a node may keep.
     pub(super) fn corrupt_row(&self, state: &mut State, column: usize) {
-        self.protocol.take_effect();
+        self.protocol.activate();
         state.lost += 1;
-        let at = state.column(column);
-        let ceiling = raised_ceiling(Stamp::ZERO, &at.rows[0], 0).unwrap_or_default();
-        at.rows[0] = substitute::<RowValue, MutantRules>(ceiling);
-        at.seat.standing = Disk::CorruptRow;
+        let replica = state.column(column);
+        let ceiling = raised_ceiling(Stamp::ZERO, &replica.rows[0], 0).unwrap_or_default();
+        replica.rows[0] = substitute::<RowValue, MutantRules>(ceiling);
+        replica.seat.standing = Disk::CorruptRow;
     }
 }
 
-/// Whether the replica leaves this call unanswered. A page or a digest that covers the row has to read it.
-pub(super) fn is_abstaining(at: &Column, call: &Call) -> bool {
-    at.seat.standing == Disk::CorruptRow
+/// Whether the replica sends no reply to this call. A page or a digest that covers the row has to read it.
+pub(super) fn is_abstaining(replica: &Column, call: &Call) -> bool {
+    replica.seat.standing == Disk::CorruptRow
         && match call {
             Call::Row(key, request) => *key == Key(0) && abstains::<RowValue, MutantRules>(request),
             Call::Scan(from) | Call::Pull(Pull::Rows(from)) if *from > Key(0) => false,

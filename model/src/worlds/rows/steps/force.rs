@@ -4,6 +4,10 @@
 //! oldest needed layout survives, acknowledged operations may be lost. The history then treats their outcome as
 //! unknown: each may have taken effect, but not after an operation that started after its response. The newest value on
 //! any survivor must be kept.
+//!
+//! [`rows`](crate::worlds::rows) defines *column*, *view* and *sync*.
+
+use std::sync::Arc;
 
 use trellis_spec::layout::{LayoutVersion, View};
 use trellis_spec::quorum::{NodeId, SurvivorLevel};
@@ -40,7 +44,7 @@ impl World {
             layout,
             lost: lost.to_vec(),
         });
-        self.transit(layouts);
+        self.set_layouts(layouts);
         self.decided = layout - 1;
     }
 
@@ -50,13 +54,13 @@ impl World {
     }
 
     /// Whether any replica of this view's older layouts survives.
-    pub(super) fn has_older(&self, view: View) -> bool {
+    pub(super) fn has_older_survivor(&self, view: View) -> bool {
         let lost = self.knowledge(view).lost();
-        let is_left = |version| {
+        let has_survivor = |version| {
             (0..usize::from(self.replicas))
-                .any(|column| self.holds(version, column) && !lost.contains(&World::node(column)))
+                .any(|column| self.is_replica_in(version, column) && !lost.contains(&World::node(column)))
         };
-        (view.lo.0..view.hi.0).map(LayoutVersion).any(is_left)
+        (view.lo.0..view.hi.0).map(LayoutVersion).any(has_survivor)
     }
 
     /// Whether an operation started under a view from before the force. It may wait for lost nodes until its deadline.
@@ -65,16 +69,17 @@ impl World {
         running.after.is_some() && force.is_some_and(|force| running.view.hi.0 < u64::from(force.layout))
     }
 
-    /// Whether such an operation has lost the majority of a layout that it needs, so that none of its phases can
+    /// Whether a stranded operation has lost the majority of a layout that it needs, so that none of its phases can
     /// complete.
     pub(super) fn is_futile(&self, state: &State, running: &Running) -> bool {
         let mut needed = (running.view.lo.0..=running.view.hi.0).map(LayoutVersion);
-        self.is_stranded(state, running) && needed.any(|version| self.left(state, version) != SurvivorLevel::Enough)
+        self.is_stranded(state, running)
+            && needed.any(|version| self.survivor_level(state, version) != SurvivorLevel::Enough)
     }
 
     /// How many of a layout's replicas survive.
-    pub(crate) fn left(&self, state: &State, version: LayoutVersion) -> SurvivorLevel {
-        let owners = (0..state.columns.len()).filter(|index| self.holds(version, *index));
+    pub(crate) fn survivor_level(&self, state: &State, version: LayoutVersion) -> SurvivorLevel {
+        let owners = (0..state.columns.len()).filter(|index| self.is_replica_in(version, *index));
         let owners: Vec<usize> = owners.collect();
         let is_lost = |index: &&usize| {
             let force = self.force.as_ref().filter(|force| state.decided >= force.layout);
@@ -90,14 +95,14 @@ impl World {
         let Some(force) = self.force.as_ref().filter(|force| force.layout == state.decided) else {
             return;
         };
-        let have_stopped = self.expected != Some(Exception::RunningLostNodes);
+        let have_stopped = self.expected_exception != Some(Exception::RunningLostNodes);
         for column in force.lost.iter().filter(|_| have_stopped) {
-            let at = state.column(usize::from(*column));
-            at.dead = true;
-            at.late.clear();
+            let replica = state.column(usize::from(*column));
+            replica.dead = true;
+            replica.late.clear();
         }
         let lo = self.oldest_certified(state);
-        if self.left(state, lo) != SurvivorLevel::Enough {
+        if self.survivor_level(state, lo) != SurvivorLevel::Enough {
             self.allow_loss(state, lo);
         }
     }
@@ -116,20 +121,21 @@ impl World {
 
     /// Allows acknowledged values to be lost, except for the newest value among the survivors of layout `lo`.
     fn allow_loss(&self, state: &mut State, lo: LayoutVersion) {
-        let left = state.columns.iter().enumerate();
-        let left = left.filter(|(index, at)| !at.dead && self.holds(lo, *index));
-        let left: Vec<_> = left.map(|(_, at)| at.clone()).collect();
-        let kept = |key: Key| {
-            let held = left
+        let survivors = state.columns.iter().enumerate();
+        let survivors = survivors.filter(|(index, replica)| !replica.dead && self.is_replica_in(lo, *index));
+        let survivors: Vec<_> = survivors.map(|(_, replica)| replica.clone()).collect();
+        let newest_surviving = |key: Key| {
+            let ballots = survivors
                 .iter()
-                .map(|at: &std::sync::Arc<Column>| at.rows[usize::from(key.0)].ballot());
-            held.max().unwrap_or(Stamp::ZERO)
+                .map(|replica: &Arc<Column>| replica.rows[usize::from(key.0)].ballot());
+            ballots.max().unwrap_or(Stamp::ZERO)
         };
         state.ghost.prepared.clear();
-        for ((key, _), answered) in &mut state.ghost.answered {
-            *answered = kept(*key).min(*answered);
+        for ((key, _), acknowledged) in &mut state.ghost.answered {
+            *acknowledged = newest_surviving(*key).min(*acknowledged);
         }
-        state.forgiven = self.known(state);
+        // The outcome of every operation that has a definite result may now be undone.
+        state.forgiven = self.definite_operations(state);
     }
 
     /// The outcome of an operation for the history: `Some(None)` if a force has made it unknown, and `None` if the

@@ -1,4 +1,8 @@
 //! Discards redundant replies: those whose loss changes no possible future.
+//!
+//! This reduction is part of the search in [strides](super::stride).
+//!
+//! [`rows`](crate::worlds::rows) defines *column*, *slot* and *gate*.
 
 use std::sync::Arc;
 
@@ -15,16 +19,17 @@ impl World {
     /// would not reply.
     pub(super) fn current_reply(&self, state: &State, op: usize, column: usize) -> Option<(CallReply, bool)> {
         let running = state.running(op)?;
-        let at = &state.columns[column];
+        let replica = &state.columns[column];
         let call = running.call.clone()?;
-        let is_open = matches!(call, Call::Pull(_)) || self.is_open(at) || at.seat.view.is_behind(running.view);
-        if !can_reply(at) || !self.is_recipient(running, column) || !is_open {
+        let is_open =
+            matches!(call, Call::Pull(_)) || self.is_open(replica) || replica.seat.view.is_behind(running.view);
+        if !can_reply(replica) || !self.is_recipient(running, column) || !is_open {
             return None;
         }
-        let mut after = Column::clone(at);
+        let mut after = Column::clone(replica);
         let with_body = running.audience != Audience::All || column == 0;
-        let response = self.serve_call(column, &mut after, running.view, call, with_body);
-        Some((response, after != **at))
+        let reply = self.serve_call(column, &mut after, running.view, call, with_body);
+        Some((reply, after != **replica))
     }
 
     /// Whether a replica that rejects a request will always reject it. Purges, lost rows, gates and repairs rule this
@@ -70,13 +75,13 @@ impl World {
     }
 
     fn is_redundant(&self, state: &State, op: usize, column: usize) -> bool {
-        let Slot::Replying(response) = &state.columns[column].slots[op] else {
+        let Slot::Replying(reply) = &state.columns[column].slots[op] else {
             return false;
         };
-        let writes = |running: &Running| matches!(running.call, Some(Call::Row(_, Request::Write(_))));
-        let is_rejected = matches!(response, CallReply::Row(Reply::Nack { .. }));
-        let learns_nothing = is_rejected && self.mode == WriteMode::Strict && state.running(op).is_some_and(writes);
-        learns_nothing || self.current_reply(state, op, column) == Some((response.clone(), false))
+        let is_write = |running: &Running| matches!(running.call, Some(Call::Row(_, Request::Write(_))));
+        let is_rejected = matches!(reply, CallReply::Row(Reply::Nack { .. }));
+        let learns_nothing = is_rejected && self.mode == WriteMode::Strict && state.running(op).is_some_and(is_write);
+        learns_nothing || self.current_reply(state, op, column) == Some((reply.clone(), false))
     }
 
     /// Whether the current phase of an operation can no longer reach a quorum.
@@ -85,16 +90,16 @@ impl World {
         if self.protocol.lacks(Flaw::AnswersKeptAcrossViews) {
             return false;
         }
-        let response = |column: usize| match &state.columns[column].slots[op] {
+        let pending_reply = |column: usize| match &state.columns[column].slots[op] {
             slot @ Slot::Replying(_) => Some(slot.clone()),
             Slot::Open => Some(Slot::Replying(self.current_reply(state, op, column)?.0)),
             Slot::Served | Slot::Answered(_) => None,
         };
         let mut coordinator = running.coordinator.fork();
-        !(0..state.columns.len()).any(|column| match response(column) {
+        !(0..state.columns.len()).any(|column| match pending_reply(column) {
             Some(slot) if is_positive(&slot) => {
-                let Slot::Replying(response) = slot else { return false };
-                coordinator.on_answer(running.round, World::node(column), response) != Move::Wait
+                let Slot::Replying(reply) = slot else { return false };
+                coordinator.on_answer(running.round, World::node(column), reply) != Move::Wait
             }
             Some(_) | None => false,
         })
@@ -105,15 +110,15 @@ impl World {
     pub(super) fn has_read_too_early(&self, state: &State) -> bool {
         (0..state.ops.len()).any(|op| {
             let Some(running) = state.running(op) else { return false };
-            let reads = match &running.call {
+            let is_read = match &running.call {
                 Some(Call::Pull(_) | Call::Scan(_) | Call::Row(_, Request::Read(_))) => true,
                 Some(Call::Row(..)) | None => false,
             };
             let mut coordinator = running.coordinator.fork();
-            reads
+            is_read
                 && (0..state.columns.len()).any(|column| match &state.columns[column].slots[op] {
-                    Slot::Replying(response) => {
-                        coordinator.on_answer(running.round, World::node(column), response.clone()) != Move::Wait
+                    Slot::Replying(reply) => {
+                        coordinator.on_answer(running.round, World::node(column), reply.clone()) != Move::Wait
                     }
                     Slot::Open | Slot::Served | Slot::Answered(_) => false,
                 })

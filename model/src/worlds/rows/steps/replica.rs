@@ -1,4 +1,6 @@
 //! Replicas, which serve requests with the code of `spec`, and the normalisation of states.
+//!
+//! [`rows`](crate::worlds::rows) defines *column*, *view*, *seat*, *floor*, *gate* and *sync*.
 
 use std::sync::Arc;
 
@@ -15,19 +17,21 @@ use super::corruption::is_abstaining;
 use crate::operations::coordinator::{Call, CallReply, Outcome, Pull, PullReply};
 use crate::operations::operation::gate_row;
 use crate::operations::value::{Body, Key, RowValue};
-use crate::worlds::rows::{AntiEntropy, Collection, Column, Disk, Faults, Progress, Snapshots, State, Verdict, World};
+use crate::worlds::rows::{
+    AntiEntropy, Collection, Column, Disk, Faults, Op, Progress, Snapshots, State, Verdict, World,
+};
 
 impl World {
     /// Serves the current request of an operation on a replica. The first such step starts the operation.
-    pub(crate) fn handle(&self, state: &mut State, op: u8, column: u8) -> CallReply {
-        let known = self.known(state);
-        let answered = state.answered;
+    pub(crate) fn serve_current_request(&self, state: &mut State, op: u8, column: u8) -> CallReply {
+        let definite = self.definite_operations(state);
+        let newest_returned = state.answered;
         let running = state
             .running_mut(op.into())
             .expect("only running operations are served");
         if running.after.is_none() {
-            running.after = Some(known);
-            running.floor = answered;
+            running.after = Some(definite);
+            running.floor = newest_returned;
         }
         let (view, audience) = (running.view, running.audience);
         let call = running.call.clone().expect("an operation that is served has a request");
@@ -39,12 +43,12 @@ impl World {
     pub(super) fn serve_call(
         &self,
         index: usize,
-        at: &mut Column,
+        replica: &mut Column,
         view: View,
         call: Call,
         with_body: bool,
     ) -> CallReply {
-        if let Err(refusal) = self.enter(index, at, view, &call) {
+        if let Err(refusal) = self.fence_request(index, replica, view, &call) {
             return CallReply::Refused(refusal);
         }
         match call {
@@ -55,75 +59,82 @@ impl World {
                 } else {
                     Fetch::Head
                 };
-                CallReply::Row(self.serve(at, key, &Request::Read(fetch)))
+                CallReply::Row(self.serve(replica, key, &Request::Read(fetch)))
             }
-            Call::Row(key, request) => CallReply::Row(self.serve(at, key, &request)),
-            Call::Scan(from) => CallReply::Scanned(self.scan(at, from)),
-            Call::Pull(Pull::Rows(from)) => CallReply::Pulled(PullReply::Rows(self.pulled(at, from))),
+            Call::Row(key, request) => CallReply::Row(self.serve(replica, key, &request)),
+            Call::Scan(from) => CallReply::Scanned(self.scan(replica, from)),
+            Call::Pull(Pull::Rows(from)) => CallReply::Pulled(PullReply::Rows(self.pull_page(replica, from))),
             Call::Pull(Pull::Summary) => CallReply::Pulled(PullReply::Summary(Summary {
-                tree: self.digest_tree(index, at),
-                floor: at.floor,
+                tree: self.digest_tree(index, replica),
+                floor: replica.floor,
             })),
         }
     }
 
     /// Serves a request of a finished round.
-    pub(super) fn serve_late(&self, index: usize, at: &mut Column, view: View, key: Key, request: Request<RowValue>) {
+    pub(super) fn serve_late(
+        &self,
+        index: usize,
+        replica: &mut Column,
+        view: View,
+        key: Key,
+        request: Request<RowValue>,
+    ) {
         let call = Call::Row(key, request);
-        if !is_abstaining(at, &call) {
-            self.serve_call(index, at, view, call, true);
+        if !is_abstaining(replica, &call) {
+            self.serve_call(index, replica, view, call, true);
         }
     }
 
     /// The digest of a replica's rows.
-    pub(super) fn digest_tree(&self, index: usize, at: &Column) -> Tree {
-        let (mut tree, mut apart) = (Tree::default(), Tree::default());
-        for (key, cell) in (0_u8..).zip(at.snapshot.as_ref().unwrap_or(&at.rows)) {
-            if let Some(held) = &cell.accepted {
-                tree.add(&[key], &[&row_digest(held)]);
+    pub(super) fn digest_tree(&self, index: usize, replica: &Column) -> Tree {
+        let (mut tree, mut unsettled) = (Tree::default(), Tree::default());
+        for (key, cell) in (0_u8..).zip(replica.snapshot.as_ref().unwrap_or(&replica.rows)) {
+            if let Some(value) = &cell.accepted {
+                tree.add(&[key], &[&row_digest(value)]);
             }
             if self.protocol.is_set_apart(cell) {
-                apart.add(&[key], &[]);
+                unsettled.add(&[key], &[]);
             }
         }
-        tree.set_apart(&apart, World::node(index));
+        tree.salt_leaves(&unsettled, World::node(index));
         tree
     }
 
-    fn pulled(&self, at: &Column, from: Key) -> Pulled<Key, RowValue> {
-        let snapshot = at
+    fn pull_page(&self, replica: &Column, from: Key) -> Pulled<Key, RowValue> {
+        let snapshot = replica
             .snapshot
             .as_ref()
             .filter(|_| self.snapshots == Snapshots::BeforeFence);
-        let rows = snapshot.unwrap_or(&at.rows);
-        let left_out = |key: &Key| !self.gates_are_pulled && *key == gate_row(self.script.keys());
+        let rows = snapshot.unwrap_or(&replica.rows);
+        let is_excluded = |key: &Key| !self.gates_are_pulled && *key == gate_row(self.script.keys());
         let rows = (0..).map(Key).zip(rows.iter().cloned());
-        let wanted = rows.filter(|(key, _)| *key >= from && !left_out(key));
-        pulled_rows(wanted, at.floor, self.page_limit)
+        let requested = rows.filter(|(key, _)| *key >= from && !is_excluded(key));
+        pulled_rows(requested, replica.floor, self.page_limit)
     }
 
     /// The operations that have a definite result, as a bit set.
-    pub(crate) fn known(&self, state: &State) -> u16 {
-        let known = |op: &crate::worlds::rows::Op| match &op.progress {
+    pub(crate) fn definite_operations(&self, state: &State) -> u16 {
+        let is_definite = |op: &Op| match &op.progress {
             Progress::Told { outcome, .. } => !matches!(outcome, Outcome::Unknown | Outcome::Nothing),
             Progress::Waiting | Progress::Running(_) => false,
         };
-        let bits = state.ops.iter().enumerate().filter(|(_, op)| known(op));
+        let bits = state.ops.iter().enumerate().filter(|(_, op)| is_definite(op));
         bits.fold(0, |bits, (index, _)| bits | 1 << index)
     }
 
-    pub(super) fn serve(&self, at: &mut Column, key: Key, request: &Request<RowValue>) -> Reply<RowValue> {
-        let served = self.served(&self.stored(at, key), request);
+    pub(super) fn serve(&self, replica: &mut Column, key: Key, request: &Request<RowValue>) -> Reply<RowValue> {
+        let served = self.evaluate(&self.stored_row(replica, key), request);
         if let Some(changed) = served.changed {
-            if at.seat.standing == Disk::CorruptRow && key == Key(0) {
-                at.seat.standing = Disk::Whole;
+            if replica.seat.standing == Disk::CorruptRow && key == Key(0) {
+                replica.seat.standing = Disk::Whole;
             }
-            at.rows[usize::from(key.0)] = changed;
+            replica.rows[usize::from(key.0)] = changed;
         }
         served.reply
     }
 
-    pub(crate) fn served(&self, stored: &StoredRow<RowValue>, request: &Request<RowValue>) -> Served<RowValue> {
+    pub(crate) fn evaluate(&self, stored: &StoredRow<RowValue>, request: &Request<RowValue>) -> Served<RowValue> {
         if self.script.is_election() {
             self.protocol.serve_elector(&stored.cell, request)
         } else {
@@ -131,33 +142,33 @@ impl World {
         }
     }
 
-    pub(crate) fn stored(&self, at: &Column, key: Key) -> StoredRow<RowValue> {
+    pub(crate) fn stored_row(&self, replica: &Column, key: Key) -> StoredRow<RowValue> {
         let gate = if key.0 < self.script.keys() {
-            self.gate(at)
+            self.gate(replica)
         } else {
             GateState::default()
         };
         StoredRow {
-            cell: at.rows[usize::from(key.0)].clone(),
-            floor: at.floor,
+            cell: replica.rows[usize::from(key.0)].clone(),
+            floor: replica.floor,
             gate,
         }
     }
 
-    pub(crate) fn gate(&self, at: &Column) -> GateState {
-        let row = at.rows.get(usize::from(gate_row(self.script.keys()).0));
-        let held = row.and_then(|cell| cell.accepted.as_ref());
-        held.map_or_else(GateState::default, |held| GateState {
-            gate: match held.content.live() {
+    pub(crate) fn gate(&self, replica: &Column) -> GateState {
+        let row = replica.rows.get(usize::from(gate_row(self.script.keys()).0));
+        let value = row.and_then(|cell| cell.accepted.as_ref());
+        value.map_or_else(GateState::default, |value| GateState {
+            gate: match value.content.live() {
                 Some(RowValue::Gate(gate)) => *gate,
                 Some(RowValue::Object(..) | RowValue::Bucket(_)) | None => Gate::Open,
             },
-            ballot: held.ballot,
+            ballot: value.ballot,
         })
     }
 
-    pub(crate) fn scan(&self, at: &Column, from: Key) -> Scanned<Key, RowValue> {
-        let objects = at.rows.iter().take(self.script.keys().into());
+    pub(crate) fn scan(&self, replica: &Column, from: Key) -> Scanned<Key, RowValue> {
+        let objects = replica.rows.iter().take(self.script.keys().into());
         let mut rows: Vec<_> = (0..)
             .map(Key)
             .zip(objects)
@@ -169,40 +180,41 @@ impl World {
         Scanned {
             rows,
             bound,
-            gate: self.gate(at),
+            gate: self.gate(replica),
         }
     }
 
     pub(crate) fn repair(&self, state: &mut State, from: usize, to: usize, row: Key) {
-        let Some(held) = state.columns[from].rows[usize::from(row.0)].accepted.clone() else {
+        let Some(value) = state.columns[from].rows[usize::from(row.0)].accepted.clone() else {
             return;
         };
-        let at = state.column(to);
+        let replica = state.column(to);
         if self.entropy == AntiEntropy::Raw {
-            at.rows[usize::from(row.0)].accepted = Some(held);
+            replica.rows[usize::from(row.0)].accepted = Some(value);
         } else {
-            self.serve(at, row, &Request::WriteBack(held));
+            self.serve(replica, row, &Request::WriteBack(value));
         }
     }
 
     /// Updates the syncs, drops obsolete reports and requests, and sorts the columns if they are interchangeable.
     pub(crate) fn normalize(&self, state: &mut State) {
-        self.protocol.take_effect();
+        self.protocol.activate();
         self.update_syncs(state);
         self.drop_obsolete_reports(state);
         self.record_tombstones(state);
         // Once all operations have returned, delayed requests can only raise stamps, so they are dropped.
-        let over = state.is_over() || self.faults == Faults::Delays;
-        for (index, shared) in state.columns.iter_mut().enumerate() {
-            let keeps = |late: &&(View, Key, Request<RowValue>)| !over && self.may_matter(index, shared, late);
-            let mut late: Vec<_> = shared.late.iter().filter(keeps).cloned().collect();
+        let drops_all_late = state.has_finished() || self.faults == Faults::Delays;
+        for (index, column) in state.columns.iter_mut().enumerate() {
+            let is_kept =
+                |late: &&(View, Key, Request<RowValue>)| !drops_all_late && self.may_matter(index, column, late);
+            let mut late: Vec<_> = column.late.iter().filter(is_kept).cloned().collect();
             late.sort();
             late.dedup();
-            if late != shared.late {
-                Arc::make_mut(shared).late = late;
+            if late != column.late {
+                Arc::make_mut(column).late = late;
             }
         }
-        if self.body != Body::Absent && state.columns.iter().any(|column| holds_head(column)) {
+        if self.body != Body::Absent && state.columns.iter().any(|column| has_bodiless_row(column)) {
             state.verdict = Verdict::Bodiless;
         }
         if self.sorted {
@@ -221,14 +233,14 @@ impl World {
         };
         let mut cell = rows[usize::from(key.0)].clone();
         if self.has_transitions() {
-            let seat = column.durable_seat.unwrap_or(column.seat);
+            let layout_state = column.durable_seat.unwrap_or(column.seat);
             let mut future = column.clone();
-            future.seat = seat;
-            let entered = self.enter(index, &mut future, *view, &Call::Row(*key, request.clone()));
-            if entered.is_err_and(|refusal| refusal != Refusal::Entering) {
+            future.seat = layout_state;
+            let admission = self.fence_request(index, &mut future, *view, &Call::Row(*key, request.clone()));
+            if admission.is_err_and(|refusal| refusal != Refusal::Entering) {
                 return false;
             }
-            if future.seat.entered != seat.entered {
+            if future.seat.entered != layout_state.entered {
                 (cell, floor) = (Cell::default(), future.floor);
             }
             if self.script.keys() > 1 || self.collection == Collection::OthersToo {
@@ -236,16 +248,18 @@ impl World {
                 floor = Stamp::ZERO;
             }
         }
-        let matters = |cell: Cell<RowValue>, floor| {
+        let changes_row = |cell: Cell<RowValue>, floor| {
             let gate = GateState::default();
-            self.served(&StoredRow { cell, floor, gate }, request).changed.is_some()
+            self.evaluate(&StoredRow { cell, floor, gate }, request)
+                .changed
+                .is_some()
         };
-        let forgotten = self.after_purge(column, *key);
-        matters(cell, floor) || forgotten.is_some_and(|(cell, floor)| matters(cell, floor))
+        let after_purge = self.after_purge(column, *key);
+        changes_row(cell, floor) || after_purge.is_some_and(|(cell, floor)| changes_row(cell, floor))
     }
 }
 
-fn holds_head(column: &Column) -> bool {
-    let head = |cell: &Cell<RowValue>| cell.accepted.as_ref().is_some_and(|held| !held.content.is_whole());
-    column.rows.iter().any(head)
+fn has_bodiless_row(column: &Column) -> bool {
+    let is_bodiless = |cell: &Cell<RowValue>| cell.accepted.as_ref().is_some_and(|value| !value.content.is_whole());
+    column.rows.iter().any(is_bodiless)
 }

@@ -16,6 +16,8 @@
 //! Every stride is a sequence of steps of the same world, except that a request can be repeated if its reply was
 //! discarded ([`World::discard_redundant_replies`]). `model/tests/model/strides.rs` compares this search with a search
 //! in single steps, to check that it misses nothing.
+//!
+//! [`rows`](crate::worlds::rows) defines *column*, *view*, *seat* and *sync*.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -42,7 +44,7 @@ impl Stride {
     }
 
     /// The intermediate states, excluding `from` and the end.
-    pub fn way(&self, world: &World, from: &State) -> Vec<State> {
+    pub fn intermediate_states(&self, world: &World, from: &State) -> Vec<State> {
         let before_last = self.steps.len().saturating_sub(1);
         let step = |state: &mut State, action: &Action| {
             *state = world.next_state(state, *action)?;
@@ -51,10 +53,14 @@ impl Stride {
         self.steps[..before_last].iter().scan(from.clone(), step).collect()
     }
 
-    fn is_about(&self, op: u8) -> bool {
-        let about =
-            |action: &Action| matches!(action, Action::Serve { op: of, .. } | Action::Hear { op: of, .. } if *of == op);
-        self.steps.iter().any(about)
+    #[doc(hidden)]
+    pub fn way(&self, world: &World, from: &State) -> Vec<State> {
+        self.intermediate_states(world, from)
+    }
+
+    fn involves(&self, op: u8) -> bool {
+        let involves_op = |action: &Action| matches!(action, Action::Serve { op: other, .. } | Action::Hear { op: other, .. } if *other == op);
+        self.steps.iter().any(involves_op)
     }
 }
 
@@ -70,21 +76,21 @@ struct Reachable {
 impl World {
     /// The strides that are possible in a state.
     pub fn strides(&self, state: &State) -> Vec<Stride> {
-        let here = Stride {
+        let start = Stride {
             steps: Vec::new(),
             end: Arc::new(state.clone()),
         };
-        let mut found = Reachable::default();
-        self.explore(&here, None, &mut found);
+        let mut reachable = Reachable::default();
+        self.collect_significant_steps(&start, None, &mut reachable);
         for column in 0..state.columns.len() as u8 {
-            for received in self.layout_updates(&here, column) {
-                self.explore(&received, Some(column), &mut found);
+            for received in self.layout_updates(&start, column) {
+                self.collect_significant_steps(&received, Some(column), &mut reachable);
             }
         }
         let mut visited = HashSet::new();
         let mut strides = Vec::new();
-        for stride in &found.strides {
-            for mut stride in self.with_prior_reads(&here, stride, &found.reads) {
+        for stride in &reachable.strides {
+            for mut stride in self.with_prior_reads(&start, stride, &reachable.reads) {
                 if visited.insert(digest(&stride.end)) {
                     self.discard_redundant_replies(Arc::make_mut(&mut stride.end));
                     strides.push(stride);
@@ -96,30 +102,30 @@ impl World {
     }
 
     /// Every sequence of steps in which a node learns of layouts and retirements.
-    fn layout_updates(&self, here: &Stride, column: u8) -> Vec<Stride> {
+    fn layout_updates(&self, start: &Stride, column: u8) -> Vec<Stride> {
         let mut updates = Vec::new();
-        let mut next = vec![here.clone()];
-        while let Some(from) = next.pop() {
+        let mut pending = vec![start.clone()];
+        while let Some(from) = pending.pop() {
             let mut actions = Vec::new();
-            self.possible_with_layouts(&from.end, &mut actions);
-            actions.retain(|action| matches!(action, Action::Learn { column: of } | Action::Retire { column: of, .. } if *of == column));
-            let received = actions.into_iter().filter_map(|action| from.then(self, action));
-            let received: Vec<Stride> = received.collect();
-            next.extend(received.iter().cloned());
-            updates.extend(received);
+            self.layout_actions(&from.end, &mut actions);
+            actions.retain(|action| matches!(action, Action::Learn { column: other } | Action::Retire { column: other, .. } if *other == column));
+            let extended = actions.into_iter().filter_map(|action| from.then(self, action));
+            let extended: Vec<Stride> = extended.collect();
+            pending.extend(extended.iter().cloned());
+            updates.extend(extended);
         }
         updates
     }
 
     /// Finds the significant steps after `from`. If `learner` has just learned of a layout, finds only those that
     /// depend on that.
-    fn explore(&self, from: &Stride, learner: Option<u8>, found: &mut Reachable) {
+    fn collect_significant_steps(&self, from: &Stride, learner: Option<u8>, reachable: &mut Reachable) {
         let mut actions = Vec::new();
-        self.possible(&from.end, &mut actions);
+        self.enabled_actions(&from.end, &mut actions);
         for action in actions {
-            let matters = match action {
+            let is_significant = match action {
                 Action::Serve { op, column } => {
-                    self.classify_reply(from, learner, (op, column), found);
+                    self.classify_reply(from, learner, (op, column), reachable);
                     false
                 }
                 // These are found by `receive_until_progress`, together with the replies that precede them.
@@ -144,12 +150,12 @@ impl World {
                 | Action::Forget { .. }
                 | Action::ForgetOther { .. } => learner.is_none(),
             };
-            if matters {
-                found.strides.extend(from.then(self, action));
+            if is_significant {
+                reachable.strides.extend(from.then(self, action));
             }
         }
         for op in 0..from.end.ops.len() as u8 {
-            self.receive_until_progress(from, learner, op, &mut HashSet::new(), found);
+            self.receive_until_progress(from, learner, op, &mut HashSet::new(), reachable);
         }
     }
 
@@ -163,18 +169,18 @@ impl World {
     }
 
     /// Serves a request, and classifies the step as significant or as a read that can precede a significant step.
-    fn classify_reply(&self, from: &Stride, learner: Option<u8>, (op, column): (u8, u8), found: &mut Reachable) {
+    fn classify_reply(&self, from: &Stride, learner: Option<u8>, (op, column): (u8, u8), reachable: &mut Reachable) {
         let Some(served) = from.then(self, Action::Serve { op, column }) else {
             return;
         };
         let [last, next] = [&from.end, &served.end].map(|state| &state.columns[usize::from(column)]);
-        if holds_the_same(last, next) {
+        if has_same_contents(last, next) {
             let is_due = learner.is_none_or(|learner| self.sync_column(op.into()) == Some(learner.into()));
             if is_due {
-                found.reads.push((op, column, served));
+                reachable.reads.push((op, column, served));
             }
         } else if learner.is_none() {
-            found.strides.push(served);
+            reachable.strides.push(served);
         }
     }
 
@@ -185,14 +191,14 @@ impl World {
         learner: Option<u8>,
         op: u8,
         visited: &mut HashSet<u64>,
-        found: &mut Reachable,
+        reachable: &mut Reachable,
     ) {
-        let own = learner.is_none_or(|learner| self.sync_column(op.into()) == Some(learner.into()));
+        let is_own_sync = learner.is_none_or(|learner| self.sync_column(op.into()) == Some(learner.into()));
         let mut actions = Vec::new();
-        self.possible_for(&from.end, op.into(), &mut actions);
+        self.operation_actions(&from.end, op.into(), &mut actions);
         for action in actions {
             if matches!(action, Action::Patience { .. } | Action::GiveUp { .. }) && learner.is_none() {
-                found.strides.extend(from.then(self, action));
+                reachable.strides.extend(from.then(self, action));
             }
             let (Action::Hear { column, .. } | Action::Serve { column, .. }) = action else {
                 continue;
@@ -209,10 +215,10 @@ impl World {
                 Slot::Answered(_)
             ) {
                 if visited.insert(digest(&received.end)) {
-                    self.receive_until_progress(&received, learner, op, visited, found);
+                    self.receive_until_progress(&received, learner, op, visited, reachable);
                 }
-            } else if own || learner == Some(column) {
-                found.strides.push(received);
+            } else if is_own_sync || learner == Some(column) {
+                reachable.strides.push(received);
             }
         }
     }
@@ -225,34 +231,37 @@ impl World {
     }
 
     /// The stride itself, and its variants in which other operations first read the state that it changes.
-    fn with_prior_reads(&self, here: &Stride, stride: &Stride, reads: &[(u8, u8, Stride)]) -> Vec<Stride> {
-        let changes = |column: usize| !is_same(&here.end.columns[column], &stride.end.columns[column]);
-        let is_last = |(op, column, read): &&(u8, u8, Stride)| {
+    fn with_prior_reads(&self, start: &Stride, stride: &Stride, reads: &[(u8, u8, Stride)]) -> Vec<Stride> {
+        let changes = |column: usize| !is_indistinguishable(&start.end.columns[column], &stride.end.columns[column]);
+        let is_last_chance = |(op, column, read): &&(u8, u8, Stride)| {
             let (op, column) = (usize::from(*op), usize::from(*column));
             let slot = &read.end.columns[column].slots[op];
-            let again = || {
+            let later_reply = || {
                 self.current_reply(&stride.end, op, column)
-                    .map(|(response, _)| Slot::Replying(response))
+                    .map(|(reply, _)| Slot::Replying(reply))
             };
-            !stride.is_about(op as u8) && changes(column) && again().as_ref() != Some(slot)
+            !stride.involves(op as u8) && changes(column) && later_reply().as_ref() != Some(slot)
         };
-        let last: Vec<_> = reads.iter().filter(is_last).collect();
+        let candidates: Vec<_> = reads.iter().filter(is_last_chance).collect();
         let mut strides = vec![stride.clone()];
-        for some in 1..1_u32 << last.len() {
-            let chosen = last.iter().enumerate().filter(|(index, _)| some & 1 << index != 0);
+        for subset in 1..1_u32 << candidates.len() {
+            let chosen = candidates
+                .iter()
+                .enumerate()
+                .filter(|(index, _)| subset & 1 << index != 0);
             let steps = chosen.flat_map(|(_, (.., read))| &read.steps).chain(&stride.steps);
-            strides.extend(self.follow(here, steps));
+            strides.extend(self.follow(start, steps));
         }
         strides
     }
 
-    fn follow<'a>(&self, here: &Stride, mut steps: impl Iterator<Item = &'a Action>) -> Option<Stride> {
-        steps.try_fold(here.clone(), |from, action| {
+    fn follow<'a>(&self, start: &Stride, mut steps: impl Iterator<Item = &'a Action>) -> Option<Stride> {
+        steps.try_fold(start.clone(), |from, action| {
             let mut actions = Vec::new();
             if let Action::Serve { op, .. } | Action::Hear { op, .. } = action {
-                self.possible_for(&from.end, usize::from(*op), &mut actions);
+                self.operation_actions(&from.end, usize::from(*op), &mut actions);
             } else {
-                self.possible(&from.end, &mut actions);
+                self.enabled_actions(&from.end, &mut actions);
             }
             let is_layout_update = matches!(action, Action::Learn { .. } | Action::Retire { .. });
             match (actions.contains(action), is_layout_update) {
@@ -266,12 +275,12 @@ impl World {
 }
 
 /// Whether no request can distinguish two states of a replica.
-fn is_same(last: &Column, next: &Column) -> bool {
-    last.seat == next.seat && holds_the_same(last, next)
+fn is_indistinguishable(last: &Column, next: &Column) -> bool {
+    last.seat == next.seat && has_same_contents(last, next)
 }
 
-/// As `is_same`, but ignoring the knowledge of layouts, which the request itself may have supplied.
-fn holds_the_same(last: &Column, next: &Column) -> bool {
+/// As `is_indistinguishable`, but ignoring the knowledge of layouts, which the request itself may have supplied.
+fn has_same_contents(last: &Column, next: &Column) -> bool {
     last.floor == next.floor && last.rows == next.rows && last.late == next.late
 }
 

@@ -3,21 +3,23 @@
 //! A local read is added to the history as an ordinary read that started earlier: by its staleness bound, but after the
 //! operation whose token it carries. The extended history must be linearizable, so the rules are not checked against
 //! themselves. A read that falls back to a quorum is covered by the other claims.
+//!
+//! The [parent module](super) describes tokens and the logical time.
 
 use trellis_spec::local::{Mode, Token};
 use trellis_spec::register::{Accepted, OpId, WriteMode};
 use trellis_spec::row::BucketState;
 use trellis_spec::version::{self, RowId, Version};
 
-use super::report::Offer;
+use super::report::ReplicaReport;
 use crate::operations::coordinator::Outcome;
 use crate::operations::script::{Kind, Script};
 use crate::operations::value::{Key, OpIndex};
-use crate::search::history::holds;
+use crate::search::history;
 use crate::worlds::rules::MutantRules;
 use crate::worlds::shards::ShardWorld;
 use crate::worlds::shards::check::{entries, entry};
-use crate::worlds::shards::client::{Clients, History, Record, decided, writer};
+use crate::worlds::shards::client::{Clients, History, Record, definite_operations, writer};
 use crate::worlds::shards::replica::{Row, Value};
 use crate::worlds::shards::state::State;
 use crate::worlds::versions::describe::value;
@@ -49,7 +51,7 @@ struct Reads<'a> {
     world: &'a ShardWorld,
     state: &'a State,
     key: u8,
-    offers: Vec<Offer>,
+    candidates: Vec<ReplicaReport>,
 }
 
 impl Guarantee {
@@ -78,11 +80,15 @@ impl ShardWorld {
         let only = self.setup.local?.only;
         (0..self.keys()).find_map(|key| {
             let reads = self.reads(state, key);
-            let mut checked = (Guarantee::ALL.into_iter()).filter(|of| only.is_none_or(|only| only == *of));
+            let mut checked =
+                (Guarantee::ALL.into_iter()).filter(|guarantee| only.is_none_or(|only| only == *guarantee));
             checked.find_map(|guarantee| {
-                let offer = reads.offers.iter().find(|offer| !reads.meets(guarantee, offer))?;
-                let found = offer.report.accepted.as_ref().map_or("no row".to_owned(), value);
-                let replica = self.node(state, offer.replica);
+                let candidate = reads
+                    .candidates
+                    .iter()
+                    .find(|candidate| !reads.meets(guarantee, candidate))?;
+                let found = candidate.report.accepted.as_ref().map_or("no row".to_owned(), value);
+                let replica = self.node(state, candidate.replica);
                 Some((guarantee.name(), format!("{replica} serves key {key} locally: {found}")))
             })
         })
@@ -92,8 +98,8 @@ impl ShardWorld {
     pub(in crate::worlds::shards) fn serves_locally(&self, state: &State) -> bool {
         let serves = |key| {
             let reads = self.reads(state, key);
-            let mut offers = reads.offers.iter();
-            offers.any(|offer| reads.sessions(offer).next().is_some())
+            let mut candidates = reads.candidates.iter();
+            candidates.any(|candidate| reads.sessions(candidate).next().is_some())
         };
         self.setup.local.is_none() || (0..self.keys()).any(serves)
     }
@@ -103,7 +109,7 @@ impl ShardWorld {
             world: self,
             state,
             key,
-            offers: self.offers(state, key),
+            candidates: self.replica_reports(state, key),
         }
     }
 
@@ -116,68 +122,71 @@ impl ShardWorld {
 }
 
 impl Reads<'_> {
-    fn meets(&self, guarantee: Guarantee, offer: &Offer) -> bool {
-        let bounded = || self.read(offer, |max_stale_ms| Mode::Bounded { max_stale_ms });
-        let offline = || self.read(offer, |max_stale_ms| Mode::Offline { max_stale_ms });
+    fn meets(&self, guarantee: Guarantee, candidate: &ReplicaReport) -> bool {
+        let bounded = || self.read(candidate, |max_stale_ms| Mode::Bounded { max_stale_ms });
+        let offline = || self.read(candidate, |max_stale_ms| Mode::Offline { max_stale_ms });
         match guarantee {
             Guarantee::Chosen => bounded().is_none_or(|read| self.is_linearizable(&[Read { after: 0, ..read }])),
             Guarantee::Fresh => match bounded() {
                 Some(read) => !self.follows_deletion(read) && self.is_linearizable(&[read]),
-                None => offline().is_none_or(|read| !self.follows_deletion(read) && self.is_newest(offer.row, read)),
+                None => {
+                    offline().is_none_or(|read| !self.follows_deletion(read) && self.is_newest(candidate.row, read))
+                }
             },
             Guarantee::Offline => {
                 offline().is_none_or(|read| self.is_unconditional(read) || self.is_linearizable(&[read]))
             }
-            Guarantee::Session => self.sessions(offer).all(|reads| self.is_linearizable(&reads)),
-            Guarantee::Immutable => self.is_existence_linearizable(offer),
+            Guarantee::Session => self.sessions(candidate).all(|reads| self.is_linearizable(&reads)),
+            Guarantee::Immutable => self.is_existence_linearizable(candidate),
         }
     }
 
     /// The read with the lowest staleness bound that accepts the report.
-    fn read<'a>(&self, offer: &'a Offer, mode: impl Fn(u64) -> Mode) -> Option<Read<'a>> {
+    fn read<'a>(&self, candidate: &'a ReplicaReport, mode: impl Fn(u64) -> Mode) -> Option<Read<'a>> {
         let now_ms = self.state.now_ms();
-        let bound = (0..=now_ms).find(|bound| mode(*bound).accepts::<_, MutantRules>(&offer.report))?;
+        let bound = (0..=now_ms).find(|bound| mode(*bound).accepts::<_, MutantRules>(&candidate.report))?;
         let earlier = &self.state.completions[..(now_ms - bound) as usize];
         Some(Read {
-            found: offer.report.accepted.as_ref(),
+            found: candidate.report.accepted.as_ref(),
             after: earlier.iter().map(|completion| 1 << completion.op).sum(),
         })
     }
 
     /// The session reads that accept the report, with the token of any operation, or of a local read that precedes
     /// them.
-    fn sessions<'a>(&'a self, offer: &'a Offer) -> impl Iterator<Item = Vec<Read<'a>>> {
-        let session = |offer, token| self.read(offer, move |max_stale_ms| Mode::Session { max_stale_ms, token });
+    fn sessions<'a>(&'a self, candidate: &'a ReplicaReport) -> impl Iterator<Item = Vec<Read<'a>>> {
+        let session =
+            |candidate, token| self.read(candidate, move |max_stale_ms| Mode::Session { max_stale_ms, token });
         // Ballots of different rows are not comparable.
-        let read = move |row: Row, token| session(offer, if row == offer.row { token } else { Token::Quorum });
+        let read = move |row: Row, token| session(candidate, if row == candidate.row { token } else { Token::Quorum });
         let after_operations = self.state.completions.iter().filter_map(move |completion| {
             let (row, token) = completion.token.filter(|(row, _)| row.key == self.key)?;
             let read = read(row, token)?;
             let after = read.after | 1 << completion.op;
             Some(vec![Read { after, ..read }])
         });
-        let after_local_reads = self.offers.iter().filter_map(move |other| {
+        let after_local_reads = self.candidates.iter().filter_map(move |other| {
             let first = session(other, Token::None)?;
             Some(vec![first, read(other.row, Token::of::<_, MutantRules>(first.found))?])
         });
         after_operations.chain(after_local_reads)
     }
 
-    fn is_existence_linearizable(&self, offer: &Offer) -> bool {
+    fn is_existence_linearizable(&self, candidate: &ReplicaReport) -> bool {
         let (Clients::Rows(script), History::Rows(records)) = (&self.world.clients, &*self.state.history) else {
             return true;
         };
         let deletes = |kind| matches!(kind, Kind::Delete | Kind::Remove(_) | Kind::DropBucket);
-        let has_deletion = script.deeds.iter().any(|deed| deletes(deed.kind));
-        let Some(read) = self.read(offer, |max_stale_ms| Mode::Immutable { max_stale_ms }) else {
+        let has_deletion = script.ops().iter().any(|script_op| deletes(script_op.kind));
+        let Some(read) = self.read(candidate, |max_stale_ms| Mode::Immutable { max_stale_ms }) else {
             return true;
         };
-        let mut next = self.world.readable(self.state, offer.row).into_iter();
+        let mut next = self.world.readable_values(self.state, candidate.row).into_iter();
         match writer(read.found) {
             Some(_) if has_deletion => self.is_linearizable(&[read]),
             Some(_) => next.all(|row| writer(row).is_some()),
             None => {
-                let after = decided(records);
+                let after = definite_operations(records);
                 self.is_linearizable(&[Read { after, ..read }])
             }
         }
@@ -195,22 +204,28 @@ impl Reads<'_> {
 
     /// L2 for a value that may not be chosen, and so has no place in the history. Its ballot orders it instead.
     fn is_newest(&self, row: Row, read: Read<'_>) -> bool {
-        let earlier = self.state.completions.iter().filter(|of| read.after & 1 << of.op != 0);
-        earlier.filter_map(|completion| completion.token).all(|(of, token)| {
-            let is_newer = match (token, read.found) {
-                (Token::Ballot(ballot), Some(found)) if of == row => ballot > found.ballot,
-                (Token::Ballot(_), _) => of.id == RowId::Current && row.id != RowId::Current,
-                (Token::None | Token::Quorum, _) => false,
-            };
-            !is_newer
-        })
+        let earlier = self
+            .state
+            .completions
+            .iter()
+            .filter(|completion| read.after & 1 << completion.op != 0);
+        earlier
+            .filter_map(|completion| completion.token)
+            .all(|(token_row, token)| {
+                let is_newer = match (token, read.found) {
+                    (Token::Ballot(ballot), Some(found)) if token_row == row => ballot > found.ballot,
+                    (Token::Ballot(_), _) => token_row.id == RowId::Current && row.id != RowId::Current,
+                    (Token::None | Token::Quorum, _) => false,
+                };
+                !is_newer
+            })
     }
 
     fn is_unconditional(&self, read: Read<'_>) -> bool {
         let wrote = |op: &usize| read.found.is_some_and(|found| found.op == OpId([*op as u8 + 1; 16]));
         let op = (0..self.world.operations()).find(wrote);
         op.is_some_and(|op| match &self.world.clients {
-            Clients::Rows(script) => matches!(script.deeds[op].kind, Kind::Write | Kind::Delete),
+            Clients::Rows(script) => matches!(script.ops()[op].kind, Kind::Write | Kind::Delete),
             Clients::Versions(versions) => versions.is_unconditional_put(op),
         })
     }
@@ -239,7 +254,9 @@ impl Reads<'_> {
             let mut entries = entries(script, records);
             let local = reads.iter().map(|read| (read.after, writer(read.found)));
             let mut added = 0;
-            for (op, (after, found)) in (records.len()..).zip(local.chain(next.map(|of| (decided(records), of)))) {
+            for (op, (after, found)) in
+                (records.len()..).zip(local.chain(next.map(|result| (definite_operations(records), result))))
+            {
                 let record = Record {
                     after: after | added,
                     attempts: 1,
@@ -248,12 +265,12 @@ impl Reads<'_> {
                 entries.push(entry(op, Kind::Read, Key(self.key), record));
                 added |= 1 << op;
             }
-            holds(&entries, script.keys(), WriteMode::Available)
+            history::is_valid(&entries, script.keys(), WriteMode::Available)
         };
         if self.state.bucket != BucketState::Active {
             return is_linearizable(None);
         }
-        let readable = self.world.readable(self.state, Row::object(self.key));
+        let readable = self.world.readable_values(self.state, Row::object(self.key));
         let mut next: Vec<_> = readable.into_iter().map(writer).collect();
         next.sort_unstable();
         next.dedup();

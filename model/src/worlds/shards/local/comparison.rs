@@ -1,4 +1,8 @@
 //! An anti-entropy comparison: digests, a repair of the leaves that differ, and the fences of a quorum.
+//!
+//! A digest is divided into *leaves*. A finished comparison *renews* the replica's ledger.
+//!
+//! [`shards`](crate::worlds::shards) defines *fence*, *gate* and *ledger*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +15,7 @@ use trellis_spec::shard::Fence;
 use trellis_spec::stamp::Stamp;
 
 use crate::worlds::rules::MutantRules;
-use crate::worlds::shards::actor::{Event, Turn, is_quorum, shard_id};
+use crate::worlds::shards::actor::{Event, StepContext, is_quorum, shard_id};
 use crate::worlds::shards::repair::Repair;
 use crate::worlds::shards::replica::{Call, Replica, Reply};
 use crate::worlds::shards::slot::Slot;
@@ -30,6 +34,7 @@ fn weakest_digests() -> DigestScope {
     }
 }
 
+/// A comparison that one replica is running.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Comparer {
     replica: usize,
@@ -39,20 +44,21 @@ pub(crate) struct Comparer {
     phase: Phase,
 }
 
+/// The progress of a comparison.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Phase {
     Digests(BTreeMap<NodeId, Summary>),
     Repairing(Box<Repair>),
-    /// With the replicas that have replied, and their newest fence.
+    /// Reading the fences, with the replicas that have replied and their newest fence.
     Fences(BTreeSet<NodeId>, Fences),
 }
 
 impl Replica {
     /// The digest of the rows, the fence and the gate. It does not cover promises.
-    pub(in crate::worlds::shards) fn tree(&self, summed: DigestScope) -> Tree {
+    pub(in crate::worlds::shards) fn tree(&self, scope: DigestScope) -> Tree {
         let rows = self.rows().filter_map(|(row, cell)| {
             let accepted = cell.accepted.as_ref()?;
-            let is_covered = accepted.content.live().is_some() || summed != WITHOUT_TOMBSTONES;
+            let is_covered = accepted.content.live().is_some() || scope != WITHOUT_TOMBSTONES;
             is_covered.then(|| (row.stored_key(self.shard), accepted.ballot))
         });
         let fence = self
@@ -69,18 +75,18 @@ impl Replica {
 }
 
 impl Comparer {
-    pub(in crate::worlds::shards) fn new(turn: &mut Turn<'_>, replica: usize) -> Self {
-        let local = &turn.state.replicas[replica];
-        turn.link.views[local.shard] = local.view;
+    pub(in crate::worlds::shards) fn new(context: &mut StepContext<'_>, replica: usize) -> Self {
+        let local = &context.state.replicas[replica];
+        context.endpoint.views[local.shard] = local.view;
         let (shard, fences) = (local.shard, local.fences());
         let comparer = Comparer {
             replica,
             shard,
-            started_ms: turn.state.now_ms(),
+            started_ms: context.state.now_ms(),
             differing: LeafSet::default(),
             phase: Phase::Digests(BTreeMap::new()),
         };
-        comparer.ledger(turn).start_comparison(comparer.started_ms, fences);
+        comparer.ledger(context).start_comparison(comparer.started_ms, fences);
         comparer
     }
 
@@ -92,31 +98,31 @@ impl Comparer {
     }
 
     /// Handles an event, and returns whether the comparison has stopped.
-    pub(in crate::worlds::shards) fn on(&mut self, turn: &mut Turn<'_>, event: Event) -> bool {
+    pub(in crate::worlds::shards) fn on(&mut self, context: &mut StepContext<'_>, event: Event) -> bool {
         let event = self.without_equal_leaves(event);
         match (&mut self.phase, event) {
             (_, Event::Crash | Event::NewView) => true,
-            (_, Event::Start) => self.send(turn, Call::Digest(weakest_digests())),
+            (_, Event::Start) => self.send(context, Call::Digest(weakest_digests())),
             (Phase::Digests(summaries), Event::Reply(from, Reply::Tree(tree))) => {
                 let floor = Stamp::ZERO;
                 summaries.insert(from, Summary { tree, floor });
                 let summaries = summaries.clone();
-                self.compare(turn, &summaries, false)
+                self.compare(context, &summaries, false)
             }
             (Phase::Digests(summaries), Event::Timeout) => {
                 let summaries = summaries.clone();
-                self.compare(turn, &summaries, true)
+                self.compare(context, &summaries, true)
             }
             (Phase::Repairing(repair), event) => {
                 let is_last_step = repair.is_finishing() && matches!(event, Event::Advance);
-                let synced = turn.state.replicas[self.replica].synced;
-                let has_stopped = repair.on(turn, event);
+                let synced = context.state.replicas[self.replica].synced;
+                let has_stopped = repair.on(context, event);
                 if !is_last_step {
                     return has_stopped;
                 }
                 // A repair of some leaves does not replace a layout sync.
-                Arc::make_mut(&mut turn.state.replicas[self.replica]).synced = synced;
-                self.read_fences(turn)
+                Arc::make_mut(&mut context.state.replicas[self.replica]).synced = synced;
+                self.read_fences(context)
             }
             (Phase::Fences(replied, newest), Event::Reply(from, Reply::Fence(fence))) => {
                 replied.insert(from);
@@ -125,7 +131,7 @@ impl Comparer {
                     *version = fence.version.max(*version);
                 }
                 let newest = newest.clone();
-                is_quorum(turn.sets(self.shard), |node| replied.contains(&node)) && self.finish(turn, &newest)
+                is_quorum(context.sets(self.shard), |node| replied.contains(&node)) && self.finish(context, &newest)
             }
             _ => false,
         }
@@ -144,47 +150,52 @@ impl Comparer {
         event
     }
 
-    fn compare(&mut self, turn: &mut Turn<'_>, summaries: &BTreeMap<NodeId, Summary>, has_timed_out: bool) -> bool {
+    fn compare(
+        &mut self,
+        context: &mut StepContext<'_>,
+        summaries: &BTreeMap<NodeId, Summary>,
+        has_timed_out: bool,
+    ) -> bool {
         let comparison = Comparison {
-            me: turn.world.partitions[self.shard].node(self.replica),
-            sets: turn.sets(self.shard),
+            me: context.world.partitions[self.shard].node(self.replica),
+            sets: context.sets(self.shard),
         };
         let roots = summaries.iter().map(|(node, summary)| (*node, summary.tree.root()));
         let differing = match comparison.evaluate_roots(&roots.collect(), |_| has_timed_out) {
             Roots::Open => return false,
             Roots::TooFew => return true,
-            Roots::Alike => return self.finish(turn, &Fences::new()),
-            Roots::Differing => comparison.doubtful(summaries),
+            Roots::Alike => return self.finish(context, &Fences::new()),
+            Roots::Differing => comparison.suspect_leaves(summaries),
         };
         self.differing = differing.expect("a quorum has replied");
         if self.differing.is_empty() {
-            return self.read_fences(turn);
+            return self.read_fences(context);
         }
-        let mut repair = Repair::new(turn, self.replica);
-        let has_stopped = repair.on(turn, Event::Start);
+        let mut repair = Repair::new(context, self.replica);
+        let has_stopped = repair.on(context, Event::Start);
         self.phase = Phase::Repairing(Box::new(repair));
         has_stopped
     }
 
-    fn read_fences(&mut self, turn: &mut Turn<'_>) -> bool {
+    fn read_fences(&mut self, context: &mut StepContext<'_>) -> bool {
         self.phase = Phase::Fences(BTreeSet::new(), Fences::new());
-        self.send(turn, Call::ReadFence)
+        self.send(context, Call::ReadFence)
     }
 
-    fn send(&self, turn: &mut Turn<'_>, call: Call) -> bool {
-        let nodes = turn.sets(self.shard).members();
-        turn.send(self.shard, &nodes, None, call);
+    fn send(&self, context: &mut StepContext<'_>, call: Call) -> bool {
+        let nodes = context.sets(self.shard).members();
+        context.send(self.shard, &nodes, None, call);
         false
     }
 
-    fn finish(&self, turn: &mut Turn<'_>, newest: &Fences) -> bool {
-        let now_ms = turn.state.now_ms();
-        (self.ledger(turn)).finish_comparison::<MutantRules>(self.started_ms, now_ms, self.differing, newest);
+    fn finish(&self, context: &mut StepContext<'_>, newest: &Fences) -> bool {
+        let now_ms = context.state.now_ms();
+        (self.ledger(context)).finish_comparison::<MutantRules>(self.started_ms, now_ms, self.differing, newest);
         true
     }
 
-    fn ledger<'a>(&self, turn: &'a mut Turn<'_>) -> &'a mut Ledger {
-        let replica = Arc::make_mut(&mut turn.state.replicas[self.replica]);
+    fn ledger<'a>(&self, context: &'a mut StepContext<'_>) -> &'a mut Ledger {
+        let replica = Arc::make_mut(&mut context.state.replicas[self.replica]);
         Arc::make_mut(replica.ledger.get_or_insert_default())
     }
 }

@@ -1,5 +1,8 @@
 //! Local reads, with the rules of [`trellis_spec::local`].
 //!
+//! One replica serves a local read, if its *ledger* shows that the row is *confirmed* (known to be on a majority) and
+//! fresh enough. A session's *token* is the ballot that the client last saw. See `docs/design/local-reads.md`.
+//!
 //! A local read changes no row, so it is not a step. Instead, every state is [checked](check) against every local read
 //! that could happen in it. Time is logical: the clock is the number of operations with a definite result.
 //!
@@ -22,7 +25,7 @@ use trellis_spec::version::{Outcome, RowId, VersionId};
 pub use self::check::Guarantee;
 pub(super) use self::comparison::Comparer;
 use super::ShardWorld;
-use super::actor::{Turn, is_quorum, shard_id};
+use super::actor::{StepContext, is_quorum, shard_id};
 use super::replica::{Call, KEYS, Message, Replica, Row, View};
 use super::state::State;
 use crate::worlds::rules::MutantRules;
@@ -65,7 +68,7 @@ impl Row {
 
     /// The key under which a replica of this shard stores the row.
     pub(super) fn stored_key(self, shard: usize) -> RowKey {
-        let key = |table| row_bound(table, shard_id(shard), self.name());
+        let key = |table| row_bound(table, shard_id(shard), self.key_name());
         match self.id {
             RowId::Current => key(b'c'),
             RowId::Version(VersionId::Null) => key(b'o'),
@@ -91,7 +94,7 @@ impl Replica {
     }
 }
 
-impl Turn<'_> {
+impl StepContext<'_> {
     /// Records that the actor's operation has a definite result.
     pub(super) fn complete(&mut self, token: Option<(Row, Token)>) {
         if self.world.setup.local.is_some() {
@@ -99,7 +102,7 @@ impl Turn<'_> {
         }
     }
 
-    /// The same for an operation on a versioned key.
+    /// Records that an operation on a versioned key has returned, if its result is definite.
     pub(super) fn complete_versioned(&mut self, versions: &VersionWorld, outcome: &Outcome<Object>) {
         if matches!(outcome, Outcome::Gated | Outcome::Unknown | Outcome::Unavailable) {
             return;
@@ -118,7 +121,7 @@ impl Turn<'_> {
 
     /// The ballot that a quorum held in the last round.
     fn agreed_token(&self) -> Option<(Row, Token)> {
-        let (votes, quorum) = (&self.link.votes, self.quorum(KEYS[0]));
+        let (votes, quorum) = (&self.endpoint.votes, self.quorum(KEYS[0]));
         let is_agreed = |vote: &&Vote| is_quorum(&quorum, |member| votes.contains(&Vote { member, ..**vote }));
         let vote = votes.iter().find(is_agreed)?;
         Some((vote.row, Token::Ballot(vote.ballot)))

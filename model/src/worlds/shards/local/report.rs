@@ -1,4 +1,6 @@
-//! The reports that replicas would send in a state.
+//! The reports that replicas would send for a [local read](super) in a state.
+//!
+//! [`shards`](crate::worlds::shards) defines *map*, *fence* and *ledger*.
 
 use trellis_spec::local::{Ledger, Report, Token};
 use trellis_spec::shard::Fence;
@@ -14,7 +16,7 @@ use crate::worlds::shards::state::State;
 type Subject = (Row, Option<bool>);
 
 /// A replica's report about a row.
-pub(super) struct Offer {
+pub(super) struct ReplicaReport {
     pub(super) replica: usize,
     pub(super) row: Row,
     pub(super) report: Report<Value>,
@@ -39,21 +41,29 @@ impl State {
 
 impl ShardWorld {
     /// The distinct reports about a key, from every replica that some map routes it to. A former owner is among them.
-    pub(super) fn offers(&self, state: &State, key: u8) -> Vec<Offer> {
-        let mut offers: Vec<Offer> = Vec::new();
-        for (at, replica) in state.replicas.iter().enumerate().filter(|(_, of)| of.is_open()) {
+    pub(super) fn replica_reports(&self, state: &State, key: u8) -> Vec<ReplicaReport> {
+        let mut candidates: Vec<ReplicaReport> = Vec::new();
+        for (index, replica) in state
+            .replicas
+            .iter()
+            .enumerate()
+            .filter(|(_, replica)| replica.is_open())
+        {
             let ledger = state.informed_ledger(replica);
             for fence in fences(state, replica, key) {
                 for (row, agrees) in self.subjects(replica, key) {
                     let report = report(replica, &ledger, fence.as_ref(), (row, agrees), state.now_ms());
-                    if !offers.iter().any(|offer| offer.row == row && offer.report == report) {
-                        let replica = at;
-                        offers.push(Offer { replica, row, report });
+                    if !candidates
+                        .iter()
+                        .any(|candidate| candidate.row == row && candidate.report == report)
+                    {
+                        let replica = index;
+                        candidates.push(ReplicaReport { replica, row, report });
                     }
                 }
             }
         }
-        offers
+        candidates
     }
 
     /// The subject of a read by each kind of coordinator.
@@ -78,7 +88,10 @@ fn fences(state: &State, replica: &Replica, key: u8) -> Vec<Option<Fence>> {
         true => Some(carried),
         false => replica.fence.clone(),
     };
-    let mut fences: Vec<_> = carried.filter(|of| !replica.rejects(of.version)).map(adopted).collect();
+    let mut fences: Vec<_> = carried
+        .filter(|fence| !replica.rejects(fence.version))
+        .map(adopted)
+        .collect();
     fences.dedup();
     fences
 }
@@ -92,15 +105,15 @@ fn report(
 ) -> Report<Value> {
     let (key, accepted) = (row.stored_key(replica.shard), replica.cell(row));
     let accepted = accepted.and_then(|cell| cell.accepted.clone());
-    let is_confirmed = match (&accepted, accepted.as_ref().and_then(|held| held.content.live())) {
-        (Some(held), Some(version)) if row.id == RowId::Current => {
+    let is_confirmed = match (&accepted, accepted.as_ref().and_then(|value| value.content.live())) {
+        (Some(value), Some(version)) if row.id == RowId::Current => {
             let id = RowId::Version(version.id);
             let version = Row { id, ..row };
             let ballot = replica.cell(version).map(|cell| cell.ballot()).unwrap_or_default();
             ledger
-                .is_version_confirmed::<MutantRules>((&key, held.ballot), (&version.stored_key(replica.shard), ballot))
+                .is_version_confirmed::<MutantRules>((&key, value.ballot), (&version.stored_key(replica.shard), ballot))
         }
-        (Some(held), _) => ledger.is_confirmed::<_, MutantRules>(&key, held),
+        (Some(value), _) => ledger.is_confirmed::<_, MutantRules>(&key, value),
         (None, _) => ledger.is_absence_confirmed(&key),
     };
     Report {

@@ -1,5 +1,8 @@
 //! The [attempt log](trellis_spec::version::attempts) of one object, with its writers and both collectors.
 //!
+//! The log lists the *attempts* (stamps under which a PUT was sent) whose versions may use the object's blocks. One
+//! collector removes the log once all of them are dead, and the other one then deletes the blocks.
+//!
 //! A script lists the attempts that store the object. The first writer uploads the blocks, and each later one restores
 //! the first version of the writer before it. All writers run concurrently.
 //!
@@ -15,6 +18,7 @@
 mod rows;
 
 use stateright::{Model, Path, Property};
+
 use trellis_spec::block::{Dead, Finding};
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::{Accepted, Fetch};
@@ -27,7 +31,7 @@ use trellis_spec::version::{Command, Outcome, VersionId};
 use self::rows::{KEY, Log, OBJECT, Replicas, null_row};
 use super::REPLICAS;
 use crate::search::check::{Report, Search, explore};
-use crate::worlds::rules::{MutantRules, sound, without};
+use crate::worlds::rules::{MutantRules, select_rules};
 
 /// The deadline of the block references, in microseconds.
 const DEADLINE: u64 = 50;
@@ -44,6 +48,7 @@ pub struct AttemptWorld {
     missing_guard: Option<Flaw>,
 }
 
+/// One attempt of the script.
 #[derive(Clone, Copy, Debug)]
 struct Line {
     attempt: Attempt,
@@ -52,6 +57,7 @@ struct Line {
     is_retry: bool,
 }
 
+/// The progress of an attempt, which is recorded in the log before it is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Progress {
     Recording(Recording),
@@ -59,6 +65,7 @@ enum Progress {
     Abandoned,
 }
 
+/// The block collector's verdict on the object's blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Blocks {
     Kept,
@@ -101,9 +108,9 @@ impl AttemptWorld {
         let is_legacy = script.starts_with('L');
         let mut ids = Vec::from_iter(is_legacy.then_some(VersionId::Null));
         let (mut lines, mut latest) = (Vec::<Line>::new(), ids.first().copied());
-        for (at, letter) in (1..).zip(script.trim_start_matches('L').chars()) {
+        for (index, letter) in (1..).zip(script.trim_start_matches('L').chars()) {
             let retried = lines.last().filter(|_| letter == '+');
-            let stamp = Stamp::new(100 * at, 2 * at);
+            let stamp = Stamp::new(100 * index, 2 * index);
             let id = match retried.map_or(letter == 'N', |line| line.attempt.id == VersionId::Null) {
                 true => VersionId::Null,
                 false => VersionId::Stamped(stamp),
@@ -123,17 +130,17 @@ impl AttemptWorld {
         }
     }
 
-    fn record(&self, state: &mut State, at: usize, excluded: usize) {
-        let Progress::Recording(mut recording) = state.attempts[at] else {
+    fn record(&self, state: &mut State, index: usize, excluded: usize) {
+        let Progress::Recording(mut recording) = state.attempts[index] else {
             return;
         };
-        let Line { attempt, source, .. } = self.lines[at];
+        let Line { attempt, source, .. } = self.lines[index];
         match (recording.step::<MutantRules>(), source) {
             (RecordingStep::Append, _) => {
                 let swap = AttemptLog::appending(state.log.read(), OBJECT, &[attempt]);
                 let until = source.map_or(DEADLINE, |_| u64::MAX);
                 if !state.log.swap(attempt.stamp.by, swap, until) {
-                    return state.attempts[at] = Progress::Abandoned;
+                    return state.attempts[index] = Progress::Abandoned;
                 }
                 recording.on_appended();
             }
@@ -144,7 +151,7 @@ impl AttemptWorld {
             _ => {}
         }
         // Sending changes nothing until a request arrives, so it needs no step of its own.
-        state.attempts[at] = match recording.step::<MutantRules>() {
+        state.attempts[index] = match recording.step::<MutantRules>() {
             RecordingStep::Append | RecordingStep::VerifySource => Progress::Recording(recording),
             RecordingStep::Send => Progress::Sent,
             RecordingStep::Reject => Progress::Abandoned,
@@ -152,16 +159,17 @@ impl AttemptWorld {
     }
 
     fn collect_blocks(&self, state: &mut State, excluded: usize) {
-        let by = Incarnation(60);
+        let incarnation = Incarnation(60);
         let is_dead = match state.blocks {
             Blocks::Kept if self.is_legacy => {
-                let (Finding::Dead(_), gate) = state.replicas.inquire(excluded, by, null_row(), DEADLINE) else {
+                let (Finding::Dead(_), gate) = state.replicas.inquire(excluded, incarnation, null_row(), DEADLINE)
+                else {
                     return;
                 };
                 state.blocks = Blocks::Unreferenced;
                 !must_read_log::<MutantRules>(gate)
             }
-            Blocks::Kept => state.log.proves_death(by, DEADLINE),
+            Blocks::Kept => state.log.proves_death(incarnation, DEADLINE),
             Blocks::Unreferenced => state.log.read().is_none(),
             Blocks::Dead => true,
         };
@@ -173,14 +181,14 @@ impl AttemptWorld {
 
 /// Reads the log, examines its next attempt, or removes it. An attempt that is alive is examined again later.
 fn collect_log(state: &mut State, excluded: usize) {
-    let (address, by) = (KEY.attempt_log(OBJECT), Incarnation(40 + 2 * state.collections));
+    let (address, incarnation) = (KEY.attempt_log(OBJECT), Incarnation(40 + 2 * state.collections));
     let Some((read, proofs)) = &mut state.collection else {
         let read = state.log.read().filter(|_| state.collections < COLLECTIONS);
         state.collection = read.map(|read| (read.clone(), Vec::new()));
         return;
     };
     if let Some(removal) = AttemptLog::removal::<MutantRules>(read, &address, proofs) {
-        state.log.swap(by, removal, u64::MAX);
+        state.log.swap(incarnation, removal, u64::MAX);
         (state.collection, state.collections) = (None, state.collections + 1);
         return;
     }
@@ -189,7 +197,9 @@ fn collect_log(state: &mut State, excluded: usize) {
         .map(|log| log.inquiries::<MutantRules>(&address))
         .unwrap_or_default();
     if let Some(inquiry) = inquiries.into_iter().rev().nth(proofs.len())
-        && let (Finding::Dead(proof), _) = state.replicas.inquire(excluded, by, inquiry.row, inquiry.until)
+        && let (Finding::Dead(proof), _) = state
+            .replicas
+            .inquire(excluded, incarnation, inquiry.row, inquiry.until)
     {
         proofs.push(proof);
     }
@@ -216,31 +226,31 @@ impl Model for AttemptWorld {
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         for replica in 0..REPLICAS {
-            for (at, progress) in state.attempts.iter().enumerate() {
-                let is_next = !self.lines[at].is_retry || state.attempts[at - 1] == Progress::Sent;
+            for (index, progress) in state.attempts.iter().enumerate() {
+                let is_next = !self.lines[index].is_retry || state.attempts[index - 1] == Progress::Sent;
                 match progress {
-                    Progress::Recording(_) if is_next => actions.push(Action::Record(at, replica)),
-                    Progress::Sent => actions.push(Action::Deliver(at, replica)),
+                    Progress::Recording(_) if is_next => actions.push(Action::Record(index, replica)),
+                    Progress::Sent => actions.push(Action::Deliver(index, replica)),
                     Progress::Recording(_) | Progress::Abandoned => {}
                 }
             }
-            let undeleted = (0..self.ids.len()).filter(|at| state.deleted & 1 << at == 0);
-            let stored = undeleted.filter(|at| state.replicas.has_row(self.ids[*at]));
-            actions.extend(stored.map(|at| Action::Delete(at, replica)));
+            let undeleted = (0..self.ids.len()).filter(|index| state.deleted & 1 << index == 0);
+            let stored = undeleted.filter(|index| state.replicas.has_row(self.ids[*index]));
+            actions.extend(stored.map(|index| Action::Delete(index, replica)));
             actions.extend([Action::CollectLog(replica), Action::CollectBlocks(replica)]);
         }
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        self.missing_guard.map_or_else(sound, without).take_effect();
+        select_rules(self.missing_guard);
         let mut next = last.clone();
         match action {
-            Action::Record(at, excluded) => self.record(&mut next, at, excluded),
-            Action::Deliver(at, replica) => next.replicas.deliver(replica, self.lines[at].attempt),
-            Action::Delete(at, excluded) => {
-                let delete = Command::DeleteVersion(self.ids[at], Bypass::None);
-                next.replicas.run(excluded, Incarnation(20 + 2 * at as u64), delete);
-                next.deleted |= 1 << at;
+            Action::Record(index, excluded) => self.record(&mut next, index, excluded),
+            Action::Deliver(index, replica) => next.replicas.deliver(replica, self.lines[index].attempt),
+            Action::Delete(index, excluded) => {
+                let delete = Command::DeleteVersion(self.ids[index], Bypass::None);
+                next.replicas.run(excluded, Incarnation(20 + 2 * index as u64), delete);
+                next.deleted |= 1 << index;
             }
             Action::CollectLog(excluded) => collect_log(&mut next, excluded),
             Action::CollectBlocks(excluded) => self.collect_blocks(&mut next, excluded),
@@ -265,8 +275,8 @@ impl Model for AttemptWorld {
 }
 
 /// Searches a world.
-pub(crate) fn search(world: AttemptWorld, by: Search) -> Report<String> {
-    explore(world, by, |path: Path<State, Action>| {
+pub(crate) fn search(world: AttemptWorld, strategy: Search) -> Report<String> {
+    explore(world, strategy, |path: Path<State, Action>| {
         let steps = path.into_vec().into_iter().filter_map(|(_, action)| action);
         let steps: Vec<String> = steps.map(|action| format!("{action:?}")).collect();
         steps.join("\n")

@@ -1,4 +1,6 @@
-//! The rows of the attempts world, and operations that run on them in one step.
+//! The rows of the [attempts world](super), and operations that run on them in one step.
+//!
+//! [`versions`](crate::worlds::versions) defines *version row*, *current row*, *gate* and *stamp*.
 
 use trellis_spec::block::{Finding, Inquiry, RefersToBlocks};
 use trellis_spec::gate::Gate;
@@ -60,7 +62,7 @@ impl Replicas {
         let mut ids = self.0.iter().flat_map(|(rows, _)| rows.versions.keys());
         ids.any(|id| {
             (0..REPLICAS).any(|excluded| {
-                let rows = quorum(excluded).filter_map(|at| self.0[at].0.versions.get(id)?.accepted.as_ref());
+                let rows = quorum(excluded).filter_map(|replica| self.0[replica].0.versions.get(id)?.accepted.as_ref());
                 rows.max_by_key(|row| row.ballot)
                     .is_some_and(|row| row.content.live().is_some())
             })
@@ -68,7 +70,7 @@ impl Replicas {
     }
 
     /// Delivers the request of an attempt to one replica.
-    pub(super) fn deliver(&mut self, at: usize, Attempt { id, stamp }: Attempt) {
+    pub(super) fn deliver(&mut self, replica: usize, Attempt { id, stamp }: Attempt) {
         let content = Content::Value(Version {
             id,
             stamp,
@@ -83,11 +85,11 @@ impl Replicas {
             base: None,
             content,
         });
-        self.serve_versioned(at, &Request::Row(RowId::Current, write));
+        self.serve_versioned(replica, &Request::Row(RowId::Current, write));
     }
 
-    fn serve_versioned(&mut self, at: usize, request: &Request<Object>) -> Response<Object> {
-        let (rows, gate) = &mut self.0[at];
+    fn serve_versioned(&mut self, replica: usize, request: &Request<Object>) -> Response<Object> {
+        let (rows, gate) = &mut self.0[replica];
         *gate = Gate::Enabled;
         rows.serve::<MutantRules>(Stamp::ZERO, 0, request).response
     }
@@ -96,21 +98,24 @@ impl Replicas {
     pub(super) fn run(
         &mut self,
         excluded: usize,
-        by: Incarnation,
+        incarnation: Incarnation,
         command: Command<Object, Expect>,
     ) -> Outcome<Object> {
-        let (mut task, mut issuer) = (Task::command(command, View::Old.sets(), op_id(by)), Issuer::new(by));
+        let (mut task, mut issuer) = (
+            Task::command(command, View::Old.sets(), op_id(incarnation)),
+            Issuer::new(incarnation),
+        );
         let mut step = task.on(Input::Start(issuer.issue(0, Stamp::ZERO)));
         loop {
             step = match step {
                 Step::Done(outcome) => return outcome,
                 Step::NeedStamp { above, .. } => task.on(Input::Stamp(issuer.issue(0, above))),
                 Step::Send { round, request, .. } => {
-                    let mut steps = quorum(excluded).map(|at| {
+                    let mut steps = quorum(excluded).map(|replica| {
                         task.on(Input::Response(
                             round,
-                            NodeId(at as u64),
-                            self.serve_versioned(at, &request),
+                            NodeId(replica as u64),
+                            self.serve_versioned(replica, &request),
                         ))
                     });
                     steps.find(|step| *step != Step::Wait).unwrap_or(Step::Wait)
@@ -124,24 +129,31 @@ impl Replicas {
     pub(super) fn inquire(
         &mut self,
         excluded: usize,
-        by: Incarnation,
+        incarnation: Incarnation,
         row: Address,
         until: u64,
     ) -> (Finding<Version<Object>>, Gate) {
         let (_, id) = VersionedKey::of_row(&row.key, 0).expect("the address is that of a version row");
         let inquiry = Inquiry::<_, MutantRules>::new(View::Old.sets(), row, OBJECT, until);
-        let finding = complete(inquiry, by, &Vec::from_iter(quorum(excluded)), |at, request| {
-            let served = self.0[at]
-                .0
-                .serve::<MutantRules>(Stamp::ZERO, 0, &Request::Row(id, request.clone()));
-            let Response::Version { reply, .. } = served.response else {
-                unreachable!("the request is for a version row")
-            };
-            reply
-        });
+        let finding = complete(
+            inquiry,
+            incarnation,
+            &Vec::from_iter(quorum(excluded)),
+            |replica, request| {
+                let served = self.0[replica]
+                    .0
+                    .serve::<MutantRules>(Stamp::ZERO, 0, &Request::Row(id, request.clone()));
+                let Response::Version { reply, .. } = served.response else {
+                    unreachable!("the request is for a version row")
+                };
+                reply
+            },
+        );
         (
             finding,
-            quorum(excluded).map(|at| self.0[at].1).fold(Gate::Open, Gate::combined),
+            quorum(excluded)
+                .map(|replica| self.0[replica].1)
+                .fold(Gate::Open, Gate::combined),
         )
     }
 }
@@ -153,23 +165,23 @@ impl Log {
     }
 
     /// Runs a compare-and-swap under a stamp no later than `until`, and returns whether it succeeded.
-    pub(super) fn swap(&mut self, by: Incarnation, swap: Swap, until: u64) -> bool {
-        let swap = Conditional::<_, _, MutantRules>::new(Log::sets(), op_id(by), swap, until);
-        matches!(self.complete(swap, by), ConditionalOutcome::Written(_))
+    pub(super) fn swap(&mut self, incarnation: Incarnation, swap: Swap, until: u64) -> bool {
+        let swap = Conditional::<_, _, MutantRules>::new(Log::sets(), op_id(incarnation), swap, until);
+        matches!(self.complete(swap, incarnation), ConditionalOutcome::Written(_))
     }
 
     /// Runs the block collector's inquiry, and returns whether the object is dead.
-    pub(super) fn proves_death(&mut self, by: Incarnation, until: u64) -> bool {
+    pub(super) fn proves_death(&mut self, incarnation: Incarnation, until: u64) -> bool {
         let inquiry = Inquiry::<Row, MutantRules>::new(Log::sets(), KEY.attempt_log(OBJECT), OBJECT, until);
-        matches!(self.complete(inquiry, by), Finding::Dead(_))
+        matches!(self.complete(inquiry, incarnation), Finding::Dead(_))
     }
 
     fn sets() -> ReplicaSets {
         ReplicaSets::new(vec![vec![NodeId(0)]])
     }
 
-    fn complete<A: register::Attempt<Row>>(&mut self, attempt: A, by: Incarnation) -> A::Outcome {
-        complete(attempt, by, &[0], |_, request| {
+    fn complete<A: register::Attempt<Row>>(&mut self, attempt: A, incarnation: Incarnation) -> A::Outcome {
+        complete(attempt, incarnation, &[0], |_, request| {
             let served = self.0.serve::<MutantRules>(Stamp::ZERO, request);
             if let Some(cell) = served.changed {
                 self.0 = cell;
@@ -183,30 +195,35 @@ pub(super) fn null_row() -> Address {
     KEY.version(VersionId::Null)
 }
 
-fn op_id(by: Incarnation) -> OpId {
-    OpId([by.0 as u8; 16])
+fn op_id(incarnation: Incarnation) -> OpId {
+    OpId([incarnation.0 as u8; 16])
 }
 
 fn quorum(excluded: usize) -> impl Iterator<Item = usize> {
-    (0..REPLICAS).filter(move |at| *at != excluded)
+    (0..REPLICAS).filter(move |replica| *replica != excluded)
 }
 
 /// Runs an attempt to its end on these replicas.
 fn complete<V: Value, A: register::Attempt<V>>(
     mut attempt: A,
-    by: Incarnation,
+    incarnation: Incarnation,
     replicas: &[usize],
     mut serve: impl FnMut(usize, &register::Request<V>) -> Reply<V>,
 ) -> A::Outcome {
-    let mut issuer = Issuer::new(by);
+    let mut issuer = Issuer::new(incarnation);
     let mut step = attempt.on(register::Input::Start(issuer.issue(0, Stamp::ZERO)));
     loop {
         step = match step {
             register::Step::Done(outcome) => return outcome,
             register::Step::Again { above } => attempt.again(issuer.issue(0, above)),
-            register::Step::Ask(ask) => {
-                let mut steps = (replicas.iter())
-                    .map(|at| attempt.on_reply(ask.round, NodeId(*at as u64), serve(*at, &ask.request)));
+            register::Step::Ask(round_request) => {
+                let mut steps = (replicas.iter()).map(|replica| {
+                    attempt.on_reply(
+                        round_request.round,
+                        NodeId(*replica as u64),
+                        serve(*replica, &round_request.request),
+                    )
+                });
                 steps
                     .find(|step| !matches!(step, register::Step::Wait))
                     .unwrap_or(register::Step::Wait)

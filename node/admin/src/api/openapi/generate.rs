@@ -79,7 +79,7 @@ fn content(schema: Schema) -> Value {
 fn parameters(path: &str) -> Vec<Value> {
     let names = path
         .split('/')
-        .filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+        .filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
     let parameter = |name: &str| {
         let description = parameter_description(name);
         json!({"name": name, "in": "path", "required": true, "schema": {"type": "string"}, "description": description})

@@ -8,7 +8,7 @@ use trellis_cluster::{LossReport, WorkerReport};
 use trellis_store::{KeySummary, RestorePage, RestoreRequest, SecretSummary, ShardReport};
 
 use super::PATH;
-use crate::api::ME;
+use crate::api::ME_PATH;
 use crate::api::clock::ConfirmedDate;
 use crate::api::permissions::KeyPermission;
 use crate::api::search::{SearchRequest, SearchResults};
@@ -46,7 +46,7 @@ pub(super) fn routes() -> [(&'static str, Vec<Route>); 4] {
 
 fn access() -> Vec<Route> {
     vec![
-        get::<Me>(ME, "Get the identity and permissions of the caller"),
+        get::<Me>(ME_PATH, "Get the identity and permissions of the caller"),
         get::<Map<String, Value>>(PATH, "Get this document"),
         get::<Vec<KeySummary>>("/v1/keys", "List access keys"),
         post::<KeySecret>("/v1/keys", "Create an access key").body::<NewKeyName>(),

@@ -1,3 +1,5 @@
+//! Checks that the OpenAPI document is up to date, is well-formed and lists exactly the routes of the router.
+
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -6,9 +8,9 @@ use serde_json::Value;
 use super::generate::{document, render};
 use super::routes::routes;
 use super::{DOCUMENT, PATH};
-use crate::api::ME;
+use crate::api::ME_PATH;
 
-const UPDATE: &str = "UPDATE_DOCS=1 cargo test --workspace --lib openapi";
+const UPDATE_COMMAND: &str = "UPDATE_DOCS=1 cargo test --workspace --lib openapi";
 
 #[test]
 fn checked_in_document_matches_the_types() {
@@ -18,7 +20,10 @@ fn checked_in_document_matches_the_types() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/openapi.json");
         std::fs::write(path, text).unwrap();
     } else {
-        assert!(DOCUMENT == text, "deploy/openapi.json is out of date; run\n{UPDATE}");
+        assert!(
+            DOCUMENT == text,
+            "deploy/openapi.json is out of date; run\n{UPDATE_COMMAND}"
+        );
     }
 }
 
@@ -40,7 +45,7 @@ fn router_arms() -> BTreeSet<(String, String)> {
 #[test]
 fn route_table_matches_the_router() {
     let routes = routes().into_iter().flat_map(|(_, routes)| routes);
-    let listed = routes.map(|route| {
+    let documented = routes.map(|route| {
         let parts = route.path.split('/');
         let parts: Vec<&str> = parts
             .map(|part| if part.starts_with('{') { "{}" } else { part })
@@ -49,9 +54,9 @@ fn route_table_matches_the_router() {
     });
     let mut routed = router_arms();
     // These two routes are handled before the router.
-    routed.extend([ME, PATH].map(|path| ("get".to_owned(), path.to_owned())));
-    let listed: BTreeSet<_> = listed.collect();
-    let differences: Vec<_> = listed.symmetric_difference(&routed).collect();
+    routed.extend([ME_PATH, PATH].map(|path| ("get".to_owned(), path.to_owned())));
+    let documented: BTreeSet<_> = documented.collect();
+    let differences: Vec<_> = documented.symmetric_difference(&routed).collect();
     assert!(
         differences.is_empty(),
         "the route table and the router differ in {differences:?}"

@@ -6,17 +6,17 @@ use crate::layout::messages::explain_capacity;
 const GIB: u64 = 1 << 30;
 
 /// Four nodes store 48 of the 64 partitions each. The draft removes one, so that the others store all partitions.
-fn shrinking() -> Draft {
+fn shrinking_draft() -> Draft {
     let mut fixture = Fixture::new();
     fixture.assign(&prefix(4), Some("zone-4"), Some(STORAGE)).unwrap();
     fixture.apply();
-    fixture.settle();
+    fixture.finish_migration();
     fixture.remove(4).unwrap();
     fixture.draft().unwrap()
 }
 
 /// Builds counts from the size in bytes of each partition.
-fn stock(counted: impl Iterator<Item = (Partition, u64)>) -> PartitionSizes {
+fn sizes_of(counted: impl Iterator<Item = (Partition, u64)>) -> PartitionSizes {
     let count = |(partition, bytes)| {
         let amount = Amount {
             bytes,
@@ -32,47 +32,47 @@ fn stock(counted: impl Iterator<Item = (Partition, u64)>) -> PartitionSizes {
 }
 
 /// Runs the capacity check, and returns the error message that an operator would see.
-fn check_capacity(draft: &Draft, stock: &PartitionSizes) -> Result<(), String> {
-    draft.fits(stock).map_err(|no_room| explain_capacity(&no_room))
+fn check_capacity(draft: &Draft, sizes: &PartitionSizes) -> Result<(), String> {
+    draft.fits(sizes).map_err(|error| explain_capacity(&error))
 }
 
 #[test]
 fn oversized_partition_is_accepted_if_its_nodes_have_capacity() {
-    let draft = shrinking();
-    let large = 10 * draft.next.proof.partition_bytes;
-    let size = |partition: Partition| (partition, if partition == Partition(7) { large } else { 0 });
-    let stock = stock(draft.next.partitions().map(size));
-    let preview = draft.preview(&stock);
+    let draft = shrinking_draft();
+    let large_bytes = 10 * draft.next.proof.partition_bytes;
+    let size = |partition: Partition| (partition, if partition == Partition(7) { large_bytes } else { 0 });
+    let sizes = sizes_of(draft.next.partitions().map(size));
+    let preview = draft.preview(&sizes);
     assert!(preview.usable_bytes_after < preview.usable_bytes_before);
     assert_eq!((preview.room.too_small.len(), preview.room.uncounted), (0, 0));
-    assert_eq!(check_capacity(&draft, &stock), Ok(()));
+    assert_eq!(check_capacity(&draft, &sizes), Ok(()));
 }
 
 #[test]
 fn uncounted_partitions_are_assumed_to_have_the_average_size() {
-    let draft = shrinking();
+    let draft = shrinking_draft();
     let (rows, blocks) = (draft.next.row_partitions(), draft.next.block_partitions());
     let counted = rows.take(8).chain(blocks.take(8));
-    let stock = stock(counted.map(|partition| (partition, 10 * GIB)));
-    let preview = draft.preview(&stock);
+    let sizes = sizes_of(counted.map(|partition| (partition, 10 * GIB)));
+    let preview = draft.preview(&sizes);
     // With its rows and blocks, a partition has 20 GiB. 48 partitions fit in 1 TiB, but 64 do not.
     let shortfalls: Vec<u64> = preview.room.too_small.iter().map(|node| node.lacking_bytes).collect();
     assert_eq!((shortfalls, preview.room.lacking_bytes_now), (vec![256 * GIB; 3], 0));
-    let error = check_capacity(&draft, &stock).unwrap_err();
-    for words in [
+    let error = check_capacity(&draft, &sizes).unwrap_err();
+    for fragment in [
         "768 GiB",
         "0303030303030303",
         "because 56 partitions",
         "Nothing was changed",
     ] {
-        assert!(error.contains(words), "no {words:?} in: {error}");
+        assert!(error.contains(fragment), "no {fragment:?} in: {error}");
     }
 }
 
 #[test]
 fn smaller_layout_is_rejected_until_rows_and_blocks_are_counted() {
-    let draft = shrinking();
-    let rows = stock(draft.next.row_partitions().map(|partition| (partition, 1)));
+    let draft = shrinking_draft();
+    let rows = sizes_of(draft.next.row_partitions().map(|partition| (partition, 1)));
     for counted in [PartitionSizes::default(), rows] {
         let error = check_capacity(&draft, &counted).unwrap_err();
         assert!(error.contains("has not been counted yet"), "{error}");
@@ -89,12 +89,12 @@ fn layout_that_reduces_an_existing_shortfall_is_accepted() {
         Ok(()),
         "the capacity increases"
     );
-    let stock = stock(draft.next.partitions().map(|partition| (partition, 12 * GIB)));
-    let preview = draft.preview(&stock);
+    let sizes = sizes_of(draft.next.partitions().map(|partition| (partition, 12 * GIB)));
+    let preview = draft.preview(&sizes);
     let shortfalls: Vec<u64> = preview.room.too_small.iter().map(|node| node.lacking_bytes).collect();
     assert_eq!(
         (shortfalls, preview.room.lacking_bytes_now),
         (vec![128 * GIB; 4], 3 * 512 * GIB)
     );
-    assert_eq!(check_capacity(&draft, &stock), Ok(()));
+    assert_eq!(check_capacity(&draft, &sizes), Ok(()));
 }

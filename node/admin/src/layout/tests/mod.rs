@@ -34,7 +34,7 @@ fn prefix(number: u8) -> String {
 struct Fixture {
     knowledge: Knowledge,
     staged: Staged,
-    away: BTreeSet<NodeId>,
+    offline: BTreeSet<NodeId>,
 }
 
 impl Fixture {
@@ -42,14 +42,14 @@ impl Fixture {
         Fixture {
             knowledge: Knowledge::of(initial((1..=3).map(member).collect(), 3, 64).unwrap()),
             staged: Staged::default(),
-            away: BTreeSet::new(),
+            offline: BTreeSet::new(),
         }
     }
 
     fn stage(&mut self, change: Change) -> Result<(), StagedError> {
-        let known: BTreeSet<NodeName> = (1..=5).map(name).collect();
+        let node_names: BTreeSet<NodeName> = (1..=5).map(name).collect();
         let (newest, lost) = (self.knowledge.newest().unwrap(), self.knowledge.lost());
-        self.staged.take(newest, &known, lost, change)
+        self.staged.stage(newest, &node_names, lost, change)
     }
 
     fn assign(&mut self, node: &str, zone: Option<&str>, role: Option<Role>) -> Result<(), StagedError> {
@@ -66,8 +66,8 @@ impl Fixture {
     }
 
     fn draft(&self) -> Result<Draft, DraftError> {
-        let wanted = self.staged.wanted(self.knowledge.newest().unwrap());
-        draft(&self.knowledge, wanted, &self.away)
+        let requirements = self.staged.requirements(self.knowledge.newest().unwrap());
+        draft(&self.knowledge, requirements, &self.offline)
     }
 
     fn apply(&mut self) {
@@ -76,8 +76,8 @@ impl Fixture {
         self.staged = Staged::default();
     }
 
-    /// Completes the migration, as if every new owner had synced.
-    fn settle(&mut self) {
+    /// Completes the migration, as if every node had copied its newly assigned partitions.
+    fn finish_migration(&mut self) {
         let newest = self.knowledge.newest().unwrap().clone();
         for partition in newest.partitions() {
             let synced = |_| newest.version;
@@ -91,17 +91,17 @@ impl Fixture {
 #[test]
 fn offline_node_is_left_out_and_regains_partitions_when_it_returns() {
     let mut fixture = Fixture::new();
-    let held = |fixture: &Fixture| {
+    let partition_count = |fixture: &Fixture| {
         let newest = fixture.knowledge.newest().unwrap();
-        let of = |node| {
+        let count_for = |node| {
             newest
                 .row_partitions()
                 .filter(|partition| newest.holds(node, *partition))
                 .count()
         };
-        [1, 2, 3, 4].map(|number| of(name(number).id()))
+        [1, 2, 3, 4].map(|number| count_for(name(number).id()))
     };
-    fixture.away = BTreeSet::from([name(3).id()]);
+    fixture.offline = BTreeSet::from([name(3).id()]);
     let too_few = matches!(
         fixture.draft(),
         Err(DraftError::Assign(AssignError::TooFewNodes { .. }))
@@ -110,38 +110,38 @@ fn offline_node_is_left_out_and_regains_partitions_when_it_returns() {
     fixture.assign(&prefix(4), Some("zone-4"), Some(STORAGE)).unwrap();
     assert_eq!(fixture.draft().unwrap().left_out().count(), 1);
     fixture.apply();
-    fixture.settle();
-    assert_eq!(held(&fixture), [64, 64, 0, 64]);
+    fixture.finish_migration();
+    assert_eq!(partition_count(&fixture), [64, 64, 0, 64]);
     assert_eq!(fixture.draft(), Err(DraftError::Unchanged), "the node is still offline");
-    fixture.away.clear();
+    fixture.offline.clear();
     assert_eq!(fixture.draft().unwrap().left_out().count(), 0);
     fixture.apply();
-    assert_eq!(held(&fixture), [48; 4]);
+    assert_eq!(partition_count(&fixture), [48; 4]);
 }
 
 #[test]
 fn node_that_returns_during_a_migration_regains_all_partitions_afterwards() {
     let mut fixture = Fixture::new();
     fixture.assign(&prefix(4), Some("zone-4"), Some(STORAGE)).unwrap();
-    fixture.away = BTreeSet::from([name(3).id()]);
+    fixture.offline = BTreeSet::from([name(3).id()]);
     fixture.apply();
-    fixture.away.clear();
-    let held = |fixture: &Fixture| {
+    fixture.offline.clear();
+    let partition_count = |fixture: &Fixture| {
         let newest = fixture.knowledge.newest().unwrap();
-        let held = newest
+        let partitions = newest
             .row_partitions()
             .filter(|partition| newest.holds(name(3).id(), *partition));
-        held.count()
+        partitions.count()
     };
     fixture.apply();
     assert!(
-        held(&fixture) < 48,
+        partition_count(&fixture) < 48,
         "the node cannot rejoin a partition that it is still leaving"
     );
-    fixture.settle();
+    fixture.finish_migration();
     fixture.apply();
-    assert_eq!(held(&fixture), 48);
-    fixture.settle();
+    assert_eq!(partition_count(&fixture), 48);
+    fixture.finish_migration();
     assert_eq!(fixture.draft(), Err(DraftError::Unchanged));
 }
 
@@ -162,14 +162,18 @@ fn replacement_inherits_the_role_and_partitions_of_the_old_node() {
     assert!(fixture.staged.is_empty());
     fixture.assign(&prefix(2), Some("attic"), None).unwrap();
     fixture.stage(replace(&prefix(2), &prefix(4))).unwrap();
-    let wanted = fixture.staged.wanted(fixture.knowledge.newest().unwrap());
-    let new = wanted.members.iter().find(|member| member.id == name(4).id()).unwrap();
+    let requirements = fixture.staged.requirements(fixture.knowledge.newest().unwrap());
+    let new = requirements
+        .members
+        .iter()
+        .find(|member| member.id == name(4).id())
+        .unwrap();
     assert_eq!(
         (&*new.zone, Role::of(new.role)),
         ("attic", STORAGE),
         "the staged zone of the old node is inherited"
     );
-    assert!(wanted.members.iter().all(|member| member.id != name(2).id()));
+    assert!(requirements.members.iter().all(|member| member.id != name(2).id()));
     // A replacement node can itself be replaced before anything is applied.
     fixture.stage(replace(&prefix(4), &prefix(5))).unwrap();
     let preview = fixture.draft().unwrap().preview(&PartitionSizes::default());
@@ -197,7 +201,7 @@ fn successor_of_a_layout_with_an_invalid_proof_has_a_valid_one() {
     };
     assert!(forged.check(Some(&newest)).is_err());
     fixture.knowledge.learn(forged.clone()).unwrap();
-    fixture.settle();
+    fixture.finish_migration();
     fixture.assign(&prefix(4), Some("attic"), Some(STORAGE)).unwrap();
     let draft = fixture.draft().unwrap();
     assert_eq!(draft.newest, forged);
@@ -206,8 +210,8 @@ fn successor_of_a_layout_with_an_invalid_proof_has_a_valid_one() {
 
 #[test]
 fn staged_changes_accumulate_and_survive_a_restart() {
-    let (mut fixture, home) = (Fixture::new(), tempfile::tempdir().unwrap());
-    let file = home.path().join("staged");
+    let (mut fixture, directory) = (Fixture::new(), tempfile::tempdir().unwrap());
+    let file = directory.path().join("staged");
     assert_eq!(Staged::load(&file).unwrap(), Staged::default());
     fixture.assign(&prefix(4), Some("attic"), Some(STORAGE)).unwrap();
     fixture.assign(&prefix(4), Some("garden"), None).unwrap();
@@ -222,8 +226,8 @@ fn staged_changes_accumulate_and_survive_a_restart() {
     fixture.stage(config(None, Some("1".parse().unwrap()))).unwrap();
     fixture.staged.save(&file).unwrap();
     assert_eq!(Staged::load(&file).unwrap(), fixture.staged);
-    let wanted = fixture.staged.wanted(fixture.knowledge.newest().unwrap());
-    let zones = wanted
+    let requirements = fixture.staged.requirements(fixture.knowledge.newest().unwrap());
+    let zones = requirements
         .members
         .iter()
         .map(|member| (member.key[0], &*member.zone, Role::of(member.role)));
@@ -231,7 +235,7 @@ fn staged_changes_accumulate_and_survive_a_restart() {
     let expected = [(1, "zone-1", false), (3, "zone-3", true), (4, "garden", true)];
     assert_eq!(zones, BTreeSet::from(expected));
     assert_eq!(
-        (wanted.replication_factor, Redundancy(wanted.redundancy)),
+        (requirements.replication_factor, Redundancy(requirements.redundancy)),
         (2, "1".parse().unwrap())
     );
     let report = fixture.staged.report(fixture.knowledge.newest().unwrap());
@@ -260,27 +264,27 @@ fn invalid_changes_are_rejected_with_the_next_step() {
     assert!(incomplete.contains("--capacity SIZE"), "{incomplete}");
     let no_member = message(fixture.remove(4));
     assert!(no_member.contains("nothing to remove"), "{no_member}");
-    let nothing = Change::Config {
+    let empty_change = Change::Config {
         replication_factor: None,
         zone_redundancy: None,
         away: None,
     };
-    assert_eq!(fixture.stage(nothing), Err(StagedError::Nothing));
-    let odd = fixture.assign(&prefix(4), Some("a\nb"), Some(STORAGE));
-    assert_eq!(odd, Err(StagedError::Name("a\nb".to_owned())));
-    let twin = NodeName {
+    assert_eq!(fixture.stage(empty_change), Err(StagedError::Nothing));
+    let invalid_zone = fixture.assign(&prefix(4), Some("a\nb"), Some(STORAGE));
+    assert_eq!(invalid_zone, Err(StagedError::Name("a\nb".to_owned())));
+    let same_key_name = NodeName {
         disk: [9; 16],
         ..name(1)
     };
     let change = Change::Assign {
-        node: twin.to_string(),
+        node: same_key_name.to_string(),
         zone: Some("zone".to_owned()),
         role: Some(STORAGE),
         tags: None,
     };
-    let same_key = fixture.staged.take(
+    let same_key = fixture.staged.stage(
         fixture.knowledge.newest().unwrap(),
-        &BTreeSet::from([twin]),
+        &BTreeSet::from([same_key_name]),
         &BTreeSet::new(),
         change,
     );
@@ -295,21 +299,21 @@ fn lost_node_cannot_be_assigned_a_role() {
     fixture.assign(&prefix(4), Some("attic"), Some(STORAGE)).unwrap();
     let lost = BTreeSet::from([name(3).id(), name(4).id()]);
     let forced = Forced::assess(&fixture.knowledge, Epoch(1), lost);
-    let fewer = Staged {
+    let fewer_replicas = Staged {
         replication_factor: Some(2),
         ..Staged::default()
     };
-    let wanted = fewer.wanted(fixture.knowledge.newest().unwrap());
-    let next = draft_forced(&fixture.knowledge, wanted, &fixture.away, forced)
+    let requirements = fewer_replicas.requirements(fixture.knowledge.newest().unwrap());
+    let next = draft_forced(&fixture.knowledge, requirements, &fixture.offline, forced)
         .unwrap()
         .next;
     fixture.knowledge.learn(next).unwrap();
     let error = fixture.assign(&prefix(3), Some("attic"), Some(STORAGE));
     assert_eq!(error, Err(StagedError::Lost(name(3))));
-    let why = error.unwrap_err().to_string();
+    let message = error.unwrap_err().to_string();
     assert!(
-        why.contains("declared lost") && why.contains("trellis node init"),
-        "{why}"
+        message.contains("declared lost") && message.contains("trellis node init"),
+        "{message}"
     );
     let replace = Change::Replace {
         old: prefix(1),
@@ -369,19 +373,19 @@ fn preview_reports_assignments_and_migration_size() {
     assert_eq!(new.role, Some(STORAGE));
     let mut fixture = Fixture::new();
     fixture.remove(3).unwrap();
-    let stuck = explain(&fixture.draft().unwrap_err(), &fixture.staged, &BTreeSet::new());
+    let message = explain(&fixture.draft().unwrap_err(), &fixture.staged, &BTreeSet::new());
     assert!(
-        stuck.contains("3 replicas cannot be stored on 2 storage nodes: add nodes"),
-        "{stuck}"
+        message.contains("3 replicas cannot be stored on 2 storage nodes: add nodes"),
+        "{message}"
     );
     fixture.assign(&prefix(5), Some("zone-5"), Some(STORAGE)).unwrap();
     let preview = fixture.draft().unwrap().preview(&PartitionSizes::default());
-    let gone = preview
+    let removed = preview
         .nodes
         .iter()
         .find(|node| node.id == name(3).to_string())
         .unwrap();
-    assert_eq!((gone.role, gone.loses, preview.moves), (None, 64, 64));
+    assert_eq!((removed.role, removed.loses, preview.moves), (None, 64, 64));
 }
 
 #[test]
@@ -404,9 +408,9 @@ fn migration_estimate_uses_rows_and_blocks_of_the_busiest_node() {
         .newest
         .block_partitions()
         .map(|partition| (partition, count(1_000)));
-    let stock = PartitionSizes::of(rows.chain(blocks).collect(), 0);
-    let gains = draft.preview(&stock).nodes.into_iter().map(|node| node.gains);
-    assert_eq!(draft.max_bytes_per_node(&stock), gains.max().unwrap() * 1_010);
+    let sizes = PartitionSizes::of(rows.chain(blocks).collect(), 0);
+    let gains = draft.preview(&sizes).nodes.into_iter().map(|node| node.gains);
+    assert_eq!(draft.max_bytes_per_node(&sizes), gains.max().unwrap() * 1_010);
 }
 
 #[test]
@@ -416,18 +420,22 @@ fn removed_node_regains_partitions_only_after_the_transition() {
     fixture.remove(3).unwrap();
     fixture.apply();
     fixture.assign(&prefix(3), Some("zone-3"), Some(STORAGE)).unwrap();
-    let early = fixture.draft().unwrap();
-    let held = |draft: &Draft| {
+    let during_migration = fixture.draft().unwrap();
+    let partition_count = |draft: &Draft| {
         let partitions = draft.next.row_partitions();
         partitions
             .filter(|partition| draft.next.holds(name(3).id(), *partition))
             .count()
     };
-    assert_eq!(held(&early), 0, "the node is still leaving every partition");
-    fixture.settle();
-    let later = fixture.draft().unwrap();
-    assert_eq!(held(&later), 48);
-    assert_eq!(later.next.check(Some(&later.newest)), Ok(()));
+    assert_eq!(
+        partition_count(&during_migration),
+        0,
+        "the node is still leaving every partition"
+    );
+    fixture.finish_migration();
+    let after_migration = fixture.draft().unwrap();
+    assert_eq!(partition_count(&after_migration), 48);
+    assert_eq!(after_migration.next.check(Some(&after_migration.newest)), Ok(()));
 }
 
 #[test]
@@ -440,11 +448,11 @@ fn number_of_active_layouts_is_limited() {
     fixture.assign(&prefix(1), Some("c"), None).unwrap();
     let error = fixture.draft().unwrap_err();
     assert_eq!(error, DraftError::Unfit(CandidateError::TooManyActive(Partition(0))));
-    let words = explain(&error, &fixture.staged, &BTreeSet::new());
+    let message = explain(&error, &fixture.staged, &BTreeSet::new());
     assert!(
-        words.contains("trellis layout history") && words.contains("remain staged"),
-        "{words}"
+        message.contains("trellis layout history") && message.contains("remain staged"),
+        "{message}"
     );
-    fixture.settle();
+    fixture.finish_migration();
     assert_eq!(fixture.draft().unwrap().next.version, LayoutVersion(4));
 }

@@ -9,7 +9,7 @@ use trellis_s3api::front::Health;
 use super::AdminContext;
 use crate::status::no_role::NoRole;
 
-const REASON: &str = "this node has the address of a node whose replicas have not been restored yet; run `trellis \
+const NOT_READY_REASON: &str = "this node has the address of a node whose replicas have not been restored yet; run `trellis \
     status` for the next steps\n";
 
 impl AdminContext {
@@ -18,7 +18,7 @@ impl AdminContext {
         match self.health() {
             // Nodes that are set up by hand have an operator who decides when to continue.
             Health::Well(_) if self.has_predecessor() && was_discovered(&self.inner.components.data_folder) => {
-                Health::Unwell(REASON.to_owned())
+                Health::Unwell(NOT_READY_REASON.to_owned())
             }
             health @ (Health::Well(_) | Health::Unwell(_)) => health,
         }
@@ -26,16 +26,19 @@ impl AdminContext {
 
     /// Whether an active layout relies on another node at this node's address.
     fn has_predecessor(&self) -> bool {
-        let (membership, known) = (&self.inner.components.membership, self.layouts());
-        let own = membership.mine().addresses;
-        membership.known().iter().any(|node| {
+        let (membership, snapshot) = (&self.inner.components.membership, self.layouts());
+        let own_addresses = membership.own_contact().addresses;
+        membership.known_peers().iter().any(|node| {
             let is_active = || {
                 matches!(
-                    NoRole::of(&known.peer.knowledge, node.name.id()),
+                    NoRole::of(&snapshot.peer.knowledge, node.name.id()),
                     None | Some(NoRole::Leaving)
                 )
             };
-            node.addresses.first().is_some_and(|address| own.contains(address)) && is_active()
+            node.addresses
+                .first()
+                .is_some_and(|address| own_addresses.contains(address))
+                && is_active()
         })
     }
 }

@@ -27,17 +27,18 @@ impl AdminContext {
         let (redundancy, storage, moves) = join3(redundancy, self.storage(), moves).await;
         let mut status = self.assemble(redundancy, storage).await;
         status.moves = moves;
-        let older = cluster::older_nodes(coordinator);
-        status.older_nodes = older.iter().map(ToString::to_string).collect();
-        if status.copies.lacks.iter().any(|lack| lack.why == Reason::Lost) {
+        let older_nodes = cluster::older_nodes(coordinator);
+        status.older_nodes = older_nodes.iter().map(ToString::to_string).collect();
+        if status.copies.lacks.iter().any(|missing| missing.why == Reason::Lost) {
             status.lost = Some(cluster::lost_objects(coordinator, LOST_OBJECTS_SHOWN).await);
         }
         status
     }
 
-    /// The status for frequent callers. It uses the shared survey, and omits lost objects, older nodes and moves.
+    /// The status for frequent callers. It uses the cached survey of all nodes, and omits lost objects, older nodes and
+    /// moves between shards.
     pub(crate) async fn recent_status(&self) -> Status {
-        let (survey, storage) = join(self.survey_within(survey::COMPLETE), self.storage()).await;
+        let (survey, storage) = join(self.survey_within(survey::STATUS_WAIT), self.storage()).await;
         let redundancy = survey.map(|survey| survey.redundancy.clone());
         self.assemble(redundancy.unwrap_or_default(), storage).await
     }
@@ -67,11 +68,15 @@ impl AdminContext {
 
     async fn assemble(&self, redundancy: Redundancy, storage: StorageStatus) -> Status {
         let components = &self.inner.components;
-        let (copies, mut disks, work) = copies::status(self, redundancy, self.now_ms());
-        let (known, nodes) = (self.layouts(), self.nodes());
+        let (replication, mut disks, work) = copies::status(self, redundancy, self.now_ms());
+        let (snapshot, nodes) = (self.layouts(), self.nodes());
         let rank = |disks: &NodeDisks| nodes.iter().position(|node| node.id == disks.id);
         disks.sort_by_key(rank);
-        let mut warnings: Vec<String> = self.refusal().into_iter().chain(self.warnings().await).collect();
+        let mut warnings: Vec<String> = self
+            .rejection_reason()
+            .into_iter()
+            .chain(self.warnings().await)
+            .collect();
         warnings.extend(self.certificate_warnings());
         let mut status = Status {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -80,12 +85,12 @@ impl AdminContext {
             uptime_seconds: self.uptime().as_secs(),
             health: health_status(self.health()),
             layout: LayoutStatus {
-                transition: transition(self, &known),
-                ..layout_status(&known.peer.knowledge)
+                transition: transition(self, &snapshot),
+                ..layout_status(&snapshot.peer.knowledge)
             },
             odd: find_mismatch(&nodes, components.standing.clock_differs_us().is_some()),
             nodes,
-            copies,
+            copies: replication,
             storage,
             disks,
             work,

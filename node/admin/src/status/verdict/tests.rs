@@ -1,3 +1,5 @@
+//! Tests of the verdict and the problems that are derived from a status.
+
 use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
 use serde_json::{Value, json};
 use trellis_strategies::from_choices;
@@ -41,14 +43,14 @@ fn healthy() -> Status {
 }
 
 /// Marks the rows and blocks of these nodes as incomplete.
-fn set_lacks(status: &mut Status, lacks: &[(&str, Reason)]) {
+fn set_missing_data(status: &mut Status, missing_data: &[(&str, Reason)]) {
     let entry = |(id, reason): &(&str, Reason)| {
         json!({
-            "id": id, "partitions": 2, "why": reason.in_first_words(), "reason": reason, "missing": missing(),
+            "id": id, "partitions": 2, "why": reason.for_first_release(), "reason": reason, "missing": missing(),
             "cannot_reach": [],
         })
     };
-    let entries: Vec<Value> = lacks.iter().map(entry).collect();
+    let entries: Vec<Value> = missing_data.iter().map(entry).collect();
     let below = [(0, "rows"), (1, "blocks")];
     let below = below.map(|(partition, holds)| json!({"partition": partition, "holds": holds, "replicas": entries}));
     status.copies.below = serde_json::from_value(json!(below)).unwrap();
@@ -64,7 +66,7 @@ fn assess(status: &Status) -> (Verdict, Vec<String>) {
 fn replicas_that_are_only_unverified_are_healthy() {
     let mut status = healthy();
     assert_eq!(assess(&status), (Verdict::Healthy, vec![]));
-    set_lacks(&mut status, &[("b", Reason::Starting), ("c", Reason::Outdated)]);
+    set_missing_data(&mut status, &[("b", Reason::Starting), ("c", Reason::Outdated)]);
     assert_eq!(assess(&status), (Verdict::Healthy, vec![]));
 }
 
@@ -72,7 +74,7 @@ fn replicas_that_are_only_unverified_are_healthy() {
 fn unreachable_node_is_reported_once_and_degrades_the_cluster() {
     let mut status = healthy();
     status.nodes[2].state = LinkState::Failing;
-    set_lacks(&mut status, &[("c", Reason::Away)]);
+    set_missing_data(&mut status, &[("c", Reason::Away)]);
     let expected = vec!["node c is unreachable".to_owned()];
     assert_eq!(assess(&status), (Verdict::Degraded, expected));
     status.health.state = HealthState::Unwell;
@@ -93,10 +95,10 @@ fn full_disk_is_reported_once_for_each_node() {
 fn stalled_disks_make_the_cluster_unavailable_only_without_a_quorum() {
     let mut status = healthy();
     status.disks[1].disks[0].state = DiskState::Stalled;
-    set_lacks(&mut status, &[("b", Reason::DiskStalled)]);
+    set_missing_data(&mut status, &[("b", Reason::DiskStalled)]);
     let expected = vec!["disk /data of node b is stalled".to_owned()];
     assert_eq!(assess(&status), (Verdict::Degraded, expected));
-    set_lacks(&mut status, &[("b", Reason::DiskStalled), ("c", Reason::Away)]);
+    set_missing_data(&mut status, &[("b", Reason::DiskStalled), ("c", Reason::Away)]);
     let (state, summaries) = assess(&status);
     assert_eq!(state, Verdict::Unavailable);
     assert!(summaries[0].starts_with("1 of 1 partitions cannot accept writes"));
@@ -107,11 +109,11 @@ proptest! {
     fn nothing_that_is_reported_as_wrong_is_healthy(status in from_choices(crate::encodings::status)) {
         let Assessment { state, problems } = Assessment::of(&status);
         prop_assert_eq!(state == Verdict::Healthy, problems.is_empty());
-        let mut quiet = healthy();
-        quiet.warnings = status.warnings;
-        prop_assert_eq!(Assessment::of(&quiet).problems.len(), quiet.warnings.len());
-        quiet.warnings.clear();
-        quiet.copies.lacks = status.copies.lacks;
-        prop_assert!(quiet.copies.is_nothing_known_to_be_missing() || LegacyVerdict::of(&quiet) == LegacyVerdict::Ailing);
+        let mut baseline = healthy();
+        baseline.warnings = status.warnings;
+        prop_assert_eq!(Assessment::of(&baseline).problems.len(), baseline.warnings.len());
+        baseline.warnings.clear();
+        baseline.copies.lacks = status.copies.lacks;
+        prop_assert!(baseline.copies.is_nothing_known_to_be_missing() || LegacyVerdict::of(&baseline) == LegacyVerdict::Ailing);
     }
 }

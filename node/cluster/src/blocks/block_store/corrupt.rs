@@ -13,7 +13,7 @@ impl BlockStore {
         partition: Partition,
         reference: &BlockReference,
     ) -> Result<(), CellsError> {
-        let _lock = self.inner.locks.take(&reference.block.0).await;
+        let _lock = self.inner.locks.lock(&reference.block.0).await;
         if self.inner.references.is_corrupt(partition, reference) {
             self.inner.references.refer(partition, reference)?;
         }

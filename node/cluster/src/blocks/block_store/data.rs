@@ -24,7 +24,7 @@ impl BlockStore {
     }
 
     /// Hashes data, so that it can be stored as a block.
-    pub async fn name(&self, data: Bytes, urgency: Urgency) -> Result<Block, BlocksError> {
+    pub async fn hash(&self, data: Bytes, urgency: Urgency) -> Result<Block, BlocksError> {
         self.inner.blocks.name(data, urgency).await
     }
 }

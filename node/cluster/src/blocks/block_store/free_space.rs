@@ -16,8 +16,8 @@ impl BlockStore {
             || self.inner.space.is_low_on_space(self.env.clock.monotonic())
     }
 
-    /// Estimates the size of a block on disk, as the mean of those of the first [`LOOKUP_BLOCKS`] blocks that are
-    /// stored here.
+    /// Estimates the size of a block on disk, as the mean size of the first [`LOOKUP_BLOCKS`] of these blocks. Those
+    /// that this node does not store are ignored.
     pub(crate) async fn average_block_bytes(&self, mut names: Vec<BlockName>) -> Option<u64> {
         names.truncate(LOOKUP_BLOCKS);
         let copies = self.inner.look_up(names).await;

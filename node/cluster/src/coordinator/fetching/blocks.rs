@@ -1,4 +1,7 @@
 //! Fetches blocks for clients.
+//!
+//! A *view* is the range of layout versions that are active for a partition, and a *place* is a partition with its
+//! replicas under one view.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,7 +22,7 @@ use crate::coordinator::blocks::{BlockError, BlockFailure};
 use crate::coordinator::routing::place::Place;
 use crate::replica::{Payload, ReplyWithBody};
 
-/// Who verifies fetched data.
+/// The nodes that verify fetched data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verifier {
     /// The replica, against the checksums of the range.
@@ -32,13 +35,13 @@ pub enum Verifier {
 struct BlockRead {
     block: Block,
     within: Range<u32>,
-    by: Verifier,
+    verifier: Verifier,
     demand: Demand,
 }
 
 impl BlockRead {
-    fn new(block: Block, within: Range<u32>, by: Verifier, download: Download, position: u64) -> Self {
-        let bytes = match by {
+    fn new(block: Block, within: Range<u32>, verifier: Verifier, download: Download, position: u64) -> Self {
+        let bytes = match verifier {
             Verifier::Replica => within.len() as u64,
             Verifier::Both => u64::from(block.length),
         };
@@ -46,14 +49,14 @@ impl BlockRead {
         BlockRead {
             block,
             within,
-            by,
+            verifier,
             demand,
         }
     }
 
     /// A read that is not part of a longer download.
-    fn single(block: Block, within: Range<u32>, by: Verifier) -> Self {
-        BlockRead::new(block, within, by, Download::default(), 0)
+    fn single(block: Block, within: Range<u32>, verifier: Verifier) -> Self {
+        BlockRead::new(block, within, verifier, Download::default(), 0)
     }
 }
 
@@ -61,7 +64,7 @@ impl Coordinator {
     /// The block, if this node has the range `within` in memory. Blocks are addressed by their hash, so the node need
     /// not be one of its replicas.
     pub fn cached_block(&self, block: Block, within: &Range<u32>) -> Option<CachedBlock> {
-        self.note_operation();
+        self.record_client_operation();
         let within = within.start as usize..within.end as usize;
         let block_store = self.replica.block_store();
         block_store.cached(block.name, block.length as usize, &within)
@@ -70,7 +73,7 @@ impl Coordinator {
     /// Fetches the range `within` of a block from one replica, and hedges to another if that one stops delivering.
     #[boxed]
     pub async fn fetch_within(&self, block: Block, within: Range<u32>) -> Result<Bytes, BlockFailure> {
-        self.note_operation();
+        self.record_client_operation();
         self.read_block(BlockRead::single(block, within, Verifier::Replica))
             .await
     }
@@ -79,7 +82,7 @@ impl Coordinator {
     /// repairs it.
     #[boxed]
     pub async fn fetch_verified(&self, block: Block, within: Range<u32>) -> Result<Bytes, BlockFailure> {
-        self.note_operation();
+        self.record_client_operation();
         self.read_block(BlockRead::single(block, within, Verifier::Both)).await
     }
 
@@ -92,10 +95,10 @@ impl Coordinator {
         (download, position): (Download, u64),
         block: Block,
         within: Range<u32>,
-        by: Verifier,
+        verifier: Verifier,
     ) -> Boxed<'static, Result<Bytes, BlockFailure>> {
-        self.note_operation();
-        let read = BlockRead::new(block, within, by, download, position);
+        self.record_client_operation();
+        let read = BlockRead::new(block, within, verifier, download, position);
         if self.scheduler.is_short(read.demand.bytes) {
             return Box::pin(async move { self.read_block(read).await });
         }
@@ -122,13 +125,16 @@ impl Coordinator {
         }
     }
 
-    /// Retries under a newer view, because a replica may have dropped the block together with its partition.
+    /// Reads a block, and retries under a newer view, because a replica may have dropped the block together with its
+    /// partition.
     async fn read_block(&self, read: BlockRead) -> Result<Bytes, BlockFailure> {
         let mut place = self.place(&Placement::Block(read.block.name));
         loop {
-            match (self.read_block_at(&place, &read).await, self.moved(&place)) {
-                (Err(failure), Some(moved)) if matches!(failure.error, BlockError::Missing | BlockError::Unreached) => {
-                    place = moved;
+            match (self.read_block_at(&place, &read).await, self.changed_place(&place)) {
+                (Err(failure), Some(new_place))
+                    if matches!(failure.error, BlockError::Missing | BlockError::Unreached) =>
+                {
+                    place = new_place;
                 }
                 (fetched, _) => return fetched,
             }
@@ -144,10 +150,10 @@ impl Coordinator {
         let mut failure = BlockFailure::from(BlockError::Missing);
         while let Some((_, received)) = fetch.next_reply().await {
             match received {
-                (CallReply::Block, data) if read.by == Verifier::Both => {
-                    let named = Box::pin(self.hash_block(data, Urgency::Now)).await?;
-                    if named.name() == block.name && named.data().len() == block.length as usize {
-                        return Ok(named.data().slice(within));
+                (CallReply::Block, data) if read.verifier == Verifier::Both => {
+                    let hashed_block = Box::pin(self.hash_block(data, Urgency::Now)).await?;
+                    if hashed_block.name() == block.name && hashed_block.data().len() == block.length as usize {
+                        return Ok(hashed_block.data().slice(within));
                     }
                 }
                 (CallReply::Block, data) if data.len() == within.len() => return Ok(data),
@@ -169,11 +175,11 @@ impl Coordinator {
 
     /// The replicas of a block. One that is still syncing probably does not have it yet.
     fn block_sources(&self, place: &Place) -> Vec<Source> {
-        let known = self.layouts().now();
-        let oldest = known.peer.knowledge.layout(place.view.lo);
+        let snapshot = self.layouts().now();
+        let oldest = snapshot.peer.knowledge.layout(place.view.lo);
         self.rank_sources(place.sets.members(), |node| {
-            let held = oldest.is_some_and(|oldest| oldest.holds(node, place.partition));
-            held && known.synced(place.partition, node) >= place.view.lo
+            let was_replica = oldest.is_some_and(|oldest| oldest.holds(node, place.partition));
+            was_replica && snapshot.synced(place.partition, node) >= place.view.lo
         })
     }
 
@@ -183,7 +189,7 @@ impl Coordinator {
         node: NodeId,
         read: &BlockRead,
     ) -> Boxed<'static, SizedReply<ReplyWithBody>> {
-        let call = match read.by == Verifier::Replica && self.calls.supports_fetch_within(node) {
+        let call = match read.verifier == Verifier::Replica && self.calls.supports_fetch_within(node) {
             true => Call::FetchWithin {
                 block: read.block.name,
                 from: read.within.start,
@@ -201,9 +207,9 @@ impl Coordinator {
         node: NodeId,
         call: Call,
     ) -> Boxed<'static, SizedReply<ReplyWithBody>> {
-        let called = self.call(node, Lane::Bulk, place.envelope(call), Payload::Nothing);
+        let pending_reply = self.call(node, Lane::Bulk, place.envelope(call), Payload::Nothing);
         Box::pin(async move {
-            let reply = called.await;
+            let reply = pending_reply.await;
             let bytes = reply.1.len() as u64;
             (reply, bytes)
         })

@@ -27,7 +27,8 @@ pub(crate) use scheduler::Scheduler;
 use scheduler::{Demand, Queued, Slot};
 pub(crate) use sources::Source;
 
-/// This node is slow only when it is overloaded, and would get more work from a hedge.
+/// Multiplies the hedge delay if the source is this node. It is slow only when it is overloaded, and a hedge would give
+/// it more work.
 const LOCAL_HEDGE_FACTOR: u32 = 8;
 /// Progress becomes visible one TLS record of 16 KiB at a time, so the hedge delay includes the time for two records.
 const RECORDS_BYTES: u64 = 32 << 10;
@@ -39,7 +40,7 @@ const BACKGROUND_HEDGE_FRACTION: u32 = 5;
 /// The reply of one source, and the size of the data in it.
 pub(crate) type SizedReply<T> = (T, u64);
 
-/// The fetch of one piece of data from any of its sources.
+/// The fetch of one block or inline body from any of its sources.
 pub(crate) struct Fetch<'a, T> {
     coordinator: &'a Coordinator,
     request: Box<dyn Fn(NodeId) -> Boxed<'a, SizedReply<T>> + Send + 'a>,
@@ -59,23 +60,23 @@ struct Attempt<'a, T> {
     slot: Slot,
     /// The bytes that the source has delivered for all of this node's requests since this one was sent.
     received_bytes: u64,
-    reading: Reading,
+    sample: ProgressSample,
     /// The result of the latest check; `true` before the first.
     is_delivering: bool,
 }
 
 /// The bytes received from a node by some time.
-struct Reading {
+struct ProgressSample {
     node: NodeId,
     bytes: u64,
     at: Duration,
 }
 
 /// A request that waits until one of several sources has capacity.
-struct Waiting {
+struct WaitingRequest {
     queued: Queued,
     sources: Vec<Source>,
-    readings: Vec<Reading>,
+    samples: Vec<ProgressSample>,
 }
 
 impl Coordinator {
@@ -144,10 +145,10 @@ impl<'a, T> Fetch<'a, T> {
     async fn receive(&mut self) -> Option<(NodeId, SizedReply<T>)> {
         let coordinator = self.coordinator;
         let (calls, clock) = (&coordinator.calls, &coordinator.env.clock);
-        let limit = Duration::from_millis(coordinator.limits.block_deadline_ms);
+        let timeout = Duration::from_millis(coordinator.limits.block_deadline_ms);
         let watch = |node| ProgressWatch::new(calls, node, Lane::Bulk);
         let mut watches: Vec<ProgressWatch> = self.silent_sources().into_iter().map(watch).collect();
-        let (mut deadline, mut waiting) = (clock.sleep(limit), None);
+        let (mut deadline, mut waiting) = (clock.sleep(timeout), None);
         loop {
             if waiting.is_none() && !self.attempts.iter().any(|attempt| attempt.is_delivering) {
                 waiting = self.enqueue(Vec::new());
@@ -171,39 +172,43 @@ impl<'a, T> Fetch<'a, T> {
                 () = &mut deadline => {
                     let is_progressing = self.is_progressing(&mut watches);
                     deadline = clock.sleep(match is_progressing {
-                        true => limit,
-                        false => self.last_chance(limit, waiting.is_some())?,
+                        true => timeout,
+                        false => self.deadline_extension(timeout, waiting.is_some())?,
                     });
                 }
             }
         }
     }
 
-    /// How much longer to wait after a period without progress: each connected source gets `limit` to start its reply.
-    fn last_chance(&mut self, limit: Duration, is_waiting: bool) -> Option<Duration> {
+    /// How much longer to wait after a period without progress: each connected source gets `timeout` to start its
+    /// reply.
+    fn deadline_extension(&mut self, timeout: Duration, is_waiting: bool) -> Option<Duration> {
         let coordinator = self.coordinator;
         let is_connected = |source: &Source| source.is_local() || coordinator.round_trip_to(source.node).is_some();
         if !is_waiting && self.untried.iter().any(is_connected) {
             for attempt in &mut self.attempts {
                 attempt.is_delivering = false;
             }
-            return Some(limit);
+            return Some(timeout);
         }
         let connected = self.attempts.iter().filter(|attempt| is_connected(&attempt.source));
         let latest = connected.map(|attempt| attempt.slot.granted_at).max()?;
-        let remaining = (latest + limit).saturating_sub(coordinator.env.clock.monotonic());
+        let remaining = (latest + timeout).saturating_sub(coordinator.env.clock.monotonic());
         Some(remaining).filter(|remaining| !remaining.is_zero())
     }
 
     /// Queues the request for `sources` and the best untried sources besides them. Returns `None` if there are none.
-    fn enqueue(&self, mut sources: Vec<Source>) -> Option<Waiting> {
+    fn enqueue(&self, mut sources: Vec<Source>) -> Option<WaitingRequest> {
         let others = self.untried.iter().filter(|source| !sources.contains(source));
         let best = others.map(|source| source.rank).min();
         sources.extend(self.untried.iter().filter(|source| Some(source.rank) == best));
         let calls = &self.coordinator.calls;
-        (!sources.is_empty()).then(|| Waiting {
+        (!sources.is_empty()).then(|| WaitingRequest {
             queued: self.coordinator.scheduler.enqueue(&self.demand, sources.clone()),
-            readings: sources.iter().map(|source| Reading::new(calls, source.node)).collect(),
+            samples: sources
+                .iter()
+                .map(|source| ProgressSample::new(calls, source.node))
+                .collect(),
             sources,
         })
     }
@@ -217,16 +222,16 @@ impl<'a, T> Fetch<'a, T> {
             reply: (self.request)(source.node),
             slot,
             received_bytes: 0,
-            reading: Reading::new(&self.coordinator.calls, source.node),
+            sample: ProgressSample::new(&self.coordinator.calls, source.node),
             is_delivering: true,
         });
         Some(())
     }
 
     /// The timer for the next check of the sources. It never expires if there is no choice left to make.
-    fn next_check(&self, waiting: Option<&Waiting>) -> Boxed<'static, ()> {
-        let awaited = waiting.and_then(|waiting| waiting.sources.first());
-        let source = self.attempts.last().map(|attempt| &attempt.source).or(awaited);
+    fn next_check(&self, waiting: Option<&WaitingRequest>) -> Boxed<'static, ()> {
+        let awaited_source = waiting.and_then(|waiting| waiting.sources.first());
+        let source = self.attempts.last().map(|attempt| &attempt.source).or(awaited_source);
         match source.filter(|_| self.untried.len() + self.attempts.len() > 1) {
             Some(source) => self.coordinator.env.clock.sleep(self.hedge_delay(source)),
             None => Box::pin(pending()),
@@ -236,7 +241,7 @@ impl<'a, T> Fetch<'a, T> {
     /// How long a source may deliver nothing before another one is tried.
     fn hedge_delay(&self, source: &Source) -> Duration {
         let (limits, scheduler) = (&self.coordinator.limits, &self.coordinator.scheduler);
-        let (hedge, limit) = (
+        let (hedge, timeout) = (
             Duration::from_millis(limits.hedge_ms),
             Duration::from_millis(limits.block_deadline_ms),
         );
@@ -245,7 +250,7 @@ impl<'a, T> Fetch<'a, T> {
             true => hedge * LOCAL_HEDGE_FACTOR,
             false => hedge.max(source.round_trip.unwrap_or_default() * 3) + Duration::from_micros(records_us),
         };
-        let longest = delay.max(limit / BACKGROUND_HEDGE_FRACTION);
+        let longest = delay.max(timeout / BACKGROUND_HEDGE_FRACTION);
         match self.demand.is_background {
             true => longest,
             false => delay.saturating_mul(self.backoff).min(longest),
@@ -253,7 +258,7 @@ impl<'a, T> Fetch<'a, T> {
     }
 
     /// Checks which sources are delivering, and returns what the request should wait for from now on.
-    fn check(&mut self, waiting: Option<Waiting>) -> Option<Waiting> {
+    fn check(&mut self, waiting: Option<WaitingRequest>) -> Option<WaitingRequest> {
         let coordinator = self.coordinator;
         for attempt in &mut self.attempts {
             attempt.check(coordinator);
@@ -264,8 +269,8 @@ impl<'a, T> Fetch<'a, T> {
         }
         let mut waiting = waiting?;
         let mut is_queue_moving = false;
-        for reading in &mut waiting.readings {
-            is_queue_moving |= reading.advance(&coordinator.calls).0 > 0;
+        for sample in &mut waiting.samples {
+            is_queue_moving |= sample.advance(&coordinator.calls).0 > 0;
         }
         if is_queue_moving || waiting.sources.len() == self.untried.len() {
             return Some(waiting);
@@ -307,7 +312,10 @@ impl<'a, T> Fetch<'a, T> {
 
     /// Charges received data to the limit on background traffic, less the prepaid amount.
     async fn charge(&mut self, node: NodeId, bytes: u64) {
-        let (coordinator, prepaid) = (self.coordinator, self.prepaid.take_if(|paid| *paid == node));
+        let (coordinator, prepaid) = (
+            self.coordinator,
+            self.prepaid.take_if(|prepaid_node| *prepaid_node == node),
+        );
         let prepaid_bytes = prepaid.map_or(0, |_| self.demand.bytes);
         if bytes > prepaid_bytes {
             coordinator.pace_background(node, bytes - prepaid_bytes).await;
@@ -329,7 +337,7 @@ impl<T> Attempt<'_, T> {
     /// Updates `is_delivering`. Progress is known only for each peer, so it counts for this request until the source
     /// has sent much more than was due before the reply.
     fn check(&mut self, coordinator: &Coordinator) {
-        let (bytes, elapsed) = self.reading.advance(&coordinator.calls);
+        let (bytes, elapsed) = self.sample.advance(&coordinator.calls);
         self.received_bytes += bytes;
         let measured = coordinator.scheduler.bytes_per_s(self.source.node).unwrap_or_default();
         let required = bytes_at((measured / DELIVERING_FRACTION).max(PROGRESS_MIN_BYTES_PER_S), elapsed);
@@ -343,16 +351,16 @@ impl<T> Attempt<'_, T> {
     }
 
     fn is_overtaken(&self, calls: &Calls) -> bool {
-        let since_check = Reading::new(calls, self.source.node)
+        let since_check = ProgressSample::new(calls, self.source.node)
             .bytes
-            .saturating_sub(self.reading.bytes);
+            .saturating_sub(self.sample.bytes);
         self.received_bytes + since_check > self.slot.due_bytes + OVERTAKEN_BYTES
     }
 }
 
-impl Reading {
+impl ProgressSample {
     fn new(calls: &Calls, node: NodeId) -> Self {
-        Reading {
+        ProgressSample {
             node,
             bytes: calls.progress(node, Lane::Bulk).received_bytes,
             at: calls.env.clock.monotonic(),
@@ -361,7 +369,7 @@ impl Reading {
 
     /// Takes a new reading, and returns the bytes and the time since the previous one.
     fn advance(&mut self, calls: &Calls) -> (u64, Duration) {
-        let now = Reading::new(calls, self.node);
+        let now = ProgressSample::new(calls, self.node);
         let difference = (now.bytes.saturating_sub(self.bytes), now.at.saturating_sub(self.at));
         *self = now;
         difference
@@ -382,7 +390,7 @@ async fn first_reply<T>(attempts: &mut [Attempt<'_, T>]) -> (usize, SizedReply<T
 }
 
 /// The slot for a waiting request. Never completes if no request is waiting.
-async fn granted(waiting: &mut Option<Waiting>) -> Slot {
+async fn granted(waiting: &mut Option<WaitingRequest>) -> Slot {
     match waiting {
         Some(waiting) => waiting.queued.granted().await,
         None => pending().await,

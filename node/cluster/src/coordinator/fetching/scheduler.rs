@@ -1,9 +1,9 @@
 //! Decides when a fetch may send its request, and to which source.
 //!
-//! A source has a window of about one second of data at its measured rate. Further requests wait here instead of in
-//! the source's send queue, so that they can still go to whichever source has capacity first. Waiting downloads take
-//! turns, and all background work together counts as one download. The first block of a new download therefore does not
-//! wait for the prefetched blocks of the others.
+//! A source has a window of about one second of data at its measured rate. Further requests wait here instead of in the
+//! source's send queue, so that they can still go to whichever source has capacity first. Waiting downloads are served
+//! round-robin, and all background work together counts as one download. The first block of a new download therefore
+//! does not wait for the prefetched blocks of the others.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,11 +28,11 @@ const SAMPLE_MIN_FRACTION: u64 = 32;
 /// A request for at most this fraction of a block is short. A client's short request never waits.
 const SHORT_FRACTION: u64 = 4;
 
-/// Identifies the fetches of one download, which takes turns with other downloads. Clones share their turn.
+/// Identifies the fetches of one download. Downloads are served round-robin, and clones count as the same download.
 #[derive(Debug, Clone, Default)]
 pub struct Download {
     /// The scheduler's sequence number when the download first queued or was last served; 0 before that.
-    last_turn: Arc<AtomicU64>,
+    last_served: Arc<AtomicU64>,
 }
 
 /// What a fetch needs from the scheduler.
@@ -85,7 +85,7 @@ struct Waiter {
     grant: oneshot::Sender<Slot>,
 }
 
-/// A place in the queue. Dropping it withdraws the request.
+/// An entry in the queue. Dropping it withdraws the request.
 pub(super) struct Queued {
     scheduler: Scheduler,
     number: u64,
@@ -169,8 +169,8 @@ impl Scheduler {
         let (sender, grant) = oneshot::channel();
         let mut state = self.state();
         let number = state.next_number();
-        if demand.download.last_turn.load(Ordering::Relaxed) == 0 {
-            demand.download.last_turn.store(number, Ordering::Relaxed);
+        if demand.download.last_served.load(Ordering::Relaxed) == 0 {
+            demand.download.last_served.store(number, Ordering::Relaxed);
         }
         let waiter = Waiter {
             demand: demand.clone(),
@@ -191,7 +191,10 @@ impl Scheduler {
         let (now, mut grants) = (self.now(), Vec::new());
         while let Some((waiter, source)) = self.take_next(&mut state, now) {
             let Waiter { demand, grant, .. } = waiter;
-            demand.download.last_turn.store(state.next_number(), Ordering::Relaxed);
+            demand
+                .download
+                .last_served
+                .store(state.next_number(), Ordering::Relaxed);
             let window_bytes = if self.is_exempt(&demand, &source) {
                 0
             } else {
@@ -217,12 +220,12 @@ impl Scheduler {
         }
     }
 
-    /// Removes the request whose turn it is among those that can be sent, and chooses its source.
+    /// Removes the next request in round-robin order among those that can be sent, and chooses its source.
     fn take_next(&self, state: &mut State, now: Duration) -> Option<(Waiter, Source)> {
         let ready = state.waiters.iter().filter_map(|(number, waiter)| {
             let source = self.choose(&state.loads, waiter, now)?;
-            let last_turn = waiter.demand.download.last_turn.load(Ordering::Relaxed);
-            Some(((last_turn, waiter.demand.position, *number), source))
+            let last_served = waiter.demand.download.last_served.load(Ordering::Relaxed);
+            Some(((last_served, waiter.demand.position, *number), source))
         });
         let ((_, _, number), source) = ready.min_by_key(|(order, _)| *order)?;
         Some((state.waiters.remove(&number)?, source))
@@ -244,6 +247,7 @@ impl Scheduler {
         best.map(|(_, source)| source)
     }
 
+    /// Whether a request may be sent regardless of the source's window.
     fn is_exempt(&self, demand: &Demand, source: &Source) -> bool {
         source.is_local() || !demand.is_background && self.is_short(demand.bytes)
     }

@@ -66,9 +66,9 @@ impl Coordinator {
 impl Calls {
     /// Whether a node is in the same zone as this one. Each node's zone is that of the newest layout which includes it.
     pub(crate) fn is_in_own_zone(&self, node: NodeId) -> bool {
-        let known = self.layouts().now();
+        let snapshot = self.layouts().now();
         let zone_of = |node| {
-            let mut layouts = known.peer.knowledge.newest_first();
+            let mut layouts = snapshot.peer.knowledge.newest_first();
             layouts
                 .find_map(|layout| layout.member(node))
                 .map(|member| &member.zone)

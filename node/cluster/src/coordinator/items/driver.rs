@@ -1,4 +1,8 @@
-//! Runs a state machine of [`trellis_spec::causal`] against the replicas of a partition.
+//! Runs a state machine of [`trellis_spec::causal`] against the replicas of a partition of K2V items.
+//!
+//! A *watch* is the registration of a client's poll with a replica. It *fires* when it must be sent again. A *view* is
+//! the range of layout versions that are active for a partition, and a *place* is a partition with its replicas under
+//! one view.
 
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
@@ -246,8 +250,8 @@ impl Calls {
         watch: Option<WatchId>,
     ) -> ItemResponse {
         if node == self.me {
-            let at = RequestContext::of(&place.envelope(Call::Items));
-            return self.replica.items().serve_items_here(at, call, watch).await;
+            let context = RequestContext::of(&place.envelope(Call::Items));
+            return self.replica.items().serve_items_here(context, call, watch).await;
         }
         if !self.supports(node, SINCE_ITEM_CALLS) {
             return ItemResponse::failed();

@@ -1,4 +1,7 @@
-//! Operations on all shards of a bucket's items: its index, and the emptiness check of its deletion.
+//! Operations on all shards of a bucket's K2V items: reading its index of partition keys, and checking that it is empty
+//! before it is deleted.
+//!
+//! A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::BTreeMap;
 
@@ -45,21 +48,26 @@ impl ItemClient<'_> {
     #[boxed]
     pub async fn read_index(&self, range: &ItemRange, limit: usize) -> Result<ItemPage<Counts>, ItemError> {
         let places = self.coordinator.item_places(bucket_in(&range.parent));
-        let share = ((limit / places.len()).saturating_mul(2).saturating_add(EXTRA_KEYS)).min(limit);
-        let share = u32::try_from(share).unwrap_or(u32::MAX);
+        let keys_per_partition = ((limit / places.len()).saturating_mul(2).saturating_add(EXTRA_KEYS)).min(limit);
+        let keys_per_partition = u32::try_from(keys_per_partition).unwrap_or(u32::MAX);
         let scans = places.into_iter().map(|(_, place)| {
             let scan = IndexScan::<_, NodeRules>::new(place.sets.clone());
-            (self.coordinator).exchange(place, scan, move |()| ItemCall::Index(range.clone(), share), None)
+            (self.coordinator).exchange(
+                place,
+                scan,
+                move |()| ItemCall::Index(range.clone(), keys_per_partition),
+                None,
+            )
         });
         let (mut merged, mut bound) = (BTreeMap::new(), None);
         for result in join_all(scans).await {
-            let mut page = self.outcome(result).ok_or(ClusterError::Unreached)?;
+            let mut page = self.record_gate(result).ok_or(ClusterError::Unreached)?;
             merged.append(&mut page.counts);
             bound = bound.into_iter().chain(page.bound).min();
         }
         let bound = bound.into_iter().chain(merged.keys().nth(limit).cloned()).min();
         merged.retain(|key, _| bound.as_ref().is_none_or(|bound| key < bound));
-        let counts = stream::iter(merged).map(|(key, agreed)| self.count(key.into_key(), agreed));
+        let counts = stream::iter(merged).map(|(key, agreed_counts)| self.count(key.into_key(), agreed_counts));
         let mut entries: Vec<(RowKey, Counts)> = counts.buffered(CONCURRENT_COUNTS).try_collect().await?;
         entries.retain(|(_, counts)| counts.entries > 0);
         let next = bound.map(DirectedKey::into_key);
@@ -67,8 +75,8 @@ impl ItemClient<'_> {
     }
 
     /// Counts the items of a partition key by reading them, unless a quorum has agreed on its counts.
-    async fn count(&self, prefix: RowKey, agreed: Option<Counts>) -> Result<(RowKey, Counts), ItemError> {
-        if let Some(counts) = agreed {
+    async fn count(&self, prefix: RowKey, agreed_counts: Option<Counts>) -> Result<(RowKey, Counts), ItemError> {
+        if let Some(counts) = agreed_counts {
             return Ok((prefix, counts));
         }
         let (mut range, mut total) = (ItemRange::new(prefix.clone(), &KeyRange::default()), Counts::default());

@@ -1,4 +1,7 @@
-//! The coordinator's end of [watches](crate::replica::items::watches): one task for each replica that has any.
+//! The coordinator's end of [watches](crate::replica::items::watches), with which polls of K2V items wait for changes.
+//!
+//! For each replica that has watches of this node, one task keeps a *session*: it repeatedly requests the watches that
+//! have fired. The replica's *nonce* changes if it has lost the session.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -32,11 +35,13 @@ struct Session {
     last_number: u64,
     /// Dropping a sender reports that the replica may have lost the watch.
     waiting: BTreeMap<u64, oneshot::Sender<()>>,
+    /// The watches that have fired or were cancelled, which the replica can remove.
     finished: Vec<u64>,
     is_offline: bool,
 }
 
 impl Session {
+    /// Records the replica's nonce. If it has changed, the replica has lost all earlier watches.
     fn confirm(&mut self, nonce: u64) {
         if self.nonce.replace(nonce).is_some_and(|previous| previous != nonce) {
             self.waiting.clear();

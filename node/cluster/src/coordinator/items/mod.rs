@@ -1,4 +1,8 @@
 //! Quorum operations on K2V items.
+//!
+//! Each write has a unique name, its *dot*, and a causality *token* lists the dots of the values that a read returned
+//! (`docs/design/k2v.md`). A *gate* is the row that rejects writes while a bucket is being deleted, and records whether
+//! it has versioning. A *place* is a partition with its replicas in the active layouts.
 
 mod driver;
 mod index;
@@ -32,10 +36,10 @@ pub use range::ItemPage;
 pub enum ItemError {
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// Unless every replica rejected the write, it can still appear.
+    /// The item cannot hold another value. Unless every replica rejected the write, it can still appear.
     #[error("the item has too many concurrent values")]
     ItemFull { is_rejected_by_all: bool },
-    /// The token replaces the item's values.
+    /// A value of the item is lost. A write with this token replaces the item's values.
     #[error("a value of an item is corrupt on every replica")]
     Unreadable(RowKey, Token),
     #[error("the changes of the range are too large for one response")]
@@ -69,7 +73,8 @@ impl<'a> ItemClient<'a> {
         }
     }
 
-    /// Closed if any replica has reported a closed gate, in which case the bucket may be gone.
+    /// The state of the bucket's gate. It is closed if any replica has reported so, in which case the bucket may have
+    /// been deleted.
     pub fn gate(&self) -> Gate {
         match self.has_seen_closed_gate.load(Ordering::Relaxed) {
             true => Gate::Closed,
@@ -97,7 +102,7 @@ impl<'a> ItemClient<'a> {
         // Without a local replica, the nearest one could be slow, and cost the read a second round.
         let is_replica = place.sets.members().contains(&me);
         let command = Command::Read(if is_replica { Audience::One(me) } else { Audience::All });
-        found(self.run(key, place, command, None).await?)
+        siblings_in(self.run(key, place, command, None).await?)
     }
 
     /// Waits until the item outdates the token, or returns `None` at the timeout.
@@ -127,7 +132,7 @@ impl<'a> ItemClient<'a> {
 
     /// Reads an item of which a range operation has seen these values.
     async fn resolve(&self, key: &RowKey, values: Vec<Value<Blob>>) -> Result<Siblings<Blob>, ItemError> {
-        found(self.run(key, self.place(key), Command::Resolve(values), None).await?)
+        siblings_in(self.run(key, self.place(key), Command::Resolve(values), None).await?)
     }
 
     /// Runs a command, and converts its failures to errors.
@@ -143,7 +148,7 @@ impl<'a> ItemClient<'a> {
         let call_for = |request| ItemCall::Item(key.clone(), request);
         let result = self.coordinator.exchange(place, operation, call_for, timeout).await;
         let rejections = result.rejections;
-        match self.outcome(result) {
+        match self.record_gate(result) {
             Outcome::Rejected(Rejection::Gated) => Err(ClusterError::Gated.into()),
             Outcome::Rejected(Rejection::ItemFull) => Err(ItemError::ItemFull {
                 is_rejected_by_all: rejections.by_all,
@@ -156,7 +161,8 @@ impl<'a> ItemClient<'a> {
         }
     }
 
-    fn outcome<O>(&self, result: AttemptResult<O>) -> O {
+    /// Records the gate that an attempt encountered, and returns the attempt's outcome.
+    fn record_gate<O>(&self, result: AttemptResult<O>) -> O {
         (self.has_seen_closed_gate).fetch_or(result.gate.is_closed(), Ordering::Relaxed);
         result.outcome
     }
@@ -166,7 +172,7 @@ impl<'a> ItemClient<'a> {
     }
 }
 
-fn found(outcome: Outcome<Blob>) -> Result<Siblings<Blob>, ItemError> {
+fn siblings_in(outcome: Outcome<Blob>) -> Result<Siblings<Blob>, ItemError> {
     let Outcome::Found(siblings) = outcome else {
         return Err(ClusterError::Unreached.into());
     };

@@ -1,4 +1,7 @@
-//! Reads and polls of a range of items.
+//! Reads and polls of a range of K2V items.
+//!
+//! A *marker* records which writes to the range a client has seen (`docs/design/k2v.md`). A *suspect* is an item on
+//! which the replicas differ. A *place* is a partition with its replicas in the active layouts.
 
 use std::time::Duration;
 
@@ -20,7 +23,7 @@ use crate::replica::items::message::{ItemCall, ItemReply, ScanRequest};
 const CONCURRENT_RESOLUTIONS: usize = 128;
 /// The maximum size of the keys and values in the result of a range poll, which is held in memory.
 const CHANGES_MAX_BYTES: usize = 64 << 20;
-/// What a value counts against that limit, apart from its content.
+/// The bytes that a value counts against [`CHANGES_MAX_BYTES`] in addition to its content.
 const VALUE_OVERHEAD_BYTES: usize = 64;
 /// The delay before a poll watches again after a report that brought nothing new.
 const WATCH_AGAIN_DELAY: Duration = Duration::from_millis(10);
@@ -41,12 +44,12 @@ impl<T> Default for ItemPage<T> {
 }
 
 /// The items that a range poll returns, and its next marker.
-type Changed = (Vec<(RowKey, Siblings<Blob>)>, Marker);
+type RangeChanges = (Vec<(RowKey, Siblings<Blob>)>, Marker);
 
 impl ItemClient<'_> {
     /// Reads the first page of a range, with at most `limit` items.
     pub async fn read_page(&self, range: &ItemRange, limit: usize) -> Result<ItemPage<Siblings<Blob>>, ItemError> {
-        let mut page = self.complete(self.scan(range, limit, None).await?).await?;
+        let mut page = self.resolve_suspects(self.scan(range, limit, None).await?).await?;
         // Each replica respects the limit, but they can have different items.
         let excess = page.entries.split_off(limit.min(page.entries.len()));
         page.next = excess.into_iter().next().map(|(key, _)| key).or(page.next);
@@ -60,7 +63,7 @@ impl ItemClient<'_> {
         range: &ItemRange,
         marker: Option<Marker>,
         timeout: Duration,
-    ) -> Result<Option<Changed>, ItemError> {
+    ) -> Result<Option<RangeChanges>, ItemError> {
         let Some(mut marker) = marker else {
             return self.changes(range, Marker::default()).await.map(Some);
         };
@@ -71,7 +74,7 @@ impl ItemClient<'_> {
             let watch = RangeWatch::<NodeRules>::new(marker.clone(), place.sets.clone());
             let call_for = |marker| ItemCall::WatchRange(range.clone(), marker);
             let remaining = Some(end.saturating_sub(clock.monotonic()));
-            match self.outcome(self.coordinator.exchange(place, watch, call_for, remaining).await) {
+            match self.record_gate(self.coordinator.exchange(place, watch, call_for, remaining).await) {
                 RangeOutcome::Changed(key, values) => drop(self.resolve(&key, values).await?),
                 RangeOutcome::Unchanged => return Ok(None),
                 // The poll ended between a read of the range and the next watch.
@@ -89,13 +92,13 @@ impl ItemClient<'_> {
 
     /// Reads the items of the whole range that outdate the marker.
     #[boxed]
-    async fn changes(&self, range: &ItemRange, since: Marker) -> Result<Changed, ItemError> {
+    async fn changes(&self, range: &ItemRange, since: Marker) -> Result<RangeChanges, ItemError> {
         let (mut range, mut changes) = (range.clone(), Changes::since(since.clone()));
         let (mut items, mut bytes) = (Vec::new(), 0);
         loop {
             let page = self.scan(&range, usize::MAX, Some(&since)).await?;
             changes.add_page::<_, _, NodeRules>(&page);
-            let ItemPage { entries, next } = self.complete(page).await?;
+            let ItemPage { entries, next } = self.resolve_suspects(page).await?;
             for (key, siblings) in entries.into_iter().filter(|(_, siblings)| changes.add_item(siblings)) {
                 let lengths = siblings
                     .values()
@@ -131,13 +134,13 @@ impl ItemClient<'_> {
             })
         };
         let scan = Scan::<_, _, NodeRules>::new(place.sets.clone());
-        let page = self.outcome(self.coordinator.exchange(place, scan, call_for, None).await);
+        let page = self.record_gate(self.coordinator.exchange(place, scan, call_for, None).await);
         Ok(page.ok_or(ClusterError::Unreached)?)
     }
 
     /// Resolves the suspects of a page, and drops those that turn out to have no value.
     #[boxed]
-    async fn complete(&self, mut page: Page<DirectedKey, Blob>) -> Result<ItemPage<Siblings<Blob>>, ItemError> {
+    async fn resolve_suspects(&self, mut page: Page<DirectedKey, Blob>) -> Result<ItemPage<Siblings<Blob>>, ItemError> {
         let resolutions = stream::iter(page.suspects).map(|(key, values)| async move {
             let siblings = self.resolve(&key.clone().into_key(), values).await?;
             Ok::<_, ItemError>((key, siblings))

@@ -1,4 +1,6 @@
 //! Chooses the replica that gets a block first, so that the block crosses this node's slow uplink only once.
+//!
+//! That replica is the *source* of a *chain*: the other replicas fetch the block from it, which is called a *relay*.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -51,19 +53,22 @@ impl Loads {
     /// proportion to the speed of its uplink.
     pub(super) fn choose(&self, calls: &Calls, replicas: &[NodeId]) -> Option<Chain> {
         let rate = |node: &NodeId| Some((*node, calls.slow_rate(*node)?));
-        let slow: Vec<(NodeId, u64)> = replicas.iter().filter_map(rate).collect();
-        let best = slow.iter().map(|(_, rate)| *rate).max()?;
+        let slow_replicas: Vec<(NodeId, u64)> = replicas.iter().filter_map(rate).collect();
+        let best_rate = slow_replicas.iter().map(|(_, rate)| *rate).max()?;
         let can_fetch = |node| calls.supports(node, SINCE_RELAYS);
         // A peer that has not been measured yet must get its turn.
         let is_measured = |node| calls.traffic(node).sent.bytes_per_second.is_some();
-        let candidates = slow
+        let candidates = slow_replicas
             .iter()
-            .filter(|(node, rate)| *rate >= best / SLOWER_MAX || !is_measured(*node));
+            .filter(|(node, rate)| *rate >= best_rate / SLOWER_MAX || !is_measured(*node));
         // An older node needs the data from this node in any case.
         let source = candidates
             .map(|(node, _)| *node)
-            .min_by_key(|node| (can_fetch(*node), self.of(*node).copies))?;
-        let others = slow.iter().map(|(node, _)| *node).filter(|node| *node != source);
+            .min_by_key(|node| (can_fetch(*node), self.load_of(*node).copies))?;
+        let others = slow_replicas
+            .iter()
+            .map(|(node, _)| *node)
+            .filter(|node| *node != source);
         let targets: Vec<NodeId> = others.filter(|node| can_fetch(*node)).collect();
         (!targets.is_empty()).then_some(Chain { source, targets })
     }
@@ -79,10 +84,10 @@ impl Loads {
     }
 
     pub(super) fn relays_finished(&self, target: NodeId) -> u64 {
-        self.of(target).relays_finished
+        self.load_of(target).relays_finished
     }
 
-    fn of(&self, node: NodeId) -> Load {
+    fn load_of(&self, node: NodeId) -> Load {
         self.lock().get(&node).copied().unwrap_or_default()
     }
 

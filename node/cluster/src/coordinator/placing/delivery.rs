@@ -1,8 +1,10 @@
 //! Sends one block to its replicas under one view.
 //!
 //! In a chain, only the *source* gets the data from this node. Once it has stored the block, the other replicas behind
-//! slow links are asked to fetch it from there, and reply to this node. If the source stalls or a fetch fails, they get
-//! the data directly.
+//! slow links get a request to fetch it from there, and reply to this node. If the source stalls or a fetch fails, they
+//! get the data directly.
+//!
+//! A *place* is a partition with its replicas in the active layouts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +28,9 @@ use crate::replica::relay::StoreFrom;
 use crate::replica::{Payload, ReplyWithBody};
 use crate::wire::decode;
 
-/// A source is bypassed if it transfers nothing for this long, plus the time that its link takes for [`BUFFERED_BYTES`].
-const SOURCE_PATIENCE: Duration = Duration::from_millis(1_500);
+/// A source is bypassed if it transfers nothing for this long, plus the time that its link takes for
+/// [`BUFFERED_BYTES`].
+const SOURCE_STALL_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The bytes in socket buffers and router queues, whose delivery does not show as progress.
 const BUFFERED_BYTES: u64 = 384 << 10;
 /// The interval at which the connection to a source is checked.
@@ -105,8 +108,8 @@ impl Delivery {
         let buffered_ms = calls
             .slow_rate(source)
             .map_or(0, |rate| BUFFERED_BYTES * 1000 / rate.max(1));
-        let patience = (SOURCE_PATIENCE + Duration::from_millis(buffered_ms)).min(self.block_timeout);
-        let mut stalled = calls.stalled(patience, move |calls| calls.progress(source, Lane::Bulk).total_bytes());
+        let timeout = (SOURCE_STALL_TIMEOUT + Duration::from_millis(buffered_ms)).min(self.block_timeout);
+        let mut stalled = calls.stalled(timeout, move |calls| calls.progress(source, Lane::Bulk).total_bytes());
         Box::pin(async move {
             while calls.round_trip_to(source).is_some() {
                 if calls.env.timeout(CONNECTION_CHECK_INTERVAL, &mut stalled).await.is_ok() {
@@ -130,8 +133,8 @@ impl Delivery {
     }
 
     /// The next replica's reply, which has been passed to [`Self::placing`]. Returns `None` if all have replied, or if
-    /// the remaining ones make no progress for `limit`.
-    pub(super) async fn next(&mut self, limit: Duration) -> Option<(NodeId, ReplyWithBody)> {
+    /// the remaining ones make no progress for `timeout`.
+    pub(super) async fn next(&mut self, timeout: Duration) -> Option<(NodeId, ReplyWithBody)> {
         loop {
             let event = tokio::select! {
                 biased;
@@ -140,7 +143,7 @@ impl Delivery {
                     self.continue_chain();
                     continue;
                 }
-                () = self.calls.env.clock.sleep(limit) => match self.is_progressing() {
+                () = self.calls.env.clock.sleep(timeout) => match self.is_progressing() {
                     true => continue,
                     false => return None,
                 },
@@ -153,7 +156,7 @@ impl Delivery {
                 }
             };
             self.watches.retain(|watch| watch.node != node);
-            self.placing.on_kept(node, store_reply(&reply.0));
+            self.placing.on_reply(node, store_reply(&reply.0));
             if self
                 .waiting
                 .as_ref()
@@ -203,8 +206,8 @@ impl Delivery {
         }));
     }
 
-    /// Asks `target` once to fetch the block. Unless it stores the block or is full, a direct request follows, which
-    /// also reconciles the views.
+    /// Sends `target` one request to fetch the block. Unless it stores the block or is full, a direct request follows,
+    /// which also reconciles the views.
     fn relay(&mut self, source: NodeId, target: NodeId) {
         let Some(peer) = self.calls.peer_of(target) else {
             return self.send_directly(target);
@@ -216,9 +219,11 @@ impl Delivery {
         // On the bulk lane, requests that wait for their fetch would take the slots of those that carry data.
         let network = &self.calls.network;
         let reply = network.call_since(SINCE_RELAYS, peer, Lane::Control, request.to_message());
-        let (load, loads, counted) = (self.loads.add(source), self.loads.clone(), self.loads.clone());
-        let limit = self.block_timeout.saturating_mul(RELAY_TIMEOUTS);
-        let stalled = self.calls.stalled(limit, move |_| counted.relays_finished(target));
+        let (load, loads, relay_counts) = (self.loads.add(source), self.loads.clone(), self.loads.clone());
+        let timeout = self.block_timeout.saturating_mul(RELAY_TIMEOUTS);
+        let stalled = self
+            .calls
+            .stalled(timeout, move |_| relay_counts.relays_finished(target));
         self.events.push(Box::pin(async move {
             let message = tokio::select! {
                 biased;
@@ -240,7 +245,7 @@ async fn source_stalled(waiting: &mut Option<WaitingChain>) {
     }
 }
 
-/// What a reply says about the block and its reference.
+/// Converts a reply to the input of the state machine: whether the replica has stored the block and its reference.
 pub(super) fn store_reply(reply: &CallReply) -> StoreReply {
     if *reply == CallReply::Stored {
         StoreReply::Both

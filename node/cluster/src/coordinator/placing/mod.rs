@@ -3,6 +3,9 @@
 //! Every replica gets the block and its reference. Once a majority has persisted both, the coordinator holds a
 //! [`Stored`] proof, without which no row can refer to the block. `delivery` sends one block, `chain` chooses the
 //! replica that passes it on, and `pacing` limits the blocks that wait for a slow link.
+//!
+//! A *reference* is the record, stored with a block, that an object version uses the block. A *view* is the range of
+//! layout versions that are active for a partition, and a *place* is a partition with its replicas under one view.
 
 mod chain;
 mod delivery;
@@ -36,8 +39,9 @@ pub use pacing::Admission;
 use pacing::Pacer;
 
 /// Once a replica needs the data, a reference waits at most this long for an unresponsive one.
-const REFERENCE_PATIENCE: Duration = Duration::from_secs(1);
-/// Remaining copies of blocks leave this fraction of the memory for lingering messages to rows.
+const REFERENCE_STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The remaining copies of blocks must leave this fraction of the memory for lingering messages free, for the use of
+/// rows.
 const ROW_RESERVE_DIVISOR: usize = 8;
 
 /// The state that the uploads of a node share.
@@ -49,7 +53,7 @@ pub struct Uplink {
 }
 
 impl Uplink {
-    /// Whether the latest long block had a replica behind a slow link.
+    /// Whether the latest large block had a replica behind a slow link.
     pub fn is_slow(&self) -> bool {
         self.pacer.is_active()
     }
@@ -70,24 +74,25 @@ enum PlacingResult {
     /// A majority has the block. Includes the replies so far.
     Stored(Stored, Vec<(NodeId, Result<(), Miss>)>),
     Failed(BlockFailure),
+    /// The view has changed, and this is the new place.
     Moved(Place),
 }
 
 impl Coordinator {
     /// Reserves memory for one more block. Fails if the blocks that hold the memory make no progress.
     pub async fn reserve_block_memory(&self, bytes: usize) -> Result<OwnedSemaphorePermit, BlockError> {
-        let total = self.limits.blocks_in_flight_bytes >> 10;
-        let wanted = u32::try_from((bytes >> 10).clamp(1, total.max(1))).unwrap_or(u32::MAX);
-        let sent = |calls: &Calls| -> u64 {
+        let total_kib = self.limits.blocks_in_flight_bytes >> 10;
+        let needed_kib = u32::try_from((bytes >> 10).clamp(1, total_kib.max(1))).unwrap_or(u32::MAX);
+        let sent_bytes = |calls: &Calls| -> u64 {
             let peers = calls.newest_members().into_iter();
             peers.map(|node| calls.progress(node, Lane::Bulk).sent_bytes).sum()
         };
         tokio::select! {
             biased;
-            permit = self.upload_memory.clone().acquire_many_owned(wanted) => {
+            permit = self.upload_memory.clone().acquire_many_owned(needed_kib) => {
                 Ok(permit.expect("the semaphore is never closed"))
             }
-            () = self.calls.stalled(self.block_timeout(), sent) => Err(BlockError::Busy),
+            () = self.calls.stalled(self.block_timeout(), sent_bytes) => Err(BlockError::Busy),
         }
     }
 
@@ -96,7 +101,7 @@ impl Coordinator {
         self.upload_memory.available_permits() == 0
     }
 
-    /// Waits until the links to the block's replicas have room for it.
+    /// Waits until the links to the block's replicas have capacity for it.
     #[boxed]
     pub async fn admit_block<'a>(&'a self, block: &'a NamedBlock) -> Admission {
         let bytes = block.data().len();
@@ -131,7 +136,7 @@ impl Coordinator {
         route: Route,
         mut admission: Admission,
     ) -> Result<Stored, BlockFailure> {
-        self.note_operation();
+        self.record_client_operation();
         let length = u32::try_from(block.data().len()).expect("blocks are at most a few MiB");
         let stored = self
             .reach_majority(reference, length, Some(block), route, &mut admission)
@@ -144,10 +149,10 @@ impl Coordinator {
     #[boxed]
     pub async fn refer_block(&self, reference: BlockReference, length: u32) -> Result<Stored, BlockError> {
         let mut admission = Admission::unpaced();
-        let reached = self
+        let result = self
             .reach_majority(reference, length, None, Route::Direct, &mut admission)
             .await;
-        reached.map_err(|failure| failure.error)
+        result.map_err(|failure| failure.error)
     }
 
     fn block_timeout(&self) -> Duration {
@@ -181,7 +186,7 @@ impl Coordinator {
                 }
                 PlacingResult::Failed(failure) => return Err(failure),
                 // A quorum must consist of replies under one view, so start over.
-                PlacingResult::Moved(moved) => place = moved,
+                PlacingResult::Moved(new_place) => place = new_place,
             }
         }
     }
@@ -195,12 +200,12 @@ impl Coordinator {
     ) -> PlacingResult {
         let mut trace = recorded::placing(self.replica.recorder(), block, place);
         let (mut acks, mut cause, mut is_full) = (Vec::new(), None, false);
-        let mut limit = self.block_timeout();
-        while let Some((from, (reply, body))) = delivery.next(limit).await {
+        let mut timeout = self.block_timeout();
+        while let Some((from, (reply, body))) = delivery.next(timeout).await {
             if matches!(reply, CallReply::Refused(_))
-                && let Some(moved) = self.moved(place)
+                && let Some(new_place) = self.changed_place(place)
             {
-                return PlacingResult::Moved(moved);
+                return PlacingResult::Moved(new_place);
             }
             cause = cause.or(StorageFault::decode(&body));
             is_full |= reply == CallReply::Full;
@@ -216,7 +221,7 @@ impl Coordinator {
                 admission.finish(self.env.clock.monotonic(), true);
             }
             if delivery.placing.needs_data() {
-                limit = limit.min(REFERENCE_PATIENCE);
+                timeout = timeout.min(REFERENCE_STRAGGLER_TIMEOUT);
             }
         }
         let is_rejected = delivery.placing.verdict() == Verdict::Impossible;
@@ -238,9 +243,9 @@ impl Coordinator {
         let Some(permit) = self.reserve_linger_memory(delivery.data_bytes()) else {
             return;
         };
-        let limit = Duration::from_millis(self.limits.linger_ms);
+        let timeout = Duration::from_millis(self.limits.linger_ms);
         let task = async move {
-            while let Some((node, (reply, _))) = delivery.next(limit).await {
+            while let Some((node, (reply, _))) = delivery.next(timeout).await {
                 pending_acks.record(node, ack_of(&reply));
             }
             drop(permit);

@@ -1,7 +1,7 @@
 //! Admits blocks to slow links at the rate at which they are delivered.
 //!
 //! A connection sends its blocks in order. If every upload queued all that it has read, a new one would wait for
-//! minutes. Blocks wait here instead, where the uploads take turns.
+//! minutes. Blocks wait here instead, where the uploads are served round-robin.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use trellis_env::Env;
 use trellis_link::RateEstimate;
 
-/// The admitted blocks take about this many seconds. It covers full router queues and a slow disk.
+/// The admitted blocks take about this many seconds to send. That covers full router queues and a slow disk.
 const ADMITTED_SECONDS: u64 = 2;
 /// This many blocks are always admitted, so that the link stays busy while a replica writes one of them.
 const ADMITTED_BLOCKS_MIN: usize = 3;
@@ -19,7 +19,7 @@ const ADMITTED_BLOCKS_MIN: usize = 3;
 #[derive(Default)]
 pub(super) struct Pacer {
     /// Held by the first waiting block. The mutex is fair.
-    line: tokio::sync::Mutex<()>,
+    queue_lock: tokio::sync::Mutex<()>,
     released: Notify,
     state: Mutex<State>,
     is_active: AtomicBool,
@@ -35,9 +35,9 @@ struct State {
 }
 
 /// A block's share of the slow links. Released on drop.
-pub struct Admission(Option<Paced>);
+pub struct Admission(Option<PacedBlock>);
 
-struct Paced {
+struct PacedBlock {
     pacer: Arc<Pacer>,
     bytes: usize,
     admitted_at: Duration,
@@ -48,17 +48,17 @@ impl Pacer {
         self.is_active.load(Ordering::Relaxed)
     }
 
-    /// Waits for room if the block has to cross a slow link.
+    /// Waits for capacity if the block has to cross a slow link.
     pub(super) async fn admit(self: &Arc<Self>, env: &Env, bytes: usize, is_slow: bool) -> Admission {
         self.is_active.store(is_slow, Ordering::Relaxed);
         if !is_slow {
             return Admission::unpaced();
         }
-        let _first = self.line.lock().await;
+        let _guard = self.queue_lock.lock().await;
         while !self.try_admit(bytes) {
             self.released.notified().await;
         }
-        Admission(Some(Paced {
+        Admission(Some(PacedBlock {
             pacer: self.clone(),
             bytes,
             admitted_at: env.clock.monotonic(),
@@ -73,14 +73,14 @@ impl Pacer {
             .unwrap_or(0)
             .saturating_mul(ADMITTED_SECONDS);
         // The excess lets the rate grow even if a block takes longer than the budget allows for.
-        let has_room = state.blocks < ADMITTED_BLOCKS_MIN
+        let has_capacity = state.blocks < ADMITTED_BLOCKS_MIN
             || state.bytes as u64 <= budget.saturating_add(bytes as u64)
             || state.is_failing;
-        if has_room {
+        if has_capacity {
             state.blocks += 1;
             state.bytes += bytes;
         }
-        has_room
+        has_capacity
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -104,7 +104,7 @@ impl Admission {
     }
 }
 
-impl Drop for Paced {
+impl Drop for PacedBlock {
     fn drop(&mut self) {
         let mut state = self.pacer.state();
         state.blocks -= 1;

@@ -2,6 +2,9 @@
 //!
 //! Calls also reconcile views. If the peer does not know the layout of a request, this node sends the layout and
 //! retries. If the peer is ahead, it rejects the request, and this node catches up before it returns the rejection.
+//!
+//! A *view* is the range of layout versions that are active for a partition. A *lane* is one of the two connections to
+//! a peer: control for small messages, and bulk for data.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -63,18 +66,19 @@ impl Calls {
         envelope: Envelope,
         payload: Payload,
     ) -> Boxed<'static, ReplyWithBody> {
-        let is_refused = self.replica.standing().is_some_and(PeerTrust::is_refused);
+        let is_refused = self.replica.peer_trust().is_some_and(PeerTrust::is_refused);
         if is_refused || self.layouts().now().fenced().is_some() {
             // Using only the other replicas would be safe, but a visible failure moves clients to a healthy node.
             return Box::pin(std::future::ready((CallReply::Failed, Bytes::new())));
         }
         let partition = envelope.partition;
         if node == self.me {
-            let (replica, pause) = (self.replica.clone(), self.resend_delay);
+            let (replica, resend_delay) = (self.replica.clone(), self.resend_delay);
             return Box::pin(async move {
-                // Wait until this node has its purge watermark, just as requests to peers are retried until they do.
+                // Wait until this node has the partition's purge watermark, just as requests to peers are retried until
+                // they have it.
                 while envelope.call.needs_floor() && replica.is_entering(partition) {
-                    replica.sleep(pause).await;
+                    replica.sleep(resend_delay).await;
                 }
                 replica.serve_own_call(envelope, payload).await
             });
@@ -151,12 +155,12 @@ impl Calls {
     pub(crate) async fn send_once(&self, node: NodeId, message: Message) -> Option<Message> {
         let call = self.network.call(self.peer_of(node)?, Lane::Control, message);
         let reply = self.env.timeout(self.deadline, call).await.ok().and_then(Result::ok);
-        self.note_contact(node, reply.is_some());
+        self.record_contact(node, reply.is_some());
         reply
     }
 
-    /// Sends a request with a tag that link version `since` introduced, once. Returns `None` without a valid reply within
-    /// `timeout`, which does not count as a sign that the node is unreachable.
+    /// Sends a request with a tag that link version `since` introduced, once. Returns `None` without a valid reply
+    /// within `timeout`, which does not count as a sign that the node is unreachable.
     pub(crate) async fn query<T: DeserializeOwned>(
         &self,
         node: NodeId,
@@ -181,7 +185,7 @@ impl Calls {
         if self.layouts().now().newest() < view.hi {
             return;
         }
-        if let Err(error) = self.layouts().hear_view(partition, view) {
+        if let Err(error) = self.layouts().adopt_view(partition, view) {
             tracing::error!(%error, "cannot adopt a peer's layout view");
         }
     }
@@ -200,8 +204,12 @@ impl Calls {
 
     /// The other nodes that any layout names or that are known otherwise.
     pub(crate) fn other_nodes(&self) -> Vec<NodeId> {
-        let known = self.layouts().now();
-        let members = known.peer.knowledge.newest_first().flat_map(|layout| &layout.members);
+        let snapshot = self.layouts().now();
+        let members = snapshot
+            .peer
+            .knowledge
+            .newest_first()
+            .flat_map(|layout| &layout.members);
         let mut nodes: Vec<NodeId> = members.map(|member| member.id).chain(self.known_nodes()).collect();
         nodes.retain(|node| *node != self.me);
         nodes.sort();
@@ -238,8 +246,8 @@ impl Calls {
 
     /// The public key of a node that is in some layout, or is otherwise known.
     pub(crate) fn peer_of(&self, node: NodeId) -> Option<PeerId> {
-        let known = self.layouts().now();
-        let mut layouts = known.peer.knowledge.newest_first();
+        let snapshot = self.layouts().now();
+        let mut layouts = snapshot.peer.knowledge.newest_first();
         if let Some(member) = layouts.find_map(|layout| layout.member(node)) {
             return Some(PeerId(member.key));
         }

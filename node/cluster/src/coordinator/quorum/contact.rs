@@ -10,24 +10,24 @@ use crate::inventory::contact::{COMPARE_DELAY, PeerRole};
 
 impl Calls {
     /// Records whether a node replied to a request.
-    pub(crate) fn note_contact(&self, node: NodeId, has_replied: bool) {
-        let (known, contact) = (self.layouts().now(), &self.replica.repairs().contact);
-        let newest = known.peer.knowledge.newest();
-        let part = match newest.and_then(|newest| newest.member(node)) {
+    pub(crate) fn record_contact(&self, node: NodeId, has_replied: bool) {
+        let (snapshot, contact) = (self.layouts().now(), &self.replica.repairs().contact);
+        let newest = snapshot.peer.knowledge.newest();
+        let role = match newest.and_then(|newest| newest.member(node)) {
             Some(member) if member.role.stores() => PeerRole::Replica,
             Some(_) | None => PeerRole::Source,
         };
         if !has_replied {
-            contact.failed(node, part, self.env.clock.monotonic());
-        } else if contact.replied(node, part) {
+            contact.failed(node, role, self.env.clock.monotonic());
+        } else if contact.replied(node, role) {
             self.schedule_repair();
         }
     }
 
     fn schedule_repair(&self) {
-        let (replica, pause) = (Arc::downgrade(&self.replica), self.env.clock.sleep(COMPARE_DELAY));
+        let (replica, delay) = (Arc::downgrade(&self.replica), self.env.clock.sleep(COMPARE_DELAY));
         let task = async move {
-            pause.await;
+            delay.await;
             if let Some(replica) = replica.upgrade() {
                 replica.repairs().compare_after_return(&replica.layouts().now());
             }

@@ -2,6 +2,11 @@
 //! the replicas that miss a write.
 //!
 //! The drivers of rows, versioned keys and K2V items translate between their state machines and a [`Quorum`].
+//!
+//! An *attempt* is one run of a protocol's state machine from `trellis-spec`. A *straggler* is a replica that replies
+//! later than the others. A *view* is the range of layout versions that are active for a partition, and a *place* is a
+//! partition with its replicas under one view. A *gate* is the row that rejects writes while a bucket is being deleted,
+//! and records whether it has versioning.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
@@ -71,7 +76,7 @@ pub(in crate::coordinator) struct Quorum<'a> {
     pub tracker: ReplyTracker,
     calls: FuturesUnordered<Boxed<'static, RoundReply>>,
     /// The replies that [`Self::hold_replies`] has received.
-    held: Vec<RoundReply>,
+    buffered_replies: Vec<RoundReply>,
     deadline: Deadline,
     stragglers: Option<Boxed<'static, ()>>,
     /// Whether the deadline takes precedence over replies that have already arrived.
@@ -87,7 +92,7 @@ impl<'a> Quorum<'a> {
             place,
             tracker: ReplyTracker::default(),
             calls: FuturesUnordered::new(),
-            held: Vec::new(),
+            buffered_replies: Vec::new(),
             deadline: Deadline::Stopped,
             stragglers: None,
             has_strict_deadline: false,
@@ -137,9 +142,9 @@ impl<'a> Quorum<'a> {
                 Err(timeout) => return Event::Timeout(timeout),
             };
             if is_redirection(&received.reply)
-                && let Some(moved) = self.coordinator.redirect(&self.place, &row(), &received.reply).await
+                && let Some(new_place) = self.coordinator.redirect(&self.place, &row(), &received.reply).await
             {
-                return Event::View(self.move_to(moved));
+                return Event::View(self.move_to(new_place));
             }
             if self.tracker.record(&received) {
                 return Event::Reply(received.round, received.node, received.reply);
@@ -155,7 +160,7 @@ impl<'a> Quorum<'a> {
     pub(in crate::coordinator) async fn hold_replies(&mut self) -> Event {
         poll_fn(|context| {
             while let Poll::Ready(Some(received)) = self.calls.poll_next_unpin(context) {
-                self.held.push(received);
+                self.buffered_replies.push(received);
             }
             self.poll_stragglers(context).map(Event::Timeout)
         })
@@ -169,8 +174,8 @@ impl<'a> Quorum<'a> {
 
     /// Moves to the current view if it has changed, and returns the new replicas.
     pub(in crate::coordinator) fn follow_view(&mut self) -> Option<ReplicaSets> {
-        let moved = self.coordinator.moved(&self.place)?;
-        Some(self.move_to(moved))
+        let new_place = self.coordinator.changed_place(&self.place)?;
+        Some(self.move_to(new_place))
     }
 
     fn move_to(&mut self, place: Place) -> ReplicaSets {
@@ -195,7 +200,7 @@ impl<'a> Quorum<'a> {
         if self.has_strict_deadline && self.poll_deadline(context).is_ready() {
             return Poll::Ready(Err(Timeout::Deadline));
         }
-        if let Some(received) = self.held.pop() {
+        if let Some(received) = self.buffered_replies.pop() {
             return Poll::Ready(Ok(received));
         }
         if let Poll::Ready(Some(received)) = self.calls.poll_next_unpin(context) {
@@ -214,17 +219,17 @@ impl<'a> Quorum<'a> {
 
     fn poll_deadline(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let Coordinator { env, limits, calls, .. } = self.coordinator;
-        let limit = Duration::from_millis(limits.request_deadline_ms);
+        let timeout = Duration::from_millis(limits.request_deadline_ms);
         loop {
             self.deadline = match &mut self.deadline {
                 Deadline::Stopped => Deadline::Started(env.clock.monotonic()),
                 Deadline::Started(at) => {
-                    let left = (*at + limit / 2).saturating_sub(env.clock.monotonic());
-                    Deadline::FirstHalf(env.clock.sleep(left))
+                    let remaining = (*at + timeout / 2).saturating_sub(env.clock.monotonic());
+                    Deadline::FirstHalf(env.clock.sleep(remaining))
                 }
                 Deadline::FirstHalf(timer) => {
                     ready!(timer.as_mut().poll(context));
-                    Deadline::SecondHalf(calls.second_half_of_deadline(&self.place, limit))
+                    Deadline::SecondHalf(calls.second_half_of_deadline(&self.place, timeout))
                 }
                 Deadline::SecondHalf(timer) => {
                     ready!(timer.as_mut().poll(context));
@@ -240,8 +245,8 @@ impl<'a> Quorum<'a> {
         let start = || self.coordinator.straggler_timer(&self.place);
         ready!(self.stragglers.get_or_insert_with(start).as_mut().poll(context));
         self.stragglers = None;
-        let is_hopeless = !self.retries_rejections && self.tracker.is_quorum_impossible(&self.place.sets);
-        Poll::Ready(match is_hopeless {
+        let cannot_succeed = !self.retries_rejections && self.tracker.is_quorum_impossible(&self.place.sets);
+        Poll::Ready(match cannot_succeed {
             true => Timeout::Deadline,
             false => Timeout::Stragglers,
         })
@@ -271,8 +276,8 @@ impl<'a> Quorum<'a> {
             (round, pending_acks)
         });
         let record = move |received: RoundReply| {
-            if let Some((proposed, pending_acks)) = &mut pending_acks
-                && *proposed == received.round
+            if let Some((proposal_round, pending_acks)) = &mut pending_acks
+                && *proposal_round == received.round
             {
                 pending_acks.record(received.node, ack_of(&received.reply));
             }

@@ -1,4 +1,6 @@
 //! Records which replicas missed a write ([`crate::inventory::misses`]).
+//!
+//! A *place* is a partition with its replicas in the active layouts.
 
 use std::sync::Arc;
 
@@ -24,7 +26,7 @@ pub(crate) struct PendingAcks {
 }
 
 impl PendingAcks {
-    /// Starts with all replicas of the place outstanding.
+    /// Starts with all replicas of the partition outstanding.
     pub(crate) fn new(calls: &Calls, place: &Place) -> Self {
         PendingAcks {
             replica: calls.replica.clone(),
@@ -40,16 +42,16 @@ impl PendingAcks {
             return;
         };
         self.nodes.remove(index);
-        if let Err(why) = ack {
-            self.record_miss(node, why);
+        if let Err(miss) = ack {
+            self.record_miss(node, miss);
         }
     }
 
-    fn record_miss(&self, node: NodeId, why: Miss) {
+    fn record_miss(&self, node: NodeId, miss: Miss) {
         let (misses, at_us) = (&self.replica.repairs().misses, self.replica.env.clock.wall_us());
         let replica = self.route.as_ref().and_then(|route| route.destination_replica(node));
         let (node, partition) = replica.unwrap_or((node, self.partition));
-        misses.record(node, partition, why, at_us);
+        misses.record(node, partition, miss, at_us);
     }
 }
 

@@ -1,4 +1,7 @@
 //! Sends requests to several replicas, and lets the caller decide when the replies suffice.
+//!
+//! A *place* is a partition with its replicas in the active layouts. A *lane* is one of the two connections to a peer:
+//! control for small messages, and bulk for data.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,29 +22,29 @@ pub(crate) type Replies<T> = BTreeMap<NodeId, T>;
 
 impl Coordinator {
     /// Collects replies until `is_enough` holds, all nodes have replied, or `timeout` has passed. A reply for which
-    /// `read` returns `None` is ignored. On the bulk lane, a node that is still transferring data gets more time.
+    /// `parse` returns `None` is ignored. On the bulk lane, a node that is still transferring data gets more time.
     pub async fn poll<T>(
         &self,
         place: &Place,
         lane: Lane,
         requests: impl Iterator<Item = (NodeId, Call)>,
         timeout: Duration,
-        read: impl Fn(CallReply) -> Option<T>,
+        parse: impl Fn(CallReply) -> Option<T>,
         mut is_enough: impl FnMut(&Replies<T>) -> bool,
     ) -> Replies<T> {
         let send = |(node, call)| {
-            let called = self.call_member(place, node, lane, call);
-            let called = match lane {
-                Lane::Bulk => self.calls.transfer(place.node_of(node), lane, timeout, called),
-                Lane::Control => Box::pin(async move { self.env.timeout(timeout, called).await.ok() }),
+            let pending_reply = self.call_member(place, node, lane, call);
+            let pending_reply = match lane {
+                Lane::Bulk => self.calls.transfer(place.node_of(node), lane, timeout, pending_reply),
+                Lane::Control => Box::pin(async move { self.env.timeout(timeout, pending_reply).await.ok() }),
             };
-            async move { (node, called.await.map(|(reply, _)| reply)) }
+            async move { (node, pending_reply.await.map(|(reply, _)| reply)) }
         };
         let mut calls: FuturesUnordered<_> = requests.map(send).collect();
         let mut replies = BTreeMap::new();
         loop {
             match self.env.timeout(RECHECK_INTERVAL, calls.next()).await {
-                Ok(Some((node, reply))) => replies.extend(reply.and_then(&read).map(|value| (node, value))),
+                Ok(Some((node, reply))) => replies.extend(reply.and_then(&parse).map(|value| (node, value))),
                 Ok(None) => break,
                 Err(_) => {}
             }

@@ -1,4 +1,7 @@
 //! The measured speed of links, and timeouts that allow for it.
+//!
+//! A *lane* is one of the two connections to a peer: control for small messages, and bulk for data. A *place* is a
+//! partition with its replicas in the active layouts.
 
 use std::time::Duration;
 
@@ -51,8 +54,8 @@ impl Calls {
     }
 
     pub(crate) fn newest_members(&self) -> Vec<NodeId> {
-        let known = self.layouts().now();
-        let members = known
+        let snapshot = self.layouts().now();
+        let members = snapshot
             .peer
             .knowledge
             .newest()
@@ -61,27 +64,27 @@ impl Calls {
         members.map(|member| member.id).collect()
     }
 
-    /// Completes once `measure` has returned the same value for `limit`.
-    pub fn stalled(&self, limit: Duration, measure: impl Fn(&Calls) -> u64 + Send + 'static) -> Boxed<'static, ()> {
+    /// Completes once `measure` has returned the same value for `timeout`.
+    pub fn stalled(&self, timeout: Duration, measure: impl Fn(&Calls) -> u64 + Send + 'static) -> Boxed<'static, ()> {
         let calls = self.clone();
         Box::pin(async move {
-            let (mut last, mut unchanged) = (measure(&calls), 0);
-            while unchanged < SAMPLES {
-                calls.env.clock.sleep(limit / SAMPLES).await;
+            let (mut last, mut unchanged_samples) = (measure(&calls), 0);
+            while unchanged_samples < SAMPLES {
+                calls.env.clock.sleep(timeout / SAMPLES).await;
                 let current = measure(&calls);
                 let is_unchanged = current == last || lacks(NodeFlaw::FixedBlockDeadline);
-                unchanged = if is_unchanged { unchanged + 1 } else { 0 };
+                unchanged_samples = if is_unchanged { unchanged_samples + 1 } else { 0 };
                 last = current;
             }
         })
     }
 
-    /// The deadline of an operation on rows or items. It is `limit`, unless a quorum is connected and the operation's
+    /// The deadline of an operation on rows or items. It is `timeout`, unless a quorum is connected and the operation's
     /// messages may be queued on a busy slow link.
-    pub(crate) fn request_deadline(&self, place: &Place, limit: Duration) -> Boxed<'static, ()> {
+    pub(crate) fn request_deadline(&self, place: &Place, timeout: Duration) -> Boxed<'static, ()> {
         // Most operations end within the first half, and never read the meters.
-        let first_half = self.env.clock.sleep(limit / 2);
-        let second_half = self.second_half_of_deadline(place, limit);
+        let first_half = self.env.clock.sleep(timeout / 2);
+        let second_half = self.second_half_of_deadline(place, timeout);
         Box::pin(async move {
             first_half.await;
             second_half.await;
@@ -89,19 +92,19 @@ impl Calls {
     }
 
     /// The second half of a [`Self::request_deadline`], which starts when it is first polled.
-    pub(super) fn second_half_of_deadline(&self, place: &Place, limit: Duration) -> Boxed<'static, ()> {
+    pub(super) fn second_half_of_deadline(&self, place: &Place, timeout: Duration) -> Boxed<'static, ()> {
         let (calls, place) = (self.clone(), place.clone());
         Box::pin(async move {
-            let mut period = limit - limit / 2;
+            let mut period = timeout - timeout / 2;
             for _ in 0..REQUEST_TIMEOUTS_MAX {
-                let before = calls.transferred_bytes(&place);
+                let bytes_before = calls.transferred_bytes(&place);
                 calls.env.clock.sleep(period).await;
                 let busy_bytes = u128::from(BUSY_BYTES_PER_S) * period.as_millis() / 1000;
-                let is_busy = u128::from(calls.transferred_bytes(&place).saturating_sub(before)) > busy_bytes;
+                let is_busy = u128::from(calls.transferred_bytes(&place).saturating_sub(bytes_before)) > busy_bytes;
                 if !is_busy || !calls.has_slow_quorum(&place) {
                     return;
                 }
-                period = limit;
+                period = timeout;
             }
         })
     }

@@ -1,4 +1,9 @@
 //! Constructors that wrap the coordinator's state machines for tracing, each with the initial content of its record.
+//!
+//! A traced node records the inputs and outputs of a sample of its state machines, and `trellis-model replay` checks
+//! them against the specification.
+//!
+//! A *place* is a partition with its replicas in the active layouts.
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::block::{Placing, Pulling};
@@ -27,7 +32,7 @@ pub(crate) type RecordedPulling<'a> = Recorded<'a, Pulling<NodeRules>, PullRun>;
 /// The usual number of events in an attempt: its start, three requests, three replies and its end.
 const EVENTS: usize = 8;
 
-/// An attempt on a row.
+/// Wraps an attempt on a row.
 pub(crate) fn attempt<'a, A: Traced>(
     recorder: Option<&'a Recorder>,
     row: Subject<'_>,
@@ -51,7 +56,7 @@ pub(crate) fn attempt<'a, A: Traced>(
     })
 }
 
-/// The candidacy of `next` among the nodes of `newest`. There are so few that all are recorded.
+/// Creates the election of `next` among the nodes of `newest`. Elections are so rare that all are recorded.
 pub(crate) fn candidacy<'a>(recorder: Option<&'a Recorder>, newest: &Layout, next: &Layout) -> RecordedElection<'a> {
     Recorded::new(election(newest, next.clone()), recorder, |election| ElectionRun {
         version: next.version,
@@ -62,26 +67,26 @@ pub(crate) fn candidacy<'a>(recorder: Option<&'a Recorder>, newest: &Layout, nex
     })
 }
 
-/// The deletion of a bucket. There are so few that all are recorded.
+/// Creates the deletion of a bucket. Deletions are so rare that all are recorded.
 pub fn deletion(recorder: Option<&Recorder>, bucket: BucketId) -> Recorded<'_, Deletion, DeletionRun> {
     let events = Vec::new();
     Recorded::new(Deletion::default(), recorder, |_| DeletionRun { bucket, events })
 }
 
-/// A listing. It is sampled by the first key of the page, at the same rate as rows.
+/// Creates a listing. It is sampled by the first key of the page, at the same rate as rows.
 pub(crate) fn listing<'a, V: Listable>(
     recorder: Option<&'a Recorder>,
     place: &Place,
     span: &Span,
-    counted: ReplyFilter,
+    filter: ReplyFilter,
 ) -> RecordedListing<'a, V> {
-    let listing = Listing::new(place.sets.clone(), counted);
+    let listing = Listing::new(place.sets.clone(), filter);
     let recorder = recorder.filter(|_| place.route.is_none());
     Recorded::new(listing, recorder_for(recorder, &span.from), |_| ListingRun {
         partition: place.partition,
         view: place.view,
         sets: place.sets.clone(),
-        counted,
+        counted: filter,
         from: span.from.clone(),
         to: span.to.clone(),
         limit: span.replica_limit().saturating_add(V::UNCOUNTED_MAX_ROWS as u32),
@@ -89,7 +94,7 @@ pub(crate) fn listing<'a, V: Listable>(
     })
 }
 
-/// A sync. It is sampled by partition, at the same rate as rows.
+/// Wraps a sync. It is sampled by partition, at the same rate as rows.
 pub(crate) fn sync(
     recorder: Option<&Recorder>,
     sync: Sync<RowKey, Row, NodeRules>,
@@ -103,7 +108,7 @@ pub(crate) fn sync(
     })
 }
 
-/// The storing of a block on its replicas.
+/// Creates the state machine that stores a block on its replicas.
 pub(crate) fn placing<'a>(recorder: Option<&'a Recorder>, block: Block, place: &Place) -> RecordedPlacing<'a> {
     let placing = Placing::new(block, place.sets.clone());
     Recorded::new(placing, recorder_for(recorder, &block.name.0), |_| PlaceRun {
@@ -115,7 +120,7 @@ pub(crate) fn placing<'a>(recorder: Option<&'a Recorder>, block: Block, place: &
     })
 }
 
-/// A pull of block references. It is sampled by partition, at the same rate as rows.
+/// Creates a pull of block references. It is sampled by partition, at the same rate as rows.
 pub(crate) fn pulling<'a>(recorder: Option<&'a Recorder>, place: &Place, sources: &ReplicaSets) -> RecordedPulling<'a> {
     let recorder = recorder_for(recorder, &place.partition.0.to_be_bytes());
     Recorded::new(Pulling::new(sources.clone()), recorder, |_| PullRun {
@@ -129,7 +134,11 @@ pub(crate) fn pulling<'a>(recorder: Option<&'a Recorder>, place: &Place, sources
 /// Records the purge decisions that were derived from the replicas' reports.
 pub(crate) fn record_purge_decisions(recorder: Option<&Recorder>, place: &Place, rows: &[PurgeDecision]) {
     let Some(recorder) = recorder else { return };
-    let rows: Vec<PurgeDecision> = rows.iter().filter(|row| recorder.wants(&row.key)).cloned().collect();
+    let rows: Vec<PurgeDecision> = rows
+        .iter()
+        .filter(|row| recorder.is_traced(&row.key))
+        .cloned()
+        .collect();
     if !rows.is_empty() {
         recorder.record(&Record::Judged(PurgeDecisionStep {
             partition: place.partition,

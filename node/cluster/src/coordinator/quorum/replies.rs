@@ -1,5 +1,9 @@
 //! Tracks the parts of replies that an attempt's state machine does not see: rejections, full disks, gates, and the
 //! replicas that missed a write.
+//!
+//! An *attempt* is one run of a protocol's state machine from `trellis-spec`. A *proposal* is a round that carries a
+//! value. A *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has
+//! versioning.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -106,7 +110,10 @@ impl ReplyTracker {
     /// Records a reply, and returns whether it contains an input for the attempt.
     pub(in crate::coordinator) fn record(&mut self, received: &RoundReply) -> bool {
         let (round, node, call_reply) = (received.round, received.node, &received.reply);
-        let proposal = self.proposal.as_mut().filter(|(proposed, _)| *proposed == round);
+        let proposal = self
+            .proposal
+            .as_mut()
+            .filter(|(proposal_round, _)| *proposal_round == round);
         let is_proposal = proposal
             .map(|(_, acks)| acks.insert(node, ack_of(call_reply)))
             .is_some();

@@ -10,7 +10,9 @@ use crate::coordinator::Coordinator;
 /// Whether other operations are likely to compete for the row, which determines the backoff.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Contention {
+    /// Conflicts are likely, so every retry backs off.
     Expected,
+    /// Conflicts are rare, so the first two retries are immediate.
     Unlikely,
     /// Background work abandons its attempt, because settling above a client's proposal would force the client to
     /// retry.
@@ -18,18 +20,18 @@ pub enum Contention {
 }
 
 /// The number of retries of an operation, and the start of its latest attempt.
-pub struct Tries {
+pub struct Retries {
     pub count: u32,
     pub started: Duration,
 }
 
-impl Tries {
+impl Retries {
     pub fn new(now: Duration) -> Self {
-        Tries { count: 0, started: now }
+        Retries { count: 0, started: now }
     }
 
     /// Counts a retry, and returns the duration of the previous attempt.
-    pub(crate) fn again(&mut self, now: Duration) -> Duration {
+    pub(crate) fn record_retry(&mut self, now: Duration) -> Duration {
         self.count += 1;
         let elapsed = now.saturating_sub(self.started);
         self.started = now;
@@ -46,15 +48,15 @@ impl Coordinator {
 
     /// Sleeps for a random time. The bound is the duration of the previous attempt, doubled with each retry up to a
     /// limit.
-    pub async fn pause(&self, tries: &mut Tries, contention: Contention) {
-        let elapsed = tries.again(self.env.clock.monotonic());
-        if contention == Contention::Unlikely && tries.count <= 2 {
+    pub async fn back_off(&self, retries: &mut Retries, contention: Contention) {
+        let elapsed = retries.record_retry(self.env.clock.monotonic());
+        if contention == Contention::Unlikely && retries.count <= 2 {
             return;
         }
-        let longest = elapsed.max(Duration::from_millis(2)) * (1 << tries.count.min(5));
-        let longest = longest.min(Duration::from_millis(self.limits.contention_pause_max_ms));
-        let share = u32::try_from(self.env.random_u64() % 1024).unwrap_or(0);
-        self.env.clock.sleep(longest * share / 1024).await;
-        tries.started = self.env.clock.monotonic();
+        let max_backoff = elapsed.max(Duration::from_millis(2)) * (1 << retries.count.min(5));
+        let max_backoff = max_backoff.min(Duration::from_millis(self.limits.contention_pause_max_ms));
+        let fraction = u32::try_from(self.env.random_u64() % 1024).unwrap_or(0);
+        self.env.clock.sleep(max_backoff * fraction / 1024).await;
+        retries.started = self.env.clock.monotonic();
     }
 }

@@ -36,8 +36,8 @@ impl Throttle {
     /// Records a client operation.
     pub(in crate::coordinator) fn record_client_request(&self) {
         self.last_client_operation.set(self.env.clock.monotonic());
-        if let Some(standing) = self.replica.standing() {
-            standing.record_client_request();
+        if let Some(peer_trust) = self.replica.peer_trust() {
+            peer_trust.record_client_request();
         }
     }
 
@@ -58,9 +58,9 @@ impl Throttle {
 
     /// Whether this node or a peer is serving clients.
     pub fn is_busy(&self) -> bool {
-        let here = self
+        let is_busy_locally = self
             .last_client_operation
             .was_within(BUSY_PERIOD, self.env.clock.monotonic());
-        here || self.replica.standing().is_some_and(PeerTrust::peers_serve_clients)
+        is_busy_locally || self.replica.peer_trust().is_some_and(PeerTrust::peers_serve_clients)
     }
 }

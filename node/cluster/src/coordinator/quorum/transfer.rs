@@ -2,6 +2,8 @@
 //!
 //! A request can be queued behind any amount of other data, so its duration says nothing about the peer. A call
 //! therefore times out only after a period in which this node's calls to that peer have transferred almost nothing.
+//!
+//! A *lane* is one of the two connections to a peer: control for small messages, and bulk for data.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -68,13 +70,16 @@ impl ProgressWatch {
 
     /// Whether the peer is connected, and has made progress since the previous check.
     pub(crate) fn check(&mut self, calls: &Calls) -> bool {
-        let now = ProgressWatch::new(calls, self.node, self.lane);
-        let transferred = now.transferred_bytes.saturating_sub(self.transferred_bytes);
-        let bytes = transferred.saturating_sub(now.deferred_bytes - self.deferred_bytes);
-        let required = bytes_at(PROGRESS_MIN_BYTES_PER_S, now.checked_at.saturating_sub(self.checked_at));
+        let current = ProgressWatch::new(calls, self.node, self.lane);
+        let transferred = current.transferred_bytes.saturating_sub(self.transferred_bytes);
+        let bytes = transferred.saturating_sub(current.deferred_bytes - self.deferred_bytes);
+        let required = bytes_at(
+            PROGRESS_MIN_BYTES_PER_S,
+            current.checked_at.saturating_sub(self.checked_at),
+        );
         *self = ProgressWatch {
             total_bytes: self.total_bytes + bytes,
-            ..now
+            ..current
         };
         bytes > required && calls.round_trip_to(self.node).is_some() && !lacks(NodeFlaw::FixedBlockDeadline)
     }
@@ -91,19 +96,19 @@ pub(crate) fn bytes_at(bytes_per_s: u64, duration: Duration) -> u64 {
 }
 
 impl Calls {
-    /// Waits for a call to `node`. Returns `None` after a period of `limit` without progress on the call's lane.
+    /// Waits for a call to `node`. Returns `None` after a period of `timeout` without progress on the call's lane.
     pub(crate) fn transfer<'a, T: Send + 'a>(
         &self,
         node: NodeId,
         lane: Lane,
-        limit: Duration,
+        timeout: Duration,
         call: impl Future<Output = T> + Send + 'a,
     ) -> Boxed<'a, Option<T>> {
         let calls = self.clone();
         Box::pin(async move {
             let (mut call, mut watch) = (pin!(call), ProgressWatch::new(&calls, node, lane));
             loop {
-                if let Ok(reply) = calls.env.timeout(limit, call.as_mut()).await {
+                if let Ok(reply) = calls.env.timeout(timeout, call.as_mut()).await {
                     return Some(reply);
                 }
                 if !watch.check_request(&calls) {

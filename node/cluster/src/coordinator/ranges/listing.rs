@@ -1,4 +1,9 @@
-//! Range reads over the rows of one placement.
+//! Range reads over the rows of one placement, such as the objects of a bucket.
+//!
+//! A *suspect* is a row on which the replicas' pages differ, so that it must be read from a quorum
+//! (`docs/design/listing.md`). A *view* is the range of layout versions that are active for a partition, and a *place*
+//! is a partition with its replicas under one view. A *gate* is the row that rejects writes while a bucket is being
+//! deleted, and records whether it has versioning.
 
 use std::time::Duration;
 
@@ -20,7 +25,7 @@ use crate::coordinator::quorum::recorded;
 use crate::coordinator::routing::place::{Place, Spread, Target};
 use crate::coordinator::routing::route::is_redirection;
 use crate::coordinator::rows::operations::ClusterError;
-use crate::replica::cells::summary::{Listable, Span, replaced};
+use crate::replica::cells::summary::{Listable, Span, map_accepted};
 
 /// The maximum number of tombstones that one round trip skips. A replica that has to read them takes about a second.
 const SKIPPED_MAX: u64 = 1 << 20;
@@ -41,27 +46,28 @@ enum Scan<V> {
     /// The page reaches the end of a shard, and the range continues in the next one.
     ShardEnded(Listed<V>),
     Failed(ClusterError),
+    /// The view or the shard map has changed, and this is the new place.
     Moved(Place),
 }
 
 impl Coordinator {
     /// Reads one page of a range from a majority. Rows on which the replicas differ are repaired first.
     #[boxed]
-    pub async fn list_rows(&self, span: &Span, counted: ReplyFilter) -> Result<Listed, ClusterError> {
-        self.list_as(span, counted).await
+    pub async fn list_rows(&self, span: &Span, filter: ReplyFilter) -> Result<Listed, ClusterError> {
+        self.list_as(span, filter).await
     }
 
     /// Like [`Self::list_rows`], for either rows or object summaries.
-    pub async fn list_as<V: Listable>(&self, span: &Span, counted: ReplyFilter) -> Result<Listed<V>, ClusterError> {
-        let listed = self.scan_in_time(span, counted).await?;
-        self.repaired(span, listed).await
+    pub async fn list_as<V: Listable>(&self, span: &Span, filter: ReplyFilter) -> Result<Listed<V>, ClusterError> {
+        let listed = self.scan_with_deadline(span, filter).await?;
+        self.repair_suspects(span, listed).await
     }
 
     /// Reads one page of a range without repairing its suspects. It has every acknowledged row, and possibly
     /// unacknowledged ones.
     #[boxed]
-    pub async fn list_unrepaired(&self, span: &Span, counted: ReplyFilter) -> Result<Listed, ClusterError> {
-        self.scan_in_time(span, counted).await
+    pub async fn list_unrepaired(&self, span: &Span, filter: ReplyFilter) -> Result<Listed, ClusterError> {
+        self.scan_with_deadline(span, filter).await
     }
 
     /// The key after the tombstones at the start of the range, as far as a majority has the same ones. Returns `None`
@@ -78,6 +84,7 @@ impl Coordinator {
         Some(span.from.clone())
     }
 
+    /// Queries a majority once for the run of at most `limit` tombstones at the start of the range.
     async fn skip(&self, span: &Span, limit: u64) -> SkipStep<RowKey> {
         let place = self.place_row(&span.placement, &span.from, Spread::Majorities);
         // Digests include the stored keys, so two shards never agree.
@@ -120,12 +127,16 @@ impl Coordinator {
         SkipStep::Wait
     }
 
-    async fn scan_in_time<V: Listable>(&self, span: &Span, counted: ReplyFilter) -> Result<Listed<V>, ClusterError> {
+    async fn scan_with_deadline<V: Listable>(
+        &self,
+        span: &Span,
+        filter: ReplyFilter,
+    ) -> Result<Listed<V>, ClusterError> {
         let place = self.place_row(&span.placement, &span.from, Spread::Majorities);
         let deadline = self.deadline_at(&place);
         tokio::select! {
             biased;
-            scanned = self.scan(place, span, counted) => scanned,
+            scanned = self.scan(place, span, filter) => scanned,
             () = deadline => Err(ClusterError::Unreached),
         }
     }
@@ -136,21 +147,24 @@ impl Coordinator {
         &self,
         mut place: Place,
         span: &Span,
-        counted: ReplyFilter,
+        filter: ReplyFilter,
     ) -> Result<Listed<V>, ClusterError> {
-        let (mut rest, mut lower, mut shards) = (None, None, 1);
+        let (mut remaining_span, mut earlier_pages, mut shard_count) = (None, None, 1);
         loop {
-            let (listed, has_shard_ended) = match self.scan_at(&place, rest.as_ref().unwrap_or(span), counted).await {
+            let (listed, has_shard_ended) = match self
+                .scan_at(&place, remaining_span.as_ref().unwrap_or(span), filter)
+                .await
+            {
                 Scan::Listed(listed) => (listed, false),
                 Scan::ShardEnded(listed) => (listed, true),
                 Scan::Failed(error) => return Err(error),
-                Scan::Moved(moved) => {
-                    place = moved;
+                Scan::Moved(new_place) => {
+                    place = new_place;
                     continue;
                 }
             };
-            let listed = joined(lower.take(), listed);
-            if !has_shard_ended || shards == SHARDS_PER_PAGE_MAX {
+            let listed = append_page(earlier_pages.take(), listed);
+            if !has_shard_ended || shard_count == SHARDS_PER_PAGE_MAX {
                 return Ok(listed);
             }
             let limit = span.limit.saturating_sub(listed.page.live().count());
@@ -158,23 +172,24 @@ impl Coordinator {
                 return Ok(listed);
             };
             place = self.place_row(&span.placement, &from, Spread::Majorities);
-            rest = Some(Span {
+            remaining_span = Some(Span {
                 from,
                 limit,
                 ..span.clone()
             });
-            (lower, shards) = (Some(listed), shards + 1);
+            (earlier_pages, shard_count) = (Some(listed), shard_count + 1);
         }
     }
 
-    async fn scan_at<V: Listable>(&self, place: &Place, span: &Span, counted: ReplyFilter) -> Scan<V> {
+    /// Reads one page from the shard at `place`.
+    async fn scan_at<V: Listable>(&self, place: &Place, span: &Span, filter: ReplyFilter) -> Scan<V> {
         let end = place.row_end(&span.from, &span.to);
         let clipped = end.clone().map(|to| Span { to, ..span.clone() });
         let span = clipped.as_ref().unwrap_or(span);
-        let mut listing = recorded::listing(self.replica.recorder(), place, span, counted);
+        let mut listing = recorded::listing(self.replica.recorder(), place, span, filter);
         let mut calls = FuturesUnordered::new();
         for node in self.nearest_first(place.sets.members()) {
-            listing.also(|run| run.events.push(ListingEvent::Asked(node)));
+            listing.record_event(|run| run.events.push(ListingEvent::Asked(node)));
             let call = V::call(span, self.calls.supports(place.node_of(node), SINCE_SUMMARIES));
             let pending_reply = self.call_member(place, node, Lane::Control, call);
             calls.push(async move { (node, pending_reply.await.0) });
@@ -182,9 +197,9 @@ impl Coordinator {
         let mut gate = Gate::Open;
         while let Some((node, reply)) = calls.next().await {
             if is_redirection(&reply)
-                && let Some(moved) = self.redirect(place, &span.from, &reply).await
+                && let Some(new_place) = self.redirect(place, &span.from, &reply).await
             {
-                return Scan::Moved(moved);
+                return Scan::Moved(new_place);
             }
             let Some(mut page) = V::page(reply) else { continue };
             if let Some(bucket) = place.sharded_bucket() {
@@ -206,7 +221,11 @@ impl Coordinator {
     }
 
     /// Repairs every suspect by reading it, with bounded concurrency.
-    async fn repaired<V: Listable>(&self, span: &Span, mut listed: Listed<V>) -> Result<Listed<V>, ClusterError> {
+    async fn repair_suspects<V: Listable>(
+        &self,
+        span: &Span,
+        mut listed: Listed<V>,
+    ) -> Result<Listed<V>, ClusterError> {
         const REPAIR_CONCURRENCY: usize = 32;
         let suspects = listed.page.suspects.clone();
         let reads = suspects.into_iter().map(|key| async move {
@@ -220,9 +239,9 @@ impl Coordinator {
             (key, self.read_row(&target, Fetch::Head).await)
         });
         let mut reads = futures_util::stream::iter(reads).buffer_unordered(REPAIR_CONCURRENCY);
-        while let Some((key, found)) = reads.next().await {
-            let found = found?.accepted.and_then(|held| replaced(held, V::of));
-            listed.page.repaired(&key, found);
+        while let Some((key, row)) = reads.next().await {
+            let row = row?.accepted.and_then(|accepted| map_accepted(accepted, V::of));
+            listed.page.resolve_suspect(&key, row);
         }
         drop(reads);
         Ok(listed)
@@ -230,11 +249,11 @@ impl Coordinator {
 }
 
 /// Appends the page of a shard to that of the shards before it.
-fn joined<V>(lower: Option<Listed<V>>, mut upper: Listed<V>) -> Listed<V> {
-    if let Some(mut lower) = lower {
-        upper.page.rows.append(&mut lower.page.rows);
-        upper.page.suspects.append(&mut lower.page.suspects);
-        upper.gate = upper.gate.combined(lower.gate);
+fn append_page<V>(earlier_pages: Option<Listed<V>>, mut next_page: Listed<V>) -> Listed<V> {
+    if let Some(mut earlier_pages) = earlier_pages {
+        next_page.page.rows.append(&mut earlier_pages.page.rows);
+        next_page.page.suspects.append(&mut earlier_pages.page.suspects);
+        next_page.gate = next_page.gate.combined(earlier_pages.gate);
     }
-    upper
+    next_page
 }

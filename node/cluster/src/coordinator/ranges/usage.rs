@@ -2,6 +2,8 @@
 //!
 //! [`trellis_spec::usage`] decides which replicas are queried and when a result is exact. This module batches the
 //! requests, and adds timeouts and retries.
+//!
+//! A *shard* is a range of a bucket's keys that is stored in one partition (`docs/design/sharding.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -60,8 +62,8 @@ impl Calls {
             let decoded = |reply: Message| Some((decode(&reply.head).ok()?, decode(&reply.body).unwrap_or_default()));
             return reply.and_then(decoded).unwrap_or_default();
         }
-        let is_trusted = match self.replica.standing() {
-            Some(standing) => !PeerTrust::is_refused(standing) && standing.is_accepted().await,
+        let is_trusted = match self.replica.peer_trust() {
+            Some(peer_trust) => !PeerTrust::is_refused(peer_trust) && peer_trust.is_accepted().await,
             None => true,
         };
         match is_trusted && self.layouts().now().fenced().is_none() {
@@ -116,7 +118,7 @@ impl Coordinator {
                 self.env.clock.sleep(ROUND_DELAY).await;
                 (queries, maps) = self.query_shards(chunk, shards, with_items).await;
             }
-            usage.extend(by_bucket(summed(&queries), &maps));
+            usage.extend(by_bucket(sum_by_id(&queries), &maps));
         }
         usage
     }
@@ -135,13 +137,13 @@ impl Coordinator {
         with_items: &BTreeSet<BucketId>,
     ) -> BTreeMap<BucketId, Usage> {
         let (queries, maps) = self.query_shards(buckets, shards, with_items).await;
-        by_bucket(summed(&queries), &maps)
+        by_bucket(sum_by_id(&queries), &maps)
     }
 
     /// The usage of individual shards, after one query. It includes rows that are moving in or out.
     #[boxed]
     pub async fn usage_of_shards(&self, shards: &[ShardId]) -> BTreeMap<ShardId, Usage> {
-        summed(&self.query_partitions(shards, 1, &BTreeSet::new()).await.0)
+        sum_by_id(&self.query_partitions(shards, 1, &BTreeSet::new()).await.0)
     }
 
     /// Queries all range shards of these buckets, and also returns the maps of those that have been split. A query
@@ -156,27 +158,27 @@ impl Coordinator {
         let (mut buckets, mut tries) = (buckets.to_vec(), 0);
         loop {
             let maps: Vec<_> = buckets.iter().filter_map(|id| self.shard_maps.get(*id)).collect();
-            let others = maps.iter().flat_map(|map| map.counted().into_iter().skip(1));
-            let counted: Vec<ShardId> = buckets.iter().copied().chain(others).collect();
-            let (queries, mut stale) = self.query_partitions(&counted, shards, with_items).await;
+            let other_shards = maps.iter().flat_map(|map| map.counted_ids().into_iter().skip(1));
+            let shard_ids: Vec<ShardId> = buckets.iter().copied().chain(other_shards).collect();
+            let (queries, mut stale_maps) = self.query_partitions(&shard_ids, shards, with_items).await;
             for map in &maps {
-                if stale
+                if stale_maps
                     .get(&map.bucket())
                     .is_some_and(|version| *version <= map.version())
                 {
-                    stale.remove(&map.bucket());
+                    stale_maps.remove(&map.bucket());
                 }
             }
-            stale.retain(|bucket, _| buckets.contains(bucket));
-            if stale.is_empty() {
+            stale_maps.retain(|bucket, _| buckets.contains(bucket));
+            if stale_maps.is_empty() {
                 return (queries, maps);
             }
             tries += 1;
             if tries >= ROUNDS {
-                buckets.retain(|bucket| !stale.contains_key(bucket));
+                buckets.retain(|bucket| !stale_maps.contains_key(bucket));
                 continue;
             }
-            for (bucket, version) in stale {
+            for (bucket, version) in stale_maps {
                 self.refresh_shard_map(bucket, version).await;
             }
         }
@@ -191,10 +193,10 @@ impl Coordinator {
         let mut partitions: BTreeMap<Partition, PartitionQuery> = BTreeMap::new();
         for bucket in buckets {
             let item_shards = if with_items.contains(bucket) { ITEM_SHARDS } else { 0 };
-            let of_items = (0..item_shards).map(|shard| Placement::Items(*bucket, shard));
+            let item_placements = (0..item_shards).map(|shard| Placement::Items(*bucket, shard));
             for placement in (0..shards)
                 .map(|shard| Placement::Index(*bucket, shard))
-                .chain(of_items)
+                .chain(item_placements)
             {
                 let query = self.new_query(&placement);
                 let query = partitions.entry(query.partition).or_insert(query);
@@ -212,19 +214,22 @@ impl Coordinator {
             }
         }
         let mut calls = FuturesUnordered::new();
-        for (node, of) in nodes {
-            let partitions = of.iter().map(|index| queries[*index].request_entry()).collect();
+        for (node, query_indexes) in nodes {
+            let partitions = query_indexes
+                .iter()
+                .map(|index| queries[*index].request_entry())
+                .collect();
             let (sender, request) = (self.calls.clone(), UsageRequest { newest, partitions });
-            calls.push(async move { (node, of, sender.query_usage(node, request).await) });
+            calls.push(async move { (node, query_indexes, sender.query_usage(node, request).await) });
         }
         let mut versions = MapVersions::new();
-        let listen = async {
-            while let Some((node, of, (reports, fences))) = calls.next().await {
-                for (bucket, version) in fences {
+        let collect_replies = async {
+            while let Some((node, query_indexes, (reports, map_versions))) = calls.next().await {
+                for (bucket, version) in map_versions {
                     let highest = versions.entry(bucket).or_default();
                     *highest = version.max(*highest);
                 }
-                for (index, counters) in of.into_iter().zip(reports) {
+                for (index, counters) in query_indexes.into_iter().zip(reports) {
                     if let Some(counters) = counters {
                         queries[index].replies.insert(node, counters);
                     }
@@ -235,13 +240,13 @@ impl Coordinator {
             }
         };
         // After a timeout, the replies so far are the result.
-        let _ = self.env.timeout(REPLY_TIMEOUT, listen).await;
+        let _ = self.env.timeout(REPLY_TIMEOUT, collect_replies).await;
         (queries, versions)
     }
 
     fn new_query(&self, placement: &Placement) -> PartitionQuery {
-        let known = self.layouts().now();
-        let knowledge = &known.peer.knowledge;
+        let snapshot = self.layouts().now();
+        let knowledge = &snapshot.peer.knowledge;
         let partition = knowledge
             .newest()
             .map_or(Partition(0), |layout| placement.partition(layout));
@@ -259,11 +264,11 @@ impl Coordinator {
 /// Replaces the usage of range shards with that of their buckets. A bucket is omitted if one of its shards is missing.
 fn by_bucket(mut usage: BTreeMap<ShardId, Usage>, maps: &[Arc<ShardMap>]) -> BTreeMap<BucketId, Usage> {
     for map in maps {
-        let overlap = map.moving().and_then(|moving| moving.overlap);
+        let overlap = map.current_move().and_then(|moving| moving.overlap);
         if let Some((overlap, reported)) = overlap.and_then(|overlap| Some((overlap, usage.get_mut(&overlap.shard)?))) {
             *reported = overlap.correct(*reported);
         }
-        let shards = map.counted().into_iter().map(|shard| usage.remove(&shard));
+        let shards = map.counted_ids().into_iter().map(|shard| usage.remove(&shard));
         let total = shards.reduce(|sum, shard| Some(sum?.plus(shard?))).flatten();
         usage.extend(total.map(|total| (map.bucket(), total)));
     }
@@ -271,7 +276,7 @@ fn by_bucket(mut usage: BTreeMap<ShardId, Usage>, maps: &[Arc<ShardMap>]) -> BTr
 }
 
 /// Adds up the partitions of each ID. An ID is omitted if no replica has reported one of its partitions.
-fn summed(queries: &[PartitionQuery]) -> BTreeMap<BucketId, Usage> {
+fn sum_by_id(queries: &[PartitionQuery]) -> BTreeMap<BucketId, Usage> {
     let mut sums: BTreeMap<BucketId, Option<Usage>> = BTreeMap::new();
     for query in queries {
         for (index, bucket) in query.buckets.iter().enumerate() {

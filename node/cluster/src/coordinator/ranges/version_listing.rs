@@ -1,4 +1,11 @@
 //! Listings of a versioned bucket ([`trellis_spec::version::page`]).
+//!
+//! A *suspect* is a row on which the replicas' pages differ, so that it must be read from a quorum
+//! (`docs/design/listing.md`). In a versioned bucket, each key has one row per version, and a *current row* that points
+//! to the newest one (`docs/design/versioning.md`).
+//!
+//! A *place* is a partition with its replicas in the active layouts. A *gate* is the row that rejects writes while a
+//! bucket is being deleted, and records whether it has versioning.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,8 +73,8 @@ impl Coordinator {
                 };
                 Some(page)
             };
-            let (call, of_row) = (Call::ListCurrentHeads(range.clone()), |row: Row| row.object().map(hit));
-            return self.merge_current(range, call, page_in, of_row, hit).await;
+            let (call, convert_row) = (Call::ListCurrentHeads(range.clone()), |row: Row| row.object().map(hit));
+            return self.merge_current(range, call, page_in, convert_row, hit).await;
         }
         // Older nodes list only summaries, so each object is read.
         let limit = range.limit.min(4 * RECONCILE_CONCURRENCY as u32);
@@ -81,17 +88,18 @@ impl Coordinator {
         Ok(KeyPage { keys, bound, gate })
     }
 
-    /// Merges the pages of a quorum, and reads the suspects. `of_row` and `of_object` convert the two kinds of result.
+    /// Merges the pages of a quorum, and reads the suspects. `convert_row` and `convert_object` convert the two kinds
+    /// of result.
     async fn merge_current<V: Value, T>(
         &self,
         range: &KeyRange,
         call: Call,
         page_in: fn(CallReply) -> Option<CurrentPage<V>>,
-        of_row: fn(V) -> Option<T>,
-        of_object: fn(&Object) -> T,
+        convert_row: fn(V) -> Option<T>,
+        convert_object: fn(&Object) -> T,
     ) -> Result<KeyPage<Option<T>>, ClusterError> {
         let (sets, pages) = self
-            .gather(range, call, page_in, |page| &mut page.scanned.bound)
+            .gather_pages(range, call, page_in, |page| &mut page.scanned.bound)
             .await?;
         let mut listing = Listing::<RowKey, V, NodeRules>::new(sets, ReplyFilter::All);
         let (mut step, mut gate, mut disagreeing) = (ListingStep::Wait, Gate::Open, BTreeSet::new());
@@ -107,9 +115,9 @@ impl Coordinator {
         };
         suspect_disagreeing::<_, NodeRules>(&mut page, disagreeing);
 
-        let reread = self.read_current(range, page.suspects, of_object).await?;
-        let rows = page.rows.into_iter().map(|(key, held)| match held.content {
-            Content::Value(value) => (key, of_row(value)),
+        let reread = self.read_current(range, page.suspects, convert_object).await?;
+        let rows = page.rows.into_iter().map(|(key, accepted)| match accepted.content {
+            Content::Value(value) => (key, convert_row(value)),
             Content::Tombstone => (key, None),
         });
         let keys: BTreeMap<_, _> = rows.chain(reread).collect();
@@ -125,7 +133,7 @@ impl Coordinator {
         convert: fn(&Object) -> T,
     ) -> Result<BTreeMap<RowKey, Option<T>>, ClusterError> {
         let reads = stream::iter(keys).map(|key| async move {
-            let outcome = self.run_in(range, &key, KeyCommand::Get(Fetch::Head)).await?;
+            let outcome = self.run_on_key(range, &key, KeyCommand::Get(Fetch::Head)).await?;
             let KeyOutcome::Found(current) = outcome else {
                 return Err(ClusterError::Unreached);
             };
@@ -152,8 +160,12 @@ impl Coordinator {
             };
             Some((page, gate))
         };
-        let (_, pages) = self.gather(range, call, page_in, |(page, _)| &mut page.bound).await?;
-        let gate = pages.values().fold(Gate::Open, |all, (_, gate)| all.combined(*gate));
+        let (_, pages) = self
+            .gather_pages(range, call, page_in, |(page, _)| &mut page.bound)
+            .await?;
+        let gate = pages
+            .values()
+            .fold(Gate::Open, |combined, (_, gate)| combined.combined(*gate));
         let pages = pages.into_values().map(|(page, _)| page).collect();
         let (keys, bound) = merge_versions::<_, NodeRules>(pages, (&range.from, below), range.limit);
 
@@ -161,7 +173,7 @@ impl Coordinator {
             if let Some(listed) = listed {
                 return Ok((key, listed));
             }
-            let KeyOutcome::Listed(listed) = self.run_in(range, &key, KeyCommand::List(window)).await? else {
+            let KeyOutcome::Listed(listed) = self.run_on_key(range, &key, KeyCommand::List(window)).await? else {
                 return Err(ClusterError::Unreached);
             };
             let versions = listed.versions.into_iter();
@@ -175,14 +187,14 @@ impl Coordinator {
             Ok((key, listed))
         });
         let mut keys: Vec<_> = listings.buffer_unordered(RECONCILE_CONCURRENCY).try_collect().await?;
-        keys.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-        if let Some(cut) = keys.iter().position(|(_, listed)| listed.bound.is_some()) {
-            keys.truncate(cut + 1);
+        keys.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
+        if let Some(last_index) = keys.iter().position(|(_, listed)| listed.bound.is_some()) {
+            keys.truncate(last_index + 1);
         }
         Ok(KeyPage { keys, bound, gate })
     }
 
-    async fn run_in(&self, range: &KeyRange, key: &[u8], command: KeyCommand) -> Result<KeyOutcome, ClusterError> {
+    async fn run_on_key(&self, range: &KeyRange, key: &[u8], command: KeyCommand) -> Result<KeyOutcome, ClusterError> {
         let (bucket, shard, key, gate) = (range.bucket, range.shard, key.to_vec(), range.gate);
         let key = VersionedKey { bucket, shard, key };
         self.run_key(&KeyTarget { key, gate }, command, KeyOptions::default())
@@ -192,7 +204,7 @@ impl Coordinator {
 
     /// The pages of a quorum, all under one view and shard map. `bound_of` gives access to the bound of a page, which
     /// must not be beyond the end of the shard.
-    async fn gather<T>(
+    async fn gather_pages<T>(
         &self,
         range: &KeyRange,
         call: Call,
@@ -215,11 +227,11 @@ impl Coordinator {
                     () = &mut deadline => return Err(ClusterError::Unreached),
                 };
                 if is_redirection(&reply)
-                    && let Some(moved) = self
+                    && let Some(new_place) = self
                         .redirect(&place, &range.bucket.currents_from(&range.from), &reply)
                         .await
                 {
-                    place = moved;
+                    place = new_place;
                     continue 'place;
                 }
                 let Some(mut page) = page_in(reply) else { continue };

@@ -1,4 +1,8 @@
-//! The location of rows and blocks under the current layouts: partition, view and replicas.
+//! The location of rows and blocks under the current layouts.
+//!
+//! A [`Placement`] determines the partition of a row or block. A [`Place`] is that partition with its replicas under
+//! one *view*, which is the range of layout versions that are active for it. A *gate* is the row that rejects writes
+//! while a bucket is being deleted, and records whether it has versioning.
 
 use std::sync::Arc;
 
@@ -51,7 +55,9 @@ impl<'a> From<&'a Target> for Subject<'a> {
 pub struct Place {
     pub partition: Partition,
     pub view: View,
+    /// Identifies the newest layout that this node knows, so that replicas can detect a conflicting one.
     pub newest: LayoutMark,
+    /// The replicas in each active layout. A quorum is a majority of every set.
     pub sets: ReplicaSets,
     pub(in crate::coordinator) spread: Spread,
     /// Set for the rows of a bucket that has shards. While they move, `sets` include the replicas of the destination.
@@ -92,15 +98,15 @@ impl Coordinator {
 
     /// The partition of a placement.
     pub fn partition_of(&self, placement: &Placement) -> Partition {
-        let known = self.layouts().now();
-        let newest = known.peer.knowledge.newest();
+        let snapshot = self.layouts().now();
+        let newest = snapshot.peer.knowledge.newest();
         newest.map_or(Partition(0), |layout| placement.partition(layout))
     }
 
     /// The current place of a partition.
     pub fn place_of(&self, partition: Partition, spread: Spread) -> Place {
-        let known = self.layouts().now();
-        let knowledge = &known.peer.knowledge;
+        let snapshot = self.layouts().now();
+        let knowledge = &snapshot.peer.knowledge;
         let view = knowledge.view(partition);
         let majorities = knowledge.replica_sets::<NodeRules>(partition, view);
         let sets = match spread {
@@ -111,7 +117,7 @@ impl Coordinator {
         Place {
             partition,
             view,
-            newest: known.mark(),
+            newest: snapshot.mark(),
             sets,
             spread,
             route: None,
@@ -119,8 +125,8 @@ impl Coordinator {
     }
 
     /// The place under the current view, if the view has changed.
-    pub fn moved(&self, place: &Place) -> Option<Place> {
-        let now = self.place_of(place.partition, place.spread);
-        (now.view != place.view).then_some(now)
+    pub fn changed_place(&self, place: &Place) -> Option<Place> {
+        let current = self.place_of(place.partition, place.spread);
+        (current.view != place.view).then_some(current)
     }
 }

@@ -1,7 +1,13 @@
 //! Routes requests for the rows of a bucket to its [shards](trellis_spec::shard).
 //!
-//! Callers use the bucket's ID in all keys. This module selects the shards, replaces the ID, and adds the header.
-//! Requests for a bucket that has never been split are sent unchanged.
+//! Callers use the bucket's ID in all keys. This module selects the shards, replaces the ID, and adds a shard
+//! [`Header`], with which replicas check that the request was routed under their shard map. Requests for a bucket that
+//! has never been split are sent unchanged.
+//!
+//! A [`Place`] is a partition with its replicas, and a [`Spread`] states how many of them must reply. While a range
+//! moves to another shard, it passes through a *joint stage*, in which requests need majorities of both the source and
+//! the destination (`docs/design/sharding.md`). A node can be a replica of both, so each *member* of that quorum has
+//! its own ID.
 
 use std::sync::Arc;
 
@@ -14,7 +20,7 @@ use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{Address, BucketId, Placement, RowKey};
 use trellis_spec::shard::{
-    Fence, Header, KeySpan, ShardId, ShardMap, destination_member, joint_quorum, position, relocate, row_bound,
+    Fence, Header, KeySpan, ShardId, ShardMap, destination_member, joint_quorum, object_key_of, relocate, row_bound,
     row_range, shard_of_row,
 };
 
@@ -22,13 +28,13 @@ use super::place::{Place, Spread};
 use crate::coordinator::Coordinator;
 use crate::replica::{Payload, ReplyWithBody};
 
-/// The shards that a [`Place`] stands for.
+/// The shards to which the requests for a [`Place`] are sent.
 #[derive(Debug)]
 pub(in crate::coordinator) struct ShardRoute {
     header: Header,
     /// The destination, while the rows are in the joint stage of a move.
     destination: Option<Destination>,
-    /// The first higher object key that has another route.
+    /// The object key at which this route's range ends, exclusively. `None` if it extends to the end of the bucket.
     end: Option<RowKey>,
 }
 
@@ -36,7 +42,7 @@ pub(in crate::coordinator) struct ShardRoute {
 struct Destination {
     place: Place,
     header: Header,
-    /// Its replicas, by their names in the joint quorum.
+    /// The member IDs of its replicas in the joint quorum.
     members: Vec<NodeId>,
 }
 
@@ -48,7 +54,7 @@ impl ShardRoute {
         is_replica.then(|| (destination, destination_member(member)))
     }
 
-    /// The node and the partition of such a member.
+    /// The node and the partition that a member of the quorum stands for, if it is a replica of the destination.
     pub(in crate::coordinator) fn destination_replica(&self, member: NodeId) -> Option<(NodeId, Partition)> {
         let (destination, node) = self.destination_of(member)?;
         Some((node, destination.place.partition))
@@ -103,7 +109,7 @@ impl Place {
         key
     }
 
-    /// Replies can be combined only if they were given under the same views and fences.
+    /// The views and the fence under which requests are sent. Replies can be combined only if these are the same.
     fn identity(&self) -> (Partition, View, Option<(&Fence, Option<View>)>) {
         let route = self.route.as_ref().map(|route| {
             let destination = route.destination.as_ref();
@@ -117,7 +123,7 @@ impl Coordinator {
     /// The place of a row, or of a scan that starts at this key.
     pub(crate) fn place_row(&self, placement: &Placement, row: &[u8], spread: Spread) -> Place {
         match shard_of_row(row).and_then(|bucket| self.shard_maps.get(bucket)) {
-            Some(map) => self.place_in(&map, &position(row), spread),
+            Some(map) => self.place_in(&map, &object_key_of(row), spread),
             None => self.place_of(self.partition_of(placement), spread),
         }
     }
@@ -165,27 +171,27 @@ impl Coordinator {
     /// The new place of a row after a replica has rejected a request, if a view or the shard map has changed.
     #[boxed]
     pub(in crate::coordinator) async fn redirect(&self, place: &Place, row: &[u8], reply: &CallReply) -> Option<Place> {
-        let Some(id) = shard_of_row(row) else {
-            return self.moved(place);
+        let Some(bucket_id) = shard_of_row(row) else {
+            return self.changed_place(place);
         };
         if place.view.hi < self.recovery.now().forced {
             // The operation started before a forced layout, so no fence may be left to reject its map.
             if place.view.hi < self.recovery.metadata_lost() {
                 return None;
             }
-            self.read_shard_map(id).await.ok()?;
+            self.read_shard_map(bucket_id).await.ok()?;
         }
         if let CallReply::Resharded { bucket, version, .. } = *reply
-            && bucket == id
+            && bucket == bucket_id
         {
             self.refresh_shard_map(bucket, version).await;
         }
-        let now = match self.shard_maps.get(id) {
-            Some(map) => self.place_in(&map, &position(row), place.spread),
+        let current = match self.shard_maps.get(bucket_id) {
+            Some(map) => self.place_in(&map, &object_key_of(row), place.spread),
             None => self.place_of(place.partition, place.spread),
         };
-        let has_changed = now.identity() != place.identity();
-        has_changed.then_some(now)
+        let has_changed = current.identity() != place.identity();
+        has_changed.then_some(current)
     }
 
     /// Calls one member of a place's quorum until it responds.
@@ -241,11 +247,11 @@ fn relocated(mut call: Call, shard: ShardId) -> Call {
             relocate(to, shard);
         } else {
             // The end of a table is not a key of the bucket.
-            let all = KeySpan {
+            let all_keys = KeySpan {
                 from: RowKey::new(),
                 to: None,
             };
-            *to = row_range(from[0], shard, &all).1;
+            *to = row_range(from[0], shard, &all_keys).1;
         }
         relocate(from, shard);
     }

@@ -19,7 +19,7 @@ use crate::wire::shard_map_in;
 /// The newest map that this node has read, for each bucket that has been split.
 pub struct ShardMaps {
     /// Each map with the value of [`RecoveryState::metadata_lost`] when it was read.
-    known: RwLock<BTreeMap<BucketId, (Arc<ShardMap>, LayoutVersion)>>,
+    maps: RwLock<BTreeMap<BucketId, (Arc<ShardMap>, LayoutVersion)>>,
     recovery: Arc<RecoveryState>,
     /// Held during a refresh, so that concurrent requests with the same stale map cause one read.
     refreshing: tokio::sync::Mutex<()>,
@@ -28,7 +28,7 @@ pub struct ShardMaps {
 impl ShardMaps {
     pub(in crate::coordinator) fn new(recovery: Arc<RecoveryState>) -> Self {
         ShardMaps {
-            known: RwLock::default(),
+            maps: RwLock::default(),
             recovery,
             refreshing: tokio::sync::Mutex::default(),
         }
@@ -36,9 +36,9 @@ impl ShardMaps {
 
     /// The map of a bucket; `None` if it is not known to have been split.
     pub fn get(&self, bucket: BucketId) -> Option<Arc<ShardMap>> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-        let (map, cached) = known.get(&bucket)?;
-        self.recovery.trusts_cache(*cached).then(|| map.clone())
+        let maps = self.maps.read().unwrap_or_else(PoisonError::into_inner);
+        let (map, cached_at) = maps.get(&bucket)?;
+        self.recovery.trusts_cache(*cached_at).then(|| map.clone())
     }
 
     /// The map of a bucket, which may have a single shard.
@@ -48,17 +48,17 @@ impl ShardMaps {
 
     /// The bucket whose cached map names a shard.
     pub(crate) fn bucket_of(&self, shard: ShardId) -> Option<BucketId> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-        Some(known.values().find(|(map, _)| map.gates().contains(&shard))?.0.bucket())
+        let maps = self.maps.read().unwrap_or_else(PoisonError::into_inner);
+        Some(maps.values().find(|(map, _)| map.gates().contains(&shard))?.0.bucket())
     }
 
     /// Records a bucket's row that a quorum holds.
     pub fn observe(&self, row: &Row) {
         let Some(map) = shard_map_in(row) else { return };
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
-        let old = known.get(&map.bucket());
-        if old.is_none_or(|(old, cached)| old.version() < map.version() || !self.recovery.trusts_cache(*cached)) {
-            known.insert(map.bucket(), (Arc::new(map), self.recovery.metadata_lost()));
+        let mut maps = self.maps.write().unwrap_or_else(PoisonError::into_inner);
+        let old = maps.get(&map.bucket());
+        if old.is_none_or(|(old, cached_at)| old.version() < map.version() || !self.recovery.trusts_cache(*cached_at)) {
+            maps.insert(map.bucket(), (Arc::new(map), self.recovery.metadata_lost()));
         }
     }
 }
@@ -67,8 +67,8 @@ impl Coordinator {
     /// Reads the map of a bucket from a quorum.
     #[boxed]
     pub async fn read_shard_map(&self, bucket: BucketId) -> Result<Arc<ShardMap>, ClusterError> {
-        let found = self.read_row(&Target::of(Address::bucket(bucket)), Fetch::Head).await?;
-        if let Some(row) = found.live() {
+        let bucket_row = self.read_row(&Target::of(Address::bucket(bucket)), Fetch::Head).await?;
+        if let Some(row) = bucket_row.live() {
             self.shard_maps.observe(row);
         }
         Ok(self.shard_maps.of(bucket))

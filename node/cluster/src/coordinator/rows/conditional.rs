@@ -1,5 +1,9 @@
 //! Conditional writes of rows. A write that loses to a competing one retries after a backoff
 //! ([`crate::coordinator::quorum::retry`]).
+//!
+//! They are single-row Paxos (`docs/design/register.md`). A *gate* is the row that rejects writes while a bucket is
+//! being deleted, and records whether it has versioning. A *place* is a partition with its replicas in the active
+//! layouts.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
@@ -37,13 +41,16 @@ impl Coordinator {
         swap: Swap,
         until_us: u64,
     ) -> Result<Swapped, ClusterError> {
-        let limit = Duration::from_millis(self.limits.request_deadline_ms);
-        let key_lock = self.env.timeout(limit, self.key_locks.take(&target.address.key)).await;
+        let timeout = Duration::from_millis(self.limits.request_deadline_ms);
+        let key_lock = self
+            .env
+            .timeout(timeout, self.key_locks.lock(&target.address.key))
+            .await;
         let _key_lock = key_lock.map_err(|_| ClusterError::Unreached)?;
         self.swap_row_when(target, op, until_us, async { Ok(swap) }).await
     }
 
-    /// Runs a compare-and-swap whose change `decided` supplies while the promises are being collected.
+    /// Runs a compare-and-swap whose change `pending_swap` supplies while the promises are being collected.
     ///
     /// It does not take the key's lock, because a caller that holds the lock of another key could deadlock with itself.
     pub async fn swap_row_when<E: From<ClusterError> + Send>(
@@ -51,16 +58,16 @@ impl Coordinator {
         target: &Target,
         op: OpId,
         until_us: u64,
-        decided: impl Future<Output = Result<Swap, E>> + Send,
+        pending_swap: impl Future<Output = Result<Swap, E>> + Send,
     ) -> Result<Swapped, E> {
         self.check_clock().await?;
         let place = self.place_at(&target.address);
         let change = DeferredSwap::default();
         let attempt: Conditional<Row, DeferredSwap, NodeRules> =
             Conditional::new(place.sets.clone(), op, change.clone(), until_us);
-        let (first, mut failure) = (self.stamp(Stamp::ZERO), None);
+        let (first_stamp, mut failure) = (self.stamp(Stamp::ZERO), None);
         let ready = async {
-            match decided.await {
+            match pending_swap.await {
                 Ok(swap) => change.set(swap),
                 Err(error) => {
                     failure = Some(error);
@@ -73,7 +80,7 @@ impl Coordinator {
                 target.into(),
                 place,
                 attempt,
-                first,
+                first_stamp,
                 Contention::Expected,
                 Some(Box::pin(ready)),
             )

@@ -1,4 +1,8 @@
 //! Runs a state machine of [`trellis_spec::register`] against the replicas of a row.
+//!
+//! One run of such a state machine is an *attempt*. A *view* is the range of layout versions that are active for a
+//! partition, and a *place* is a partition with its replicas under one view. A *stamp* is a unique version number that
+//! is derived from a clock, and also serves as a Paxos ballot.
 
 use std::ops::ControlFlow;
 
@@ -14,7 +18,7 @@ use trellis_spec::trace::Traced;
 use crate::coordinator::quorum::driver::{AttemptResult, Event, Quorum, Timeout};
 use crate::coordinator::quorum::recorded;
 use crate::coordinator::quorum::replies::proposes;
-use crate::coordinator::quorum::retry::Tries;
+use crate::coordinator::quorum::retry::Retries;
 use crate::coordinator::routing::place::{Place, Subject};
 use crate::coordinator::{Contention, Coordinator};
 
@@ -25,11 +29,11 @@ impl Coordinator {
         row: impl Into<Subject<'a>>,
         place: Place,
         attempt: A,
-        first: Stamp,
+        first_stamp: Stamp,
         contention: Contention,
     ) -> impl Future<Output = AttemptResult<A::Outcome>> {
         // An `async fn` would hold a second copy of the arguments.
-        self.run_when(row.into(), place, attempt, first, contention, None)
+        self.run_when(row.into(), place, attempt, first_stamp, contention, None)
     }
 
     /// Like [`Self::run`], but holds back replies until `ready` completes, which the attempt sees as a slow network. If
@@ -39,29 +43,34 @@ impl Coordinator {
         row: Subject<'_>,
         place: Place,
         attempt: A,
-        first: Stamp,
+        first_stamp: Stamp,
         contention: Contention,
         mut ready: Option<Boxed<'_, ControlFlow<()>>>,
     ) -> AttemptResult<A::Outcome> {
         let attempt = &mut recorded::attempt(self.replica.recorder(), row, &place, attempt);
         let mut quorum = Quorum::new(self, place);
-        let mut tries = Tries::new(self.env.clock.monotonic());
-        let (mut stamp, mut step) = (first, attempt.on(Input::Start(first)));
+        let mut retries = Retries::new(self.env.clock.monotonic());
+        let (mut stamp, mut step) = (first_stamp, attempt.on(Input::Start(first_stamp)));
         loop {
             let input = match step {
                 Step::Done(outcome) => return quorum.finish(outcome),
-                Step::Ask(asked) => {
-                    let is_deferred = self.defers(&quorum.place, &asked.request) && shard_of_row(row.key).is_some();
+                Step::Ask(broadcast) => {
+                    let is_deferred = self.defers(&quorum.place, &broadcast.request) && shard_of_row(row.key).is_some();
                     if is_deferred && self.await_reconciliation().await.is_err() {
                         Some(Input::Deadline)
                     } else {
                         let call_for = &mut |node: NodeId, needs_body: bool| {
-                            let request = request_for(&asked.request, needs_body);
-                            attempt.also(|run| run.sent(node, &request));
+                            let request = request_for(&broadcast.request, needs_body);
+                            attempt.record_event(|run| run.record_sent(node, &request));
                             let (key, gate) = (row.key.clone(), row.gate.cloned());
                             Call::Row { key, gate, request }
                         };
-                        quorum.send(asked.round, proposes(&asked.request), asked.audience, call_for);
+                        quorum.send(
+                            broadcast.round,
+                            proposes(&broadcast.request),
+                            broadcast.audience,
+                            call_for,
+                        );
                         None
                     }
                 }
@@ -69,7 +78,7 @@ impl Coordinator {
                     Some(Input::Deadline)
                 }
                 Step::Again { above } => {
-                    self.pause(&mut tries, contention).await;
+                    self.back_off(&mut retries, contention).await;
                     // Stay above the previous stamp even if the clock went back. Otherwise an earlier value that a
                     // minority accepted could override the one that is acknowledged now.
                     stamp = self.stamp(above.max(stamp));

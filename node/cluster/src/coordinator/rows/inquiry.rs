@@ -1,4 +1,10 @@
-//! The quorum operation that determines whether a version is dead, so that its blocks can be collected.
+//! The *inquiry*: the quorum operation that determines whether an object version is dead, so that its blocks can be
+//! collected.
+//!
+//! A version is *dead* if no row refers to it and none ever can (`docs/design/blocks.md`). In a versioned bucket, an
+//! *attempt log* lists the rows that may store an object (`docs/design/versioning.md`).
+//!
+//! A *place* is a partition with its replicas in the active layouts.
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
@@ -55,8 +61,8 @@ impl Coordinator {
         let may_be_shared = must_read_log::<NodeRules>(gate) && key.version(Null) == *owner;
         if may_be_shared {
             match self.read_row(&Target::of(log.clone()), Fetch::Head).await {
-                Ok(found) if found.live().is_none() => {}
-                Ok(found) => return found.accepted.map_or(Finding::Unreached, Finding::Alive),
+                Ok(log_row) if log_row.live().is_none() => {}
+                Ok(log_row) => return log_row.accepted.map_or(Finding::Unreached, Finding::Alive),
                 Err(_) => return Finding::Unreached,
             }
         }
@@ -74,9 +80,13 @@ impl Coordinator {
     /// Whether any row of the key may store the object, whatever its attempt log lists.
     #[boxed]
     async fn is_in_some_version(&self, key: &VersionedKey, object: VersionId) -> Result<bool, ClusterError> {
-        let only = |row: Address| ([&row.key[..], &[0]].concat(), row.key);
-        let stamped = (successor(&key.versions()).unwrap_or_default(), key.versions());
-        for (to, from) in [only(key.row(RowId::Current)), only(key.version(Null)), stamped] {
+        let single_row = |row: Address| ([&row.key[..], &[0]].concat(), row.key);
+        let stamped_versions = (successor(&key.versions()).unwrap_or_default(), key.versions());
+        for (to, from) in [
+            single_row(key.row(RowId::Current)),
+            single_row(key.version(Null)),
+            stamped_versions,
+        ] {
             let mut span = Span {
                 placement: key.placement(),
                 from,

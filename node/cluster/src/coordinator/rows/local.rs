@@ -1,5 +1,7 @@
 //! The coordinator's side of [local reads](trellis_spec::local): requests for reports, confirmations, and the detection
 //! of a lost quorum.
+//!
+//! A *place* is a partition with its replicas in the active layouts.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -79,7 +81,7 @@ impl Coordinator {
     ) -> Option<LocalRow> {
         let place = self.place_at(&target.address);
         let nodes = self.local_replicas(&place, replicas);
-        let within = match replicas {
+        let timeout = match replicas {
             Replicas::Nearest => {
                 let round_trip = self.round_trip_to(*nodes.first()?).unwrap_or_default();
                 Duration::from_millis(self.limits.patience_ms).max(round_trip * 2)
@@ -92,7 +94,7 @@ impl Coordinator {
             fetch,
             max_stale_ms,
         });
-        let read = |reply| {
+        let usable_report_in = |reply| {
             let CallReply::Local(Response::Report { report, is_legacy }) = reply else {
                 return None;
             };
@@ -101,7 +103,7 @@ impl Coordinator {
         let requests = nodes.into_iter().map(|node| (node, call.clone()));
         let is_enough = |replies: &Replies<LocalRow>| !replies.is_empty();
         let replies = self
-            .poll(&place, Lane::Control, requests, within, read, is_enough)
+            .poll(&place, Lane::Control, requests, timeout, usable_report_in, is_enough)
             .await;
         replies.into_values().next()
     }
@@ -120,8 +122,8 @@ impl Coordinator {
             )
         };
         let calls = join_all(self.local_replicas(&place, replicas).into_iter().map(confirm));
-        let (env, limit) = (self.env.clone(), Duration::from_millis(self.limits.linger_ms));
-        let task = async move { drop(env.timeout(limit, calls).await) };
+        let (env, timeout) = (self.env.clone(), Duration::from_millis(self.limits.linger_ms));
+        let task = async move { drop(env.timeout(timeout, calls).await) };
         self.env.spawner.spawn("confirm", Box::pin(task));
     }
 
@@ -169,7 +171,10 @@ impl Coordinator {
     async fn until_quorum_lost(&self, address: &Address) {
         let started = self.env.clock.monotonic();
         loop {
-            let (place, unreachable) = (self.place_at(address), self.replica.repairs().contact.away(|_| true));
+            let (place, unreachable) = (
+                self.place_at(address),
+                self.replica.repairs().contact.unreachable(|_| true),
+            );
             let has_waited = self.env.clock.monotonic().saturating_sub(started) >= CONNECT_TIMEOUT;
             let vote = |member| {
                 let node = place.node_of(member);

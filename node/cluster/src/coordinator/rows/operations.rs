@@ -1,4 +1,8 @@
 //! Reads and unconditional writes of rows, as the object store calls them.
+//!
+//! A *stamp* is a unique version number that is derived from a clock, and also serves as a Paxos ballot. A *gate* is
+//! the row that rejects writes while a bucket is being deleted, and records whether it has versioning. A *place* is a
+//! partition with its replicas in the active layouts.
 
 use std::time::Duration;
 
@@ -97,8 +101,12 @@ impl Coordinator {
     }
 
     /// Like [`Self::read_row_from_all`], for a row that this node stores in a partition.
-    pub(crate) async fn write_back_to_all(&self, partition: Partition, stored: &[u8]) -> Result<Found, ClusterError> {
-        let (place, key) = self.place_stored(partition, stored, Spread::AllReplicas);
+    pub(crate) async fn write_back_to_all(
+        &self,
+        partition: Partition,
+        stored_key: &[u8],
+    ) -> Result<Found, ClusterError> {
+        let (place, key) = self.place_stored(partition, stored_key, Spread::AllReplicas);
         let gate = gate_of(&key);
         let row = Subject {
             key: &key,
@@ -111,9 +119,9 @@ impl Coordinator {
     ///
     /// If a value was returned, a majority holds it or a newer one. This method writes nothing back and ignores the
     /// gate, so it works for the rows of a deleted bucket.
-    pub async fn may_have_shown(&self, target: &Target, from: Stamp) -> bool {
-        let known_for_us = self.limits.tombstone_age_us() / TOMBSTONE_AGE_DIVISOR;
-        if self.env.clock.wall_us().saturating_sub(from.time) > known_for_us {
+    pub async fn may_have_been_read(&self, target: &Target, from: Stamp) -> bool {
+        let max_age_us = self.limits.tombstone_age_us() / TOMBSTONE_AGE_DIVISOR;
+        if self.env.clock.wall_us().saturating_sub(from.time) > max_age_us {
             return true;
         }
         let place = self.place_at(&target.address);
@@ -127,7 +135,7 @@ impl Coordinator {
             if let CallReply::Row { reply, .. } = call_reply
                 && let Reply::Row { accepted, .. } = reply
             {
-                Some(accepted.is_none_or(|held| held.ballot < from))
+                Some(accepted.is_none_or(|value| value.ballot < from))
             } else {
                 None
             }
@@ -142,10 +150,10 @@ impl Coordinator {
             };
             place.sets.verdict(vote) == Verdict::Reached
         };
-        let limit = Duration::from_millis(self.limits.request_deadline_ms);
+        let timeout = Duration::from_millis(self.limits.request_deadline_ms);
         let is_enough = |replies: &Replies<bool>| replies.values().any(|older| !older) || have_only_older(replies);
         let replies = self
-            .poll(&place, Lane::Control, requests, limit, is_older, is_enough)
+            .poll(&place, Lane::Control, requests, timeout, is_older, is_enough)
             .await;
         !have_only_older(&replies)
     }
@@ -177,7 +185,7 @@ impl Coordinator {
         until_us: u64,
     ) -> Result<Stamp, ClusterError> {
         self.check_clock().await?;
-        let first = self.first_stamp(&target.address).await;
+        let first_stamp = self.first_stamp(&target.address).await;
         let place = self.place_at(&target.address);
         let attempt: Write<Row, NodeRules> = Write::new(
             self.limits.unconditional_writes,
@@ -186,8 +194,10 @@ impl Coordinator {
             content,
             until_us,
         );
-        let result = self.run(target, place, attempt, first, Contention::Unlikely).await;
-        written(&result)
+        let result = self
+            .run(target, place, attempt, first_stamp, Contention::Unlikely)
+            .await;
+        write_result(&result)
     }
 
     /// Writes under a stamp that was agreed on elsewhere. It never retries under another stamp, so a newer value is
@@ -204,11 +214,11 @@ impl Coordinator {
         let place = self.place_at(&target.address);
         let attempt: Write<Row, NodeRules> = Write::new(WriteMode::Strict, place.sets.clone(), op, content, stamp.time);
         let result = self.run(target, place, attempt, stamp, Contention::Unlikely).await;
-        written(&result)
+        write_result(&result)
     }
 }
 
-fn written(result: &AttemptResult<WriteOutcome>) -> Result<Stamp, ClusterError> {
+fn write_result(result: &AttemptResult<WriteOutcome>) -> Result<Stamp, ClusterError> {
     match result.outcome {
         WriteOutcome::Written(stamp) => Ok(stamp),
         WriteOutcome::Gated => Err(ClusterError::Gated),

@@ -1,5 +1,10 @@
-//! Operations on the rows that background workers find in this node's replicas. The keys of such rows can have a
-//! shard's ID.
+//! Operations on the rows that background workers find in this node's replicas.
+//!
+//! The *stored key* of such a row can contain the ID of a shard, where the *logical key* that requests use has that of
+//! the bucket. A *fence* is the row that records a shard's key range and the version of its shard map
+//! (`docs/design/sharding.md`). To *settle* a row is to have a quorum accept its newest value again under a new ballot.
+//!
+//! A *place* is a partition with its replicas in the active layouts.
 
 use std::time::Duration;
 
@@ -12,7 +17,7 @@ use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Accepted, Cell, Content, Fetch, Reply, Request, Settle, SettleOutcome};
 use trellis_spec::row::{Address, Blob, BlockName, Row, RowKey, gate_of};
-use trellis_spec::shard::{self, Fence, position, relocate};
+use trellis_spec::shard::{self, Fence, object_key_of, relocate};
 use trellis_spec::stamp::Stamp;
 
 use crate::common::keyspace::CellsError;
@@ -22,31 +27,31 @@ use crate::coordinator::{Contention, Coordinator};
 impl Coordinator {
     /// This node's fence for the shard of a stored row. Without it, requests for the row are rejected by the other
     /// replicas.
-    pub(crate) fn local_fence(&self, partition: Partition, stored: &[u8]) -> Option<Fence> {
-        shard::shard_of_row(stored)?;
+    pub(crate) fn local_fence(&self, partition: Partition, stored_key: &[u8]) -> Option<Fence> {
+        shard::shard_of_row(stored_key)?;
         self.replica
             .shards()
-            .fence_of_row(self.replica.epoch(partition)?, stored)
+            .fence_of_row(self.replica.epoch(partition)?, stored_key)
             .ok()?
     }
 
     /// The key of a stored row with its bucket's ID.
-    pub fn logical_key(&self, partition: Partition, stored: &[u8]) -> RowKey {
-        let mut key = stored.to_vec();
-        if let Some(fence) = self.local_fence(partition, stored) {
+    pub fn logical_key(&self, partition: Partition, stored_key: &[u8]) -> RowKey {
+        let mut key = stored_key.to_vec();
+        if let Some(fence) = self.local_fence(partition, stored_key) {
             relocate(&mut key, fence.bucket);
         }
         key
     }
 
     /// The place that serves a stored row now, and the row's key for operations there.
-    pub(crate) fn place_stored(&self, partition: Partition, stored: &[u8], spread: Spread) -> (Place, RowKey) {
-        let mut key = stored.to_vec();
-        let Some(fence) = self.local_fence(partition, stored) else {
+    pub(crate) fn place_stored(&self, partition: Partition, stored_key: &[u8], spread: Spread) -> (Place, RowKey) {
+        let mut key = stored_key.to_vec();
+        let Some(fence) = self.local_fence(partition, stored_key) else {
             return (self.place_of(partition, spread), key);
         };
         relocate(&mut key, fence.bucket);
-        (self.place_key(fence.bucket, &position(stored), spread), key)
+        (self.place_key(fence.bucket, &object_key_of(stored_key), spread), key)
     }
 
     /// This node's copy of a row, which may be stale; `None` if the node is not one of its replicas.
@@ -79,20 +84,23 @@ impl Coordinator {
     /// The inline body with this digest, from any replica of its row.
     #[boxed]
     pub async fn fetch_inline<'a>(&'a self, row: &'a Address, digest: BlockName) -> Option<Blob> {
-        let (place, limit) = (
+        let (place, timeout) = (
             self.place_at(row),
             Duration::from_millis(self.limits.request_deadline_ms),
         );
         let fetch = |member| {
             let (key, gate, request) = (row.key.clone(), None, Request::Read(Fetch::Full));
-            let called = self.call_member(&place, member, Lane::Bulk, Call::Row { key, gate, request });
-            self.calls.transfer(place.node_of(member), Lane::Bulk, limit, called)
+            let pending_reply = self.call_member(&place, member, Lane::Bulk, Call::Row { key, gate, request });
+            self.calls
+                .transfer(place.node_of(member), Lane::Bulk, timeout, pending_reply)
         };
         let mut calls: FuturesUnordered<_> = place.sets.members().into_iter().map(fetch).collect();
         while let Some(received) = calls.next().await {
             if let Some((CallReply::Row { reply, .. }, _)) = received
-                && let Reply::Row { accepted: Some(held) } = reply
-                && let Content::Value(mut row) = held.content
+                && let Reply::Row {
+                    accepted: Some(accepted),
+                } = reply
+                && let Content::Value(mut row) = accepted.content
                 && let Some(body) = row.detach().filter(|body| BlockName::of(body) == digest)
             {
                 // The request makes each replica verify its copy, and repair it if it is altered.
@@ -110,17 +118,17 @@ impl Coordinator {
         &self,
         place: &Place,
         node: NodeId,
-        stored: &RowKey,
+        stored_key: &RowKey,
         timeout: Duration,
     ) -> Option<Accepted<Row>> {
         let send = |call| {
-            let called = self.call_member(place, node, Lane::Bulk, call);
-            self.calls.transfer(node, Lane::Bulk, timeout, called)
+            let pending_reply = self.call_member(place, node, Lane::Bulk, call);
+            self.calls.transfer(node, Lane::Bulk, timeout, pending_reply)
         };
-        // Nodes of earlier versions know only this request, but a fence rejects it.
-        if self.local_fence(place.partition, stored).is_none() {
+        // Nodes of earlier versions support only this request, but replicas reject it if the shard has a fence.
+        if self.local_fence(place.partition, stored_key).is_none() {
             let read = Call::Row {
-                key: stored.clone(),
+                key: stored_key.clone(),
                 gate: None,
                 request: Request::Read(Fetch::Full),
             };
@@ -132,7 +140,7 @@ impl Coordinator {
                 return None;
             }
         }
-        self.fetch_unfenced(place, node, stored, timeout).await
+        self.fetch_unfenced(place, node, stored_key, timeout).await
     }
 
     /// Like [`Self::fetch_stored`], with a request that ignores fences, and that a former owner serves too.
@@ -140,12 +148,12 @@ impl Coordinator {
         &self,
         place: &Place,
         node: NodeId,
-        stored: &RowKey,
+        stored_key: &RowKey,
         timeout: Duration,
     ) -> Option<Accepted<Row>> {
-        let fetch = Call::Move(shard::Request::Fetch(vec![stored.clone()]));
-        let called = self.call_member(place, node, Lane::Bulk, fetch);
-        let reply = self.calls.transfer(node, Lane::Bulk, timeout, called).await?;
+        let fetch = Call::Move(shard::Request::Fetch(vec![stored_key.clone()]));
+        let pending_reply = self.call_member(place, node, Lane::Bulk, fetch);
+        let reply = self.calls.transfer(node, Lane::Bulk, timeout, pending_reply).await?;
         let (CallReply::Move(shard::Response::Rows(mut rows)), _) = reply else {
             return None;
         };

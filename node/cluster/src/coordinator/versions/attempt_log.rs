@@ -1,4 +1,9 @@
 //! Writes and examines [attempt logs](trellis_spec::version::attempts).
+//!
+//! An object's log lists every version under which a write has tried to store it, so that garbage collection can find
+//! out whether any version still uses its blocks.
+//!
+//! A *stamp* is a unique version number that is derived from a clock, and also serves as a Paxos ballot.
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
@@ -26,8 +31,8 @@ const SPARE_OFFSETS: [u64; 4] = [2, 4, 8, 32];
 pub enum LogUse {
     /// The object is new, and no other coordinator knows it.
     New,
-    /// The object is that of a multipart upload. Only one coordinator may complete it, so the log must still be as it
-    /// was read.
+    /// The object is that of a multipart upload. Only one coordinator may complete it, so the log must still have this
+    /// value, which was read earlier.
     Exclusive(Option<Accepted<Row>>),
     /// The object's body belongs to this version.
     Shared(VersionId),
@@ -37,13 +42,13 @@ struct Log {
     object: row::VersionId,
     usage: LogUse,
     /// The log as it was last seen; `None` if it must be read.
-    seen: Option<Option<Accepted<Row>>>,
+    last_value: Option<Option<Accepted<Row>>>,
 }
 
 /// The logs in which one write records its attempts.
 pub struct AttemptLogs {
     logs: Vec<Log>,
-    /// The logs are written under no later stamp.
+    /// The deadline of the write. No later stamp is used for the logs.
     until_us: u64,
     /// Whether the attempts write the null version.
     is_null: bool,
@@ -69,12 +74,16 @@ impl AttemptLogs {
     /// Returns `None` if there is no log to write.
     pub fn new(objects: Vec<(row::VersionId, LogUse)>, until_us: u64) -> Option<Self> {
         let log = |(object, usage)| {
-            let seen = match &usage {
+            let last_value = match &usage {
                 LogUse::New => Some(None),
-                LogUse::Exclusive(seen) => Some(seen.clone()),
+                LogUse::Exclusive(last_value) => Some(last_value.clone()),
                 LogUse::Shared(_) => None,
             };
-            Log { object, usage, seen }
+            Log {
+                object,
+                usage,
+                last_value,
+            }
         };
         let logs: Vec<Log> = objects.into_iter().map(log).collect();
         (!logs.is_empty()).then_some(AttemptLogs {
@@ -109,7 +118,7 @@ impl AttemptLogs {
         self.spare.retain(|spare| *spare > fresh);
         if self.spare.is_empty() {
             // Their incarnation is random, so that the issuer need not advance to them.
-            let by = coordinator.env.random_u64();
+            let incarnation = coordinator.env.random_u64();
             let offsets = self
                 .append_us
                 .iter()
@@ -118,12 +127,12 @@ impl AttemptLogs {
             let spare = times.filter(|time| *time <= coordinator.latest_us());
             let mut stamps: Vec<Stamp> = [fresh]
                 .into_iter()
-                .chain(spare.map(|time| Stamp::new(time, by)))
+                .chain(spare.map(|time| Stamp::new(time, incarnation)))
                 .collect();
             self.record(coordinator, target, &stamps).await?;
             let now = coordinator.stamp(above);
-            let passed = stamps.partition_point(|stamp| *stamp < now);
-            self.spare = stamps.split_off(passed.min(stamps.len() - 1));
+            let past_count = stamps.partition_point(|stamp| *stamp < now);
+            self.spare = stamps.split_off(past_count.min(stamps.len() - 1));
         }
         Ok(self.spare.remove(0))
     }
@@ -171,7 +180,8 @@ impl AttemptLogs {
 }
 
 impl Log {
-    /// An unknown outcome is reported as `Unreached`, because an entry in a log is invisible to clients.
+    /// Appends attempts to the log. An unknown outcome is reported as `Unreached`, because an entry in a log is
+    /// invisible to clients.
     async fn append(
         &mut self,
         coordinator: &Coordinator,
@@ -181,12 +191,12 @@ impl Log {
     ) -> Result<(), ClusterError> {
         let row = Target::of(target.key.attempt_log(self.object));
         for _ in 0..APPEND_TRIES {
-            let is_first = matches!((&self.usage, &self.seen), (LogUse::New, Some(None)));
-            let seen = match self.seen.take() {
-                Some(seen) => seen,
+            let is_first = matches!((&self.usage, &self.last_value), (LogUse::New, Some(None)));
+            let last_value = match self.last_value.take() {
+                Some(last_value) => last_value,
                 None => coordinator.read_row(&row, Fetch::Head).await?.accepted,
             };
-            let swap = AttemptLog::appending(seen.as_ref(), self.object, attempts);
+            let swap = AttemptLog::appending(last_value.as_ref(), self.object, attempts);
             let op = OpId(coordinator.env.random_id());
             let appended = match is_first {
                 true => {
@@ -207,7 +217,7 @@ impl Log {
             };
             match appended {
                 Ok(Swapped::Written(log)) => {
-                    self.seen = Some(Some(log));
+                    self.last_value = Some(Some(log));
                     return Ok(());
                 }
                 Ok(Swapped::Refused(_)) | Err(ClusterError::Unknown) => {}
@@ -238,7 +248,7 @@ impl Coordinator {
     pub async fn examine_attempts(&self, address: &Address, log: &AttemptLog, contention: Contention) -> LogVerdict {
         let mut proofs = Vec::new();
         for inquiry in log.inquiries::<NodeRules>(address).into_iter().rev() {
-            let held = match self
+            let accepted = match self
                 .inquire_row(&inquiry.row, log.object, inquiry.until, contention)
                 .await
                 .outcome
@@ -247,10 +257,10 @@ impl Coordinator {
                     proofs.push(proof);
                     continue;
                 }
-                Finding::Alive(held) => held,
+                Finding::Alive(accepted) => accepted,
                 Finding::Unreached => return LogVerdict::Undecided,
             };
-            return match held.content.live().cloned().and_then(version_of) {
+            return match accepted.content.live().cloned().and_then(version_of) {
                 Some(version) if version.is_live() => LogVerdict::Stored(version),
                 Some(pending) => {
                     self.decide_pending(address, pending.stamp).await;
@@ -272,9 +282,9 @@ impl Coordinator {
             .await;
     }
 
-    /// Removes the log that was `read` at `address`, whose attempts are dead. Returns whether it did.
-    pub async fn remove_attempt_log(&self, address: &Address, read: &Accepted<Row>, proofs: &[Dead]) -> bool {
-        let Some(removal) = AttemptLog::removal::<NodeRules>(read, address, proofs) else {
+    /// Removes the log that was `log_row` at `address`, whose attempts are dead. Returns whether it did.
+    pub async fn remove_attempt_log(&self, address: &Address, log_row: &Accepted<Row>, proofs: &[Dead]) -> bool {
+        let Some(removal) = AttemptLog::removal::<NodeRules>(log_row, address, proofs) else {
             return false;
         };
         let (row, op) = (Target::of(address.clone()), OpId(self.env.random_id()));

@@ -1,4 +1,11 @@
 //! Drives an [`Operation`] of the versioning protocol on one key.
+//!
+//! In a versioned bucket, each key has one row per version, and a *current row* that points to the newest one
+//! (`docs/design/versioning.md`). A *gate* is the row that rejects writes while a bucket is being deleted, and records
+//! whether it has versioning. A *stamp* is a unique version number that is derived from a clock, and also serves as a
+//! Paxos ballot.
+//!
+//! A *place* is a partition with its replicas in the active layouts.
 
 pub(crate) mod attempt_log;
 
@@ -19,7 +26,7 @@ use trellis_spec::version::{self, Input, Operation, Request, Response, RowId, St
 
 use super::quorum::driver::{Event, Quorum, Timeout};
 use super::quorum::replies::proposes;
-use super::quorum::retry::Tries;
+use super::quorum::retry::Retries;
 use super::routing::place::Spread;
 use super::rows::driver::request_for;
 use super::rows::operations::ClusterError;
@@ -42,7 +49,7 @@ pub struct KeyTarget {
 pub struct KeyOptions<'a> {
     /// The operation ID of a write.
     pub op: OpId,
-    /// The operation uses no later stamp.
+    /// The deadline of the operation: it uses no stamp later than this, in microseconds since the Unix epoch.
     pub until_us: u64,
     /// Whether every replica must take part, rather than a quorum.
     pub needs_all_replicas: bool,
@@ -63,7 +70,7 @@ impl Default for KeyOptions<'_> {
 
 /// The result of an operation.
 pub struct KeyResult {
-    /// Never `Gated`, `Unknown` or `Unavailable`, which are errors.
+    /// The outcome. It is never `Gated`, `Unknown` or `Unavailable`, because those are converted to errors.
     pub outcome: Result<KeyOutcome, ClusterError>,
     /// The gate, as the replicas reported it.
     pub gate: Gate,
@@ -100,7 +107,7 @@ impl Coordinator {
         command: KeyCommand,
         options: KeyOptions<'a>,
     ) -> KeyResult {
-        let (is_write, contended_row) = effect(&command);
+        let (is_write, contended_row) = classify(&command);
         let failed = |error| KeyResult {
             outcome: Err(error),
             gate: Gate::Open,
@@ -111,11 +118,11 @@ impl Coordinator {
         if is_write && let Err(error) = self.check_clock().await {
             return failed(error);
         }
-        let limit = Duration::from_millis(self.limits.request_deadline_ms);
+        let timeout = Duration::from_millis(self.limits.request_deadline_ms);
         let _key_lock = match contended_row {
             Some(row) => match self
                 .env
-                .timeout(limit, self.key_locks.take(&target.key.row(row).key))
+                .timeout(timeout, self.key_locks.lock(&target.key.row(row).key))
                 .await
             {
                 Ok(key_lock) => Some(key_lock),
@@ -154,8 +161,8 @@ impl Coordinator {
         let Some(node) = self.replica.sole_replica(place.partition) else {
             return false;
         };
-        let (limit, mut above) = (Duration::from_millis(self.limits.request_deadline_ms), Stamp::ZERO);
-        // The first rejection reports the ceiling.
+        let (timeout, mut above) = (Duration::from_millis(self.limits.request_deadline_ms), Stamp::ZERO);
+        // The replica rejects the first write, and thereby reports the stamp that the second one must exceed.
         for _ in 0..2 {
             let tombstone = RowRequest::Write(Accepted {
                 ballot: self.stamp(above),
@@ -169,23 +176,23 @@ impl Coordinator {
                 Request::Row(RowId::Version(id), tombstone),
             );
             let pending_reply = self.call_member(&place, node, Lane::Control, Call::Key { key, gate, request });
-            let Ok((CallReply::Key { response, .. }, _)) = self.env.timeout(limit, pending_reply).await else {
+            let Ok((CallReply::Key { response, .. }, _)) = self.env.timeout(timeout, pending_reply).await else {
                 return false;
             };
             let Response::Version { reply, .. } = response else {
                 return false;
             };
-            let Reply::Nack { seen } = reply else {
+            let Reply::Nack { seen: highest_stamp } = reply else {
                 return reply == Reply::Accept;
             };
-            above = seen;
+            above = highest_stamp;
         }
         false
     }
 }
 
 /// Whether a command changes the key on behalf of a client, and the row on which it runs a compare-and-swap.
-fn effect(command: &KeyCommand) -> (bool, Option<RowId>) {
+fn classify(command: &KeyCommand) -> (bool, Option<RowId>) {
     match command {
         KeyCommand::Put(_) | KeyCommand::PutNull(_) => (true, None),
         KeyCommand::PutIf(..) | KeyCommand::PutNullIf(..) => (true, Some(RowId::Current)),
@@ -221,7 +228,7 @@ fn current_in(response: &Response<Object>) -> Option<(RowId, Stamp)> {
 impl Driver<'_> {
     async fn run(mut self) -> KeyResult {
         let coordinator = self.coordinator;
-        let mut tries = Tries::new(coordinator.env.clock.monotonic());
+        let mut retries = Retries::new(coordinator.env.clock.monotonic());
         let mut step = self.supply_stamp(Stamp::ZERO, true, Input::Start).await;
         let outcome = loop {
             step = match step {
@@ -246,7 +253,7 @@ impl Driver<'_> {
                     is_creation,
                 } => {
                     if is_retry {
-                        coordinator.pause(&mut tries, self.contention).await;
+                        coordinator.back_off(&mut retries, self.contention).await;
                     }
                     self.supply_stamp(above, is_creation, Input::Stamp).await
                 }
@@ -320,6 +327,7 @@ impl Driver<'_> {
         }
     }
 
+    /// The row and ballot that a quorum reported as current in this round, if there is one.
     fn chosen(&self) -> Option<(RowId, Stamp)> {
         let newest = self.current.values().max_by_key(|(_, ballot)| *ballot)?;
         let vote = |node| match self.current.get(&node) == Some(newest) {

@@ -1,4 +1,6 @@
 //! Removes the [attempt logs](trellis_spec::version::attempts) of deleted versions, which releases their blocks.
+//!
+//! An object's log lists every version row in which a write has tried to store it.
 
 use futures_util::{StreamExt, stream};
 use trellis_env::seeded::NodeRules;
@@ -25,23 +27,24 @@ impl Collector {
         let mut candidates = Vec::new();
         for (row, cell) in rows {
             let row = self.coordinator.logical_key(partition, &row);
-            let (Some(key), Some(held)) = (VersionedKey::of_attempt_log(&row, 0), cell.accepted) else {
+            let (Some(key), Some(local_log)) = (VersionedKey::of_attempt_log(&row, 0), cell.accepted) else {
                 continue;
             };
-            let Some(log) = held.content.live().and_then(Row::attempt_log) else {
+            let Some(log) = local_log.content.live().and_then(Row::attempt_log) else {
                 continue;
             };
             let address = key.attempt_log(log.object);
-            if self.may_be_unused(&address, log, held.ballot.time)? {
-                candidates.push((address, held));
+            if self.may_be_unused(&address, log, local_log.ballot.time)? {
+                candidates.push((address, local_log));
             }
         }
         let (count, coordinator) = (candidates.len() as u64, &*self.coordinator);
-        let removals = stream::iter(candidates).map(|(address, held)| remove_if_unused(coordinator, address, held));
+        let removals =
+            stream::iter(candidates).map(|(address, local_log)| remove_if_unused(coordinator, address, local_log));
         let removals = removals.buffer_unordered(CONCURRENCY);
         let outcomes: Vec<Option<bool>> = removals.collect().await;
         if outcomes.iter().any(Option::is_some) {
-            self.quiet.unsettle();
+            self.quiet.require_full_round();
         }
         let removed = outcomes.iter().filter(|outcome| **outcome == Some(true)).count() as u64;
         self.collected.rows += removed;
@@ -62,7 +65,7 @@ impl Collector {
             started_us.is_none_or(|time| has_passed(&self.coordinator, time.saturating_add(deadline_us)))
         };
         if !inquiries.iter().all(|inquiry| is_finished(inquiry.until)) {
-            self.quiet.unsettle();
+            self.quiet.require_full_round();
             return Ok(false);
         }
         for inquiry in inquiries.into_iter().rev() {
@@ -74,9 +77,10 @@ impl Collector {
     }
 }
 
-/// Returns whether the log was removed, or `None` if it is in use. `held` is the local copy of the log. If it is stale, the removal's guard fails.
-async fn remove_if_unused(coordinator: &Coordinator, address: Address, held: Accepted<Row>) -> Option<bool> {
-    let log = held.content.live().and_then(Row::attempt_log)?;
+/// Removes a log whose attempts are all dead. Returns whether it was removed, or `None` if it is in use. `local_log` is
+/// this node's copy of the log. If it is stale, the removal's guard fails.
+async fn remove_if_unused(coordinator: &Coordinator, address: Address, local_log: Accepted<Row>) -> Option<bool> {
+    let log = local_log.content.live().and_then(Row::attempt_log)?;
     let proofs = match coordinator.examine_attempts(&address, log, Contention::Yielding).await {
         LogVerdict::Stored(_) => return None,
         LogVerdict::Dead(proofs) => proofs,
@@ -92,5 +96,5 @@ async fn remove_if_unused(coordinator: &Coordinator, address: Address, held: Acc
             proofs
         }
     };
-    Some(coordinator.remove_attempt_log(&address, &held, &proofs).await)
+    Some(coordinator.remove_attempt_log(&address, &local_log, &proofs).await)
 }

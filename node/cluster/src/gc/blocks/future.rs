@@ -1,8 +1,8 @@
 //! Garbage whose deadline is far in the future, because of clock skew or because its row has a ballot from the future.
 //!
 //! No clock reaches such a deadline for years. A write had the time between its row's ballot and its deadline, so the
-//! collector waits that long on the monotonic clock instead. This only decides when an inquiry is worth trying, and a
-//! restart starts over.
+//! collector waits that long on the monotonic clock instead. This only decides when an inquiry, which proves a version
+//! dead, is worth trying. After a restart, the wait starts over.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,9 +22,9 @@ const WAITING_MAX: usize = 1 << 16;
 #[derive(Default)]
 pub(super) struct FutureGarbage {
     versions: BTreeMap<VersionId, Duration>,
-    /// The same for the previous round. A version that is not found again is dropped.
+    /// The `versions` of the previous round. A version that is not found again is dropped.
     previous: BTreeMap<VersionId, Duration>,
-    /// The same for all deletion marks.
+    /// When a deletion mark with a future date was first found.
     pub(super) marks: Option<Duration>,
 }
 
@@ -37,6 +37,7 @@ impl FutureGarbage {
         self.versions.contains_key(&version) || self.previous.contains_key(&version)
     }
 
+    /// Starts or continues the wait of a version, and returns its duration so far.
     fn waited(&mut self, version: VersionId, now: Duration) -> Duration {
         let since = self.previous.remove(&version).unwrap_or(now);
         now.saturating_sub(*self.versions.entry(version).or_insert(since))
@@ -61,11 +62,11 @@ impl Collector {
             }
         }
         self.throttle_live_checks(1).await;
-        let found = self
+        let read_result = self
             .coordinator
             .read_row(&Target::of(version.0.clone()), Fetch::Head)
             .await;
-        let Some(row) = found.ok().and_then(|found| found.accepted) else {
+        let Some(row) = read_result.ok().and_then(|found| found.accepted) else {
             return Ok(false);
         };
         let is_live = row.content.live().is_some_and(|row| row.names(version.1));

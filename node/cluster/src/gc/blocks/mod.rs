@@ -1,13 +1,14 @@
-//! The garbage collector of one node: reclaims the space of dead object versions.
+//! The garbage collector of one node: reclaims the space of *dead* object versions, to which no row refers or ever can.
 //!
 //! Each round scans this node's disk at a limited rate, so the collector needs no persistent queue. A round has three
 //! scans:
 //!
 //! - *Rows.* A part or a manifest page whose version is dead is replaced by a tombstone (`rows`). So is the attempt log
 //!   of a deleted version (`attempt_logs`).
-//! - *References.* A local reference whose version is dead is dropped. Every node checks its own references, so no
-//!   notifications are needed, and a node that was offline catches up automatically.
-//! - *Marks.* The data of a block that has had no reference for `collect_grace_ms` is deleted.
+//! - *References.* A reference records that a version uses a block, and its *owner* is the row of that version. A local
+//!   reference whose version is dead is dropped. Every node checks its own references, so no notifications are needed,
+//!   and a node that was offline catches up automatically.
+//! - *Marks.* A block that loses its last reference gets a deletion mark. Its data is deleted `collect_grace_ms` later.
 //!
 //! Client requests have priority, but if a round finds more garbage than the previous one, the next round runs faster.
 //! If the disk is full, the collector is not throttled ([`rate_limit`]).
@@ -88,17 +89,17 @@ pub type Version = (Address, VersionId);
 pub struct Collector {
     coordinator: Arc<Coordinator>,
     /// The versions that this round has considered. `None` if a version is not proven dead.
-    known: BTreeMap<Version, Option<Dead>>,
+    verdicts: BTreeMap<Version, Option<Dead>>,
     /// The monotonic time at which each version was found dead, until its rows are deleted.
     dead_since: BTreeMap<VersionId, Duration>,
     unreadable: UnreadableSince,
     future: FutureGarbage,
     quiet: Quiet,
     /// The garbage that cannot be deleted yet in this round.
-    found: reclaimable::ReclaimableBlocks,
+    reclaimable: reclaimable::ReclaimableBlocks,
     collected: CollectionCounts,
     /// The duration of the last round.
-    took: Duration,
+    last_round_duration: Duration,
     speed: Speed,
 }
 
@@ -107,14 +108,14 @@ impl Collector {
     pub fn new(coordinator: Arc<Coordinator>) -> Self {
         Collector {
             coordinator,
-            known: BTreeMap::new(),
+            verdicts: BTreeMap::new(),
             dead_since: BTreeMap::new(),
             unreadable: UnreadableSince::default(),
             future: FutureGarbage::default(),
             quiet: Quiet::default(),
-            found: reclaimable::ReclaimableBlocks::default(),
+            reclaimable: reclaimable::ReclaimableBlocks::default(),
             collected: CollectionCounts::default(),
-            took: Duration::ZERO,
+            last_round_duration: Duration::ZERO,
             speed: Speed::Throttled(1),
         }
     }
@@ -145,12 +146,12 @@ impl Collector {
     /// Runs one round. Returns the garbage that it removed, even if it ended early.
     #[boxed]
     pub async fn round(&mut self) -> CollectionCounts {
-        let before = std::mem::take(&mut self.collected);
-        self.known.clear();
+        let previous_counts = std::mem::take(&mut self.collected);
+        self.verdicts.clear();
         let coordinator = self.coordinator.clone();
         let round = Round::if_clock_is_trusted(&coordinator, Worker::Collector).await;
         let Some(round) = round.filter(|_| coordinator.allows_deletion()) else {
-            self.quiet.unsettle();
+            self.quiet.require_full_round();
             return self.collected;
         };
         round.begin(0);
@@ -161,28 +162,28 @@ impl Collector {
         if let Err(error) = self.walk_all().await {
             tracing::warn!(%error, "garbage collection round failed");
             round.report_error(&error);
-            self.quiet.unsettle();
+            self.quiet.require_full_round();
         }
         round.finish(self.collected.into(), None);
-        self.took = coordinator.env.clock.monotonic().saturating_sub(started);
+        self.last_round_duration = coordinator.env.clock.monotonic().saturating_sub(started);
         let is_low_on_space = self.block_store().is_low_on_space();
-        self.speed = self.speed.next(is_low_on_space, before, self.collected);
+        self.speed = self.speed.next(is_low_on_space, previous_counts, self.collected);
         self.collected
     }
 
     /// Drops the local references of a version that the caller has proven dead, which is final. Returns their number.
-    pub async fn take_over(&mut self, dead: Dead) -> u64 {
-        let version = (dead.subject().owner.clone(), dead.subject().version);
-        let before = self.collected.references;
-        self.known.insert(version, Some(dead));
+    pub async fn drop_references_of(&mut self, proof: Dead) -> u64 {
+        let version = (proof.subject().owner.clone(), proof.subject().version);
+        let dropped_before = self.collected.references;
+        self.verdicts.insert(version, Some(proof));
         if let Err(error) = self.walk_references().await {
             tracing::warn!(%error, "cannot drop the block references of a dead version");
         }
-        self.collected.references - before
+        self.collected.references - dropped_before
     }
 
     async fn walk_all(&mut self) -> Result<(), BlockStoreError> {
-        self.found = reclaimable::ReclaimableBlocks::default();
+        self.reclaimable = reclaimable::ReclaimableBlocks::default();
         if self.speed == Speed::Urgent {
             // The scans that free space immediately run first.
             self.walk_marks().await?;
@@ -201,10 +202,10 @@ impl Collector {
     }
 
     async fn publish_reclaimable(&mut self) {
-        let found = std::mem::take(&mut self.found);
-        let usual = self.block_store().average_block_bytes(found.sample.clone()).await;
-        let bytes = usual.unwrap_or(self.coordinator.limits.block_bytes as u64);
-        self.coordinator.replica.repairs().reclaimable.set(found.sum(bytes));
+        let blocks = std::mem::take(&mut self.reclaimable);
+        let average_bytes = self.block_store().average_block_bytes(blocks.sample.clone()).await;
+        let bytes = average_bytes.unwrap_or(self.coordinator.limits.block_bytes as u64);
+        self.coordinator.replica.repairs().reclaimable.set(blocks.sum(bytes));
     }
 
     async fn walk_references(&mut self) -> Result<(), BlockStoreError> {
@@ -215,7 +216,7 @@ impl Collector {
             let versions = page.found.iter().map(|(_, reference)| version_of(reference));
             self.check_versions(versions).await?;
             for (partition, reference) in page.found {
-                self.consider(partition, reference).await?;
+                self.collect_reference(partition, reference).await?;
             }
             match page.next {
                 Some(next) => from = Some(next),
@@ -223,50 +224,55 @@ impl Collector {
             }
             self.throttle_removals(1).await;
         }
-        self.found.end_block();
+        self.reclaimable.end_block();
         self.quiet.count_references(count);
         Ok(())
     }
 
-    async fn consider(&mut self, partition: Partition, reference: BlockReference) -> Result<(), BlockStoreError> {
+    /// Drops a reference if its version is proven dead. Otherwise counts it towards the estimate of reclaimable space.
+    async fn collect_reference(
+        &mut self,
+        partition: Partition,
+        reference: BlockReference,
+    ) -> Result<(), BlockStoreError> {
         let ((version, until), block) = (version_of(&reference), reference.block);
-        let Some(dead) = self.known.get(&version).cloned().flatten() else {
+        let Some(proof) = self.verdicts.get(&version).cloned().flatten() else {
             let since_us = self.unreadable.since_us(&version);
             let due_us = since_us.map(|since_us| self.passed_us(until).max(since_us.saturating_add(self.grace_us())));
-            self.found.refer(block, due_us);
+            self.reclaimable.refer(block, due_us);
             return Ok(());
         };
         let since_us = self
             .unreadable
             .block_since_us(&version, block, self.coordinator.env.clock.wall_us());
-        let dropped = self
+        let outcome = self
             .block_store()
-            .drop_reference(partition, reference, dead, since_us)
+            .drop_reference(partition, reference, proof, since_us)
             .await?;
-        self.unreadable.dropped(block, since_us, dropped);
-        self.collected.references += u64::from(dropped != DropOutcome::Kept);
+        self.unreadable.record_drop(block, since_us, outcome);
+        self.collected.references += u64::from(outcome != DropOutcome::Kept);
         Ok(())
     }
 
     /// Determines which of these versions are dead. Each comes with its proposal deadline, and is checked at most once
     /// per round.
     async fn check_versions(&mut self, versions: impl Iterator<Item = (Version, u64)>) -> Result<(), BlockStoreError> {
-        if self.known.len() >= VERDICTS_MAX {
-            self.known.clear();
+        if self.verdicts.len() >= VERDICTS_MAX {
+            self.verdicts.clear();
         }
-        let (mut candidates, mut early, mut dead) = (Vec::new(), Vec::new(), 0);
+        let (mut candidates, mut maybe_replaced, mut dead_count) = (Vec::new(), Vec::new(), 0);
         for (version, until) in versions {
-            if self.known.contains_key(&version) {
+            if self.verdicts.contains_key(&version) {
                 continue;
             }
-            self.known.insert(version.clone(), None);
+            self.verdicts.insert(version.clone(), None);
             let is_tracked = self.unreadable.touch(&version);
             if !has_passed(&self.coordinator, until) && !self.has_write_time_elapsed(&version, until).await? {
                 if self.speed == Speed::Urgent && !is_tracked && self.may_be_replaced(&version)? {
-                    early.push(version);
+                    maybe_replaced.push(version);
                 }
                 match self.coordinator.is_far_ahead(until) {
-                    true => self.quiet.unsettle(),
+                    true => self.quiet.require_full_round(),
                     false => self.quiet.wake_after(self.passed_us(until)),
                 }
                 continue;
@@ -280,41 +286,42 @@ impl Collector {
             let replaced_by = self.unreadable.replaced_by(&version);
             candidates.push((version, until, replaced_by));
         }
-        self.record_replaced(early).await;
+        self.record_replaced(maybe_replaced).await;
         let (count, coordinator) = (candidates.len() as u64, &self.coordinator);
         let inquiries = stream::iter(candidates).map(|(version, until, replaced_by)| async move {
-            let mut found = coordinator.inquire_in_background(&version.0, version.1, until).await;
-            if matches!(found, Finding::Dead(_)) && record_before_drop(coordinator, &version.0, until).await.is_err() {
-                found = Finding::Unreached;
+            let mut finding = coordinator.inquire_in_background(&version.0, version.1, until).await;
+            if matches!(finding, Finding::Dead(_)) && record_before_drop(coordinator, &version.0, until).await.is_err()
+            {
+                finding = Finding::Unreached;
             }
-            let is_record_valid = match (&found, replaced_by) {
+            let is_record_valid = match (&finding, replaced_by) {
                 (Finding::Dead(_), Some(op)) => read_replacement(coordinator, &version).await.is_by(op),
                 (Finding::Dead(_) | Finding::Alive(_) | Finding::Unreached, _) => true,
             };
-            (version, found, is_record_valid)
+            (version, finding, is_record_valid)
         });
         let mut inquiries = pin!(inquiries.buffer_unordered(CONCURRENCY));
-        while let Some((version, found, is_record_valid)) = inquiries.next().await {
+        while let Some((version, finding, is_record_valid)) = inquiries.next().await {
             if !is_record_valid {
                 // The row has changed since the replacement was seen, so the version may have been readable again.
                 self.unreadable.remove(&version);
             }
-            if !matches!(found, Finding::Alive(_)) {
-                self.quiet.unsettle();
+            if !matches!(finding, Finding::Alive(_)) {
+                self.quiet.require_full_round();
             }
-            let proof = match found {
+            let proof = match finding {
                 Finding::Dead(proof) => Some(proof),
                 Finding::Alive(_) => None,
                 // An inquiry may never finish behind a permanently closed gate.
                 Finding::Unreached => deleted_with_bucket(coordinator, &version.0, version.1).await,
             };
             if let Some(proof) = proof {
-                self.known.insert(version, Some(proof));
-                dead += 1;
+                self.verdicts.insert(version, Some(proof));
+                dead_count += 1;
             }
         }
-        self.throttle_removals(dead).await;
-        self.throttle_live_checks(count - dead).await;
+        self.throttle_removals(dead_count).await;
+        self.throttle_live_checks(count - dead_count).await;
         Ok(())
     }
 
@@ -331,7 +338,7 @@ impl Collector {
             let now_us = coordinator.env.clock.wall_us();
             match replacement {
                 Replacement::By(op) => self.unreadable.record(version, Some(op), now_us),
-                Replacement::NotSeen(proof) => drop(self.known.insert(version, proof)),
+                Replacement::NotSeen(proof) => drop(self.verdicts.insert(version, proof)),
             }
         }
     }
@@ -343,7 +350,7 @@ impl Collector {
             return Ok(true);
         };
         let accepted = cell.accepted.as_ref();
-        Ok(accepted.is_some_and(|held| !held.content.live().is_some_and(|row| row.names(*version))))
+        Ok(accepted.is_some_and(|value| !value.content.live().is_some_and(|row| row.names(*version))))
     }
 
     /// Whether the local row refers to the version. This proves nothing, but makes the version unlikely to be garbage.
@@ -363,23 +370,23 @@ impl Collector {
 
     async fn walk_marks(&mut self) -> Result<(), BlockStoreError> {
         let grace_us = self.grace_us();
-        self.found.begin_marks();
+        self.reclaimable.begin_marks();
         // The grace period of a mark with a future date counts from when the mark was first found.
-        let (started, first_found) = (self.coordinator.env.clock.monotonic(), self.future.marks.take());
-        let are_future_due = first_found.is_some_and(|found| started.saturating_sub(found) >= self.grace());
+        let (started, first_found_at) = (self.coordinator.env.clock.monotonic(), self.future.marks.take());
+        let are_future_due = first_found_at.is_some_and(|found_at| started.saturating_sub(found_at) >= self.grace());
         let mut from = None;
         while self.coordinator.allows_deletion() {
             let page = self.block_store().references().walk_marks(from, STEP_ROWS)?;
             let due_us = |marked: &MarkedBlock| marked.mark.since_us.saturating_add(grace_us);
             let is_future = |marked: &MarkedBlock| self.coordinator.is_far_ahead(marked.mark.since_us);
             if !are_future_due && page.found.iter().any(is_future) {
-                self.future.marks = first_found.or(Some(started));
+                self.future.marks = first_found_at.or(Some(started));
             }
             let now_us = self.coordinator.due_us();
             let is_due = |marked: &MarkedBlock| due_us(marked) <= now_us || (are_future_due && is_future(marked));
-            let (due, early): (Vec<MarkedBlock>, Vec<MarkedBlock>) = page.found.into_iter().partition(is_due);
-            for marked in early {
-                self.found.mark(marked.block, due_us(&marked));
+            let (due, not_due): (Vec<MarkedBlock>, Vec<MarkedBlock>) = page.found.into_iter().partition(is_due);
+            for marked in not_due {
+                self.reclaimable.mark(marked.block, due_us(&marked));
             }
             let (count, block_store) = (due.len() as u64, self.block_store());
             let deletions = stream::iter(due).map(|marked| {
@@ -407,10 +414,10 @@ impl Collector {
     /// The grace period: how long data is kept for downloads in progress after no new download can start.
     fn grace(&self) -> Duration {
         let limits = &self.coordinator.limits;
-        let usual = Duration::from_millis(limits.collect_grace_ms);
+        let configured = Duration::from_millis(limits.collect_grace_ms);
         match self.block_store().is_low_on_space() {
-            true => usual.min(Duration::from_millis(limits.collect_grace_full_ms)),
-            false => usual,
+            true => configured.min(Duration::from_millis(limits.collect_grace_full_ms)),
+            false => configured,
         }
     }
 
@@ -433,7 +440,7 @@ enum Replacement {
 
 impl Replacement {
     fn is_by(&self, op: OpId) -> bool {
-        matches!(self, Replacement::By(found) if *found == op)
+        matches!(self, Replacement::By(replacing_op) if *replacing_op == op)
     }
 }
 
@@ -448,10 +455,12 @@ fn has_passed(coordinator: &Coordinator, until_us: u64) -> bool {
 }
 
 async fn read_replacement(coordinator: &Coordinator, (owner, version): &Version) -> Replacement {
-    let found = coordinator.read_row(&Target::of(owner.clone()), Fetch::Head).await;
-    match found.map(|found| found.accepted) {
-        Ok(Some(held)) if held.content.live().is_some_and(|row| row.names(*version)) => Replacement::NotSeen(None),
-        Ok(Some(held)) => Replacement::By(held.op),
+    let read_result = coordinator.read_row(&Target::of(owner.clone()), Fetch::Head).await;
+    match read_result.map(|found| found.accepted) {
+        Ok(Some(accepted)) if accepted.content.live().is_some_and(|row| row.names(*version)) => {
+            Replacement::NotSeen(None)
+        }
+        Ok(Some(accepted)) => Replacement::By(accepted.op),
         Ok(None) | Err(_) => Replacement::NotSeen(deleted_with_bucket(coordinator, owner, *version).await),
     }
 }

@@ -1,8 +1,8 @@
 //! Skips the checks of live versions while nothing changes, because they would be most of an idle node's traffic.
 //!
-//! A version can die only if a row changes or its deadline passes. If a round finds every version alive, later rounds are
-//! *quiet* until some node stores a row, a deadline passes, or this node's references change. A quiet round still scans
-//! the local disk, but does not query other nodes. Skipping a check can only delay a deletion.
+//! A version can die only if a row changes or its deadline passes. If a round finds every version alive, later rounds
+//! are *quiet* until some node stores a row, a deadline passes, or this node's references change. A quiet round still
+//! scans the local disk, but does not query other nodes. Skipping a check can only delay a deletion.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(super) type ChangeCounts = Vec<(NodeId, Option<u64>)>;
 #[derive(Default)]
 pub(super) struct Quiet {
     /// The counts before the last full round, unless something has since required another full round.
-    settled: Option<ChangeCounts>,
+    baseline: Option<ChangeCounts>,
     /// The earliest deadline that had not passed in that round.
     until_us: u64,
     /// The number of references in the last round.
@@ -34,11 +34,11 @@ pub(super) struct Quiet {
 }
 
 impl Quiet {
-    /// Starts a round at this due date.
+    /// Starts a round. `due_us` is the current time, as used for deadlines.
     pub(super) fn begin(&mut self, counts: Option<ChangeCounts>, due_us: u64) {
-        self.is_quiet = counts.is_some() && counts == self.settled && due_us <= self.until_us;
+        self.is_quiet = counts.is_some() && counts == self.baseline && due_us <= self.until_us;
         if !self.is_quiet {
-            (self.settled, self.until_us) = (counts, u64::MAX);
+            (self.baseline, self.until_us) = (counts, u64::MAX);
         }
     }
 
@@ -46,9 +46,9 @@ impl Quiet {
         self.is_quiet
     }
 
-    /// Makes the next round a full one, because this one has left something open.
-    pub(super) fn unsettle(&mut self) {
-        self.settled = None;
+    /// Makes the next round a full one, because this one has left work unfinished.
+    pub(super) fn require_full_round(&mut self) {
+        self.baseline = None;
     }
 
     /// Makes the first round after this time a full one.
@@ -59,7 +59,7 @@ impl Quiet {
     /// Records the number of references that a round has found. A sync can add references of dead versions.
     pub(super) fn count_references(&mut self, references: u64) {
         if std::mem::replace(&mut self.references, references) != references {
-            self.unsettle();
+            self.require_full_round();
         }
     }
 }
@@ -70,7 +70,7 @@ impl Collector {
     pub(super) fn is_sampled(&mut self, row: &Address) -> bool {
         let partition = self.coordinator.place_at(row).partition;
         if !self.coordinator.replica.repairs().copies.is_in_sync(partition) {
-            self.quiet.unsettle();
+            self.quiet.require_full_round();
         }
         self.coordinator.env.random_u64().is_multiple_of(LIVE_SAMPLE_RATIO)
     }
@@ -79,8 +79,8 @@ impl Collector {
 /// Queries the storage nodes for their change counts. Returns `None` during a layout transition, and if a node runs a
 /// release that has no count.
 pub(super) async fn change_counts(coordinator: &Coordinator) -> Option<ChangeCounts> {
-    let (calls, known) = (&coordinator.calls, coordinator.layouts().now());
-    let (knowledge, mut queries) = (&known.peer.knowledge, Vec::new());
+    let (calls, snapshot) = (&coordinator.calls, coordinator.layouts().now());
+    let (knowledge, mut queries) = (&snapshot.peer.knowledge, Vec::new());
     let newest = knowledge.newest()?;
     if newest
         .partitions()

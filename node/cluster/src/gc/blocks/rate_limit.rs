@@ -29,8 +29,8 @@ pub enum Speed {
 }
 
 impl Speed {
-    /// The speed of the next round, given the results of the `last` round and the one `before` it.
-    pub fn next(self, is_low_on_space: bool, before: CollectionCounts, last: CollectionCounts) -> Speed {
+    /// The speed of the next round, given the results of the `last` round and the `previous` one.
+    pub fn next(self, is_low_on_space: bool, previous: CollectionCounts, last: CollectionCounts) -> Speed {
         if is_low_on_space {
             return Speed::Urgent;
         }
@@ -38,7 +38,7 @@ impl Speed {
             Speed::Throttled(speedup) => speedup,
             Speed::Urgent => SPEEDUP_MAX,
         };
-        Speed::Throttled(match last.references > before.references {
+        Speed::Throttled(match last.references > previous.references {
             true => (2 * speedup).min(SPEEDUP_MAX),
             false => (speedup / 2).max(1),
         })
@@ -54,29 +54,29 @@ impl Collector {
             Duration::from_millis(self.coordinator.limits.collect_pause_ms),
         );
         loop {
-            let pause = match self.speed == Speed::Urgent || self.block_store().is_low_on_space() {
+            let delay = match self.speed == Speed::Urgent || self.block_store().is_low_on_space() {
                 true if self.collected != CollectionCounts::default() => return,
-                true => interval.min(URGENT_DELAY.max(DELAY_PER_ROUND_FACTOR * self.took)),
+                true => interval.min(URGENT_DELAY.max(DELAY_PER_ROUND_FACTOR * self.last_round_duration)),
                 false => interval,
             };
-            let left = pause.saturating_sub(clock.monotonic().saturating_sub(started));
-            if left.is_zero() {
+            let remaining = delay.saturating_sub(clock.monotonic().saturating_sub(started));
+            if remaining.is_zero() {
                 return;
             }
-            clock.sleep(left.min(SPACE_CHECK_INTERVAL)).await;
+            clock.sleep(remaining.min(SPACE_CHECK_INTERVAL)).await;
         }
     }
 
     /// Throttles steps that remove garbage. The rate is higher on an idle node, and if garbage accumulates.
     pub(super) async fn throttle_removals(&self, steps: u64) {
-        let share = self.coordinator.throttle.duration_of(steps);
-        let pause = match self.speed {
+        let base_delay = self.coordinator.throttle.duration_of(steps);
+        let delay = match self.speed {
             Speed::Throttled(speedup) if !self.block_store().is_low_on_space() => {
-                share / speedup.max(self.coordinator.throttle.speedup())
+                base_delay / speedup.max(self.coordinator.throttle.speedup())
             }
-            Speed::Throttled(_) | Speed::Urgent => share.min(YIELD_DELAY),
+            Speed::Throttled(_) | Speed::Urgent => base_delay.min(YIELD_DELAY),
         };
-        self.coordinator.env.clock.sleep(pause).await;
+        self.coordinator.env.clock.sleep(delay).await;
     }
 
     /// Throttles checks of live versions. An idle node does not speed them up, because every round repeats them.
@@ -85,7 +85,7 @@ impl Collector {
             Speed::Throttled(speedup) => speedup,
             Speed::Urgent => SPEEDUP_MAX,
         };
-        let pause = self.coordinator.throttle.duration_of(steps) / speedup;
-        self.coordinator.env.clock.sleep(pause).await;
+        let delay = self.coordinator.throttle.duration_of(steps) / speedup;
+        self.coordinator.env.clock.sleep(delay).await;
     }
 }

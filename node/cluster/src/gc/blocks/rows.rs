@@ -3,12 +3,14 @@
 //! They are deleted `collect_grace_ms` after this node found their version dead, because a download may still be
 //! reading them. Annotations are deleted immediately, because they are read in one step and their blocks have their own
 //! grace period. The time at which a version was found dead is kept only in memory, so a restart delays the deletion.
+//!
+//! A version is *dead* if no row refers to it and none ever can. Its *owners* are the rows that could.
 
 use std::time::Duration;
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_spec::block::{UploadVerdict, proposed_until};
+use trellis_spec::block::{UploadVerdict, upload_verdict};
 use trellis_spec::layout::Partition;
 use trellis_spec::register::{Content, Fetch, OpId};
 use trellis_spec::row::{Address, NeededBy, Row, RowKey, VersionId, successor};
@@ -33,24 +35,24 @@ impl Collector {
             return Ok(());
         };
         let now = self.coordinator.env.clock.monotonic();
-        let found_until = now.checked_sub(self.grace());
+        let dead_cutoff = now.checked_sub(self.grace());
         for partition in layout.row_partitions().filter(|partition| layout.holds(me, *partition)) {
             for table in TABLES {
-                self.walk_table(partition, table, found_until).await?;
+                self.walk_table(partition, table, dead_cutoff).await?;
             }
         }
         // The rows that were due have been deleted. Where that failed, the grace period starts again.
-        self.dead_since.retain(|_, since| Some(*since) > found_until);
+        self.dead_since.retain(|_, since| Some(*since) > dead_cutoff);
         Ok(())
     }
 
-    /// Deletes the rows of a table whose version was found dead at or before `found_until`.
+    /// Deletes the rows of a table whose version was found dead at or before `dead_cutoff`.
     #[boxed]
     async fn walk_table(
         &mut self,
         partition: Partition,
         table: &[u8],
-        found_until: Option<Duration>,
+        dead_cutoff: Option<Duration>,
     ) -> Result<(), BlockStoreError> {
         let replica = self.coordinator.replica.clone();
         let Some(epoch) = replica.epoch(partition) else {
@@ -77,12 +79,12 @@ impl Collector {
                     && let Some(address) = Address::of_key(key.clone())
                 {
                     // The part's blocks are read only through the dead version.
-                    let ago = self.coordinator.env.clock.monotonic().saturating_sub(since);
-                    let ago_us = u64::try_from(ago.as_micros()).unwrap_or(u64::MAX);
-                    let since_us = self.coordinator.env.clock.wall_us().saturating_sub(ago_us);
+                    let elapsed = self.coordinator.env.clock.monotonic().saturating_sub(since);
+                    let elapsed_us = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
+                    let since_us = self.coordinator.env.clock.wall_us().saturating_sub(elapsed_us);
                     self.unreadable.record((address, part.version), None, since_us);
                 }
-                if Some(since) <= found_until || table == ANNOTATIONS {
+                if Some(since) <= dead_cutoff || table == ANNOTATIONS {
                     self.throttle_removals(1).await;
                     self.delete_row(key).await;
                 }
@@ -98,7 +100,7 @@ impl Collector {
     /// When the version that needs a row was found dead. `None` if it is not known to be dead, or too many versions are
     /// waiting.
     async fn dead_since(&mut self, needed_by: NeededBy) -> Result<Option<Duration>, BlockStoreError> {
-        let Some(version) = self.dead(needed_by).await? else {
+        let Some(version) = self.dead_version(needed_by).await? else {
             return Ok(None);
         };
         let now = self.coordinator.env.clock.monotonic();
@@ -109,7 +111,7 @@ impl Collector {
     }
 
     /// The version that needs a row, if it is dead.
-    async fn dead(&mut self, needed_by: NeededBy) -> Result<Option<VersionId>, BlockStoreError> {
+    async fn dead_version(&mut self, needed_by: NeededBy) -> Result<Option<VersionId>, BlockStoreError> {
         let version = match &needed_by {
             NeededBy::Version { row, version, .. } => (row.clone(), *version),
             NeededBy::Upload(upload) => match upload.uploaded_object() {
@@ -117,7 +119,7 @@ impl Collector {
                 None => return Ok(None),
             },
         };
-        if !self.known.contains_key(&version) && !self.quiet.is_quiet() {
+        if !self.verdicts.contains_key(&version) && !self.quiet.is_quiet() {
             let owners = match needed_by {
                 NeededBy::Version { row, until, .. } => Some((vec![row], until)),
                 NeededBy::Upload(upload) => self.finished_upload(&upload).await,
@@ -126,15 +128,15 @@ impl Collector {
                 Some((owners, until)) => self.check_all_owners(&version, owners, until).await?,
                 // The upload was neither completed nor aborted.
                 None => {
-                    let dead = super::deleted_with_bucket(&self.coordinator, &version.0, version.1).await;
-                    if dead.is_some() {
-                        self.quiet.unsettle();
+                    let proof = super::deleted_with_bucket(&self.coordinator, &version.0, version.1).await;
+                    if proof.is_some() {
+                        self.quiet.require_full_round();
                     }
-                    self.known.insert(version.clone(), dead);
+                    self.verdicts.insert(version.clone(), proof);
                 }
             }
         }
-        Ok(matches!(self.known.get(&version), Some(Some(_))).then_some(version.1))
+        Ok(matches!(self.verdicts.get(&version), Some(Some(_))).then_some(version.1))
     }
 
     /// Determines whether `version` is dead in all `owners`, the last of which is its own row.
@@ -145,10 +147,11 @@ impl Collector {
         until: u64,
     ) -> Result<(), BlockStoreError> {
         for owner in owners {
-            let owned = (owner, version.1);
-            self.check_versions(std::iter::once((owned.clone(), until))).await?;
-            if !matches!(self.known.get(&owned), Some(Some(_))) {
-                self.known.insert(version.clone(), None);
+            let owned_version = (owner, version.1);
+            self.check_versions(std::iter::once((owned_version.clone(), until)))
+                .await?;
+            if !matches!(self.verdicts.get(&owned_version), Some(Some(_))) {
+                self.verdicts.insert(version.clone(), None);
                 break;
             }
         }
@@ -162,18 +165,18 @@ impl Collector {
             .coordinator
             .read_row(&Target::of(upload.clone()), Fetch::Head)
             .await;
-        let found = found.inspect_err(|_| self.quiet.unsettle()).ok()?;
+        let found = found.inspect_err(|_| self.quiet.require_full_round()).ok()?;
         let row = found.into_live()?.upload()?.clone();
-        let fate = proposed_until::<NodeRules>(&row);
+        let verdict = upload_verdict::<NodeRules>(&row);
         let recorder = self.coordinator.replica.recorder();
-        if let Some(recorder) = recorder.filter(|recorder| recorder.wants(&upload.key)) {
+        if let Some(recorder) = recorder.filter(|recorder| recorder.is_traced(&upload.key)) {
             recorder.record(&Record::Fate(UploadVerdictStep {
                 key: upload.key.clone(),
                 upload: row.clone(),
-                fate,
+                fate: verdict,
             }));
         }
-        match fate {
+        match verdict {
             UploadVerdict::UpToObject(until) => Some((row.owners(upload), until)),
             UploadVerdict::Kept => None,
         }

@@ -75,14 +75,14 @@ impl UnreadableSince {
 
     /// Since when a block has been unreadable, assuming that the reference of `version` is its last one.
     pub fn block_since_us(&self, version: &Version, block: BlockName, now_us: u64) -> u64 {
-        let of_version = self.since_us(version).unwrap_or(now_us);
-        let of_others = self.shared.get(&block).copied().unwrap_or(0);
-        of_version.max(of_others).max(self.evicted_us).min(now_us)
+        let version_us = self.since_us(version).unwrap_or(now_us);
+        let others_us = self.shared.get(&block).copied().unwrap_or(0);
+        version_us.max(others_us).max(self.evicted_us).min(now_us)
     }
 
     /// Records that a block has lost the reference of a version that has been unreadable since `since_us`.
-    pub fn dropped(&mut self, block: BlockName, since_us: u64, dropped: DropOutcome) {
-        match dropped {
+    pub fn record_drop(&mut self, block: BlockName, since_us: u64, outcome: DropOutcome) {
+        match outcome {
             DropOutcome::Gone => {
                 if self.shared.len() >= SHARED_MAX {
                     let newest = self.shared.values().copied().max();

@@ -1,4 +1,7 @@
 //! How a node becomes trusted or rejected: the driver of [`trellis_spec::incarnation`].
+//!
+//! An *incarnation* is one run of a node's process, identified by a random ID. Nodes report their commit positions to
+//! each other in periodic *greetings*.
 
 use std::sync::Arc;
 
@@ -23,31 +26,34 @@ const STARTS_KEPT: usize = 1_000;
 
 /// The refusal that an earlier incarnation has recorded, if any.
 pub(super) fn recorded_refusal(logs: &PeerLogs) -> Refusal {
-    let older = || logs.history.get().rejection().map(Refusal::recorded);
-    logs.copy().map(Refusal::known).or_else(older).unwrap_or_default()
+    let older_copy = || logs.history.get().rejection().map(Refusal::recorded_older_copy);
+    logs.duplicate_commit()
+        .map(Refusal::recorded_duplicate)
+        .or_else(older_copy)
+        .unwrap_or_default()
 }
 
 impl PeerTrust {
     /// Records a start in the node's history, and creates its trust state. `start_counter` is how often the row store
     /// has been opened. Blocks until the history is durable.
-    pub fn tracked(env: Env, life: IncarnationState, start_counter: u64, limits: &Limits) -> Arc<Self> {
+    pub fn tracked(env: Env, initial_state: IncarnationState, start_counter: u64, limits: &Limits) -> Arc<Self> {
         let start = Start {
             nonce: env.random_u64() as u32,
             number: start_counter,
-            opened_at: life.opened_at,
+            opened_at: initial_state.opened_at,
         };
-        locked(&life.peer_logs).history.update(|history| {
-            history.begin::<NodeRules>(start);
+        locked(&initial_state.peer_logs).history.update(|history| {
+            history.record_start::<NodeRules>(start);
             true
         });
         // A node with a full disk must still start.
-        let incarnation = start.incarnation(history::save(&life.peer_logs));
-        Self::begin(env, life, incarnation, true, limits)
+        let incarnation = start.incarnation(history::save(&initial_state.peer_logs));
+        Self::begin(env, initial_state, incarnation, true, limits)
     }
 
     /// Why this node must not serve, if so.
     pub fn refusal_cause(&self) -> Option<Cause> {
-        self.now().refused.cause()
+        self.state().refusal.cause()
     }
 
     /// Whether this node's replicas are missing commits that its peers have seen.
@@ -56,13 +62,13 @@ impl PeerTrust {
     }
 
     /// Stops serving, because this node has taken the address of a node of another cluster.
-    pub fn refuse_as_wrong_cluster(&self, why: &str) {
-        tracing::error!("{why}");
-        self.now().refused = Refusal::new(Cause::WrongCluster, why);
+    pub fn refuse_as_wrong_cluster(&self, explanation: &str) {
+        tracing::error!("{explanation}");
+        self.state().refusal = Refusal::new(Cause::WrongCluster, explanation);
         self.changes.changed();
     }
 
-    /// The reply to a message, if it is a query for the position that this node remembers of the sender.
+    /// The reply to a message, if it is a query for the position that this node has recorded for the sender.
     pub(super) fn serve_recall(&self, from: PeerId, message: &Message) -> Option<Message> {
         if message.head[..] != [RECALL] {
             return None;
@@ -75,10 +81,10 @@ impl PeerTrust {
         })
     }
 
-    /// Greets a peer. A greeting replaces the position that the peer remembers, so the first one follows a check of
+    /// Greets a peer. A greeting replaces the position that the peer has recorded, so the first one follows a check of
     /// that position. Returns `None` if the peer did not reply.
     pub(super) async fn check_and_greet(&self, network: Arc<dyn Network>, peer: PeerId, report: Report) -> Option<()> {
-        let is_accepted = self.now().accepted_by.contains(&peer);
+        let is_accepted = self.state().accepted_by.contains(&peer);
         if is_accepted || !self.is_tracked || network.version(peer) < SINCE_RECALL {
             return self.greet_once(network, peer, report).await;
         }
@@ -86,11 +92,11 @@ impl PeerTrust {
             head: Bytes::from_static(&[RECALL]),
             body: Bytes::new(),
         };
-        let calling = network.call(peer, Lane::Control, query);
+        let pending_reply = network.call(peer, Lane::Control, query);
         // The call must not keep the network up.
         let weak = Arc::downgrade(&network);
         drop(network);
-        let reply = self.env.timeout(REPLY_TIMEOUT, calling).await.ok()?.ok()?;
+        let reply = self.env.timeout(REPLY_TIMEOUT, pending_reply).await.ok()?.ok()?;
         let position: Option<Position> = decode(reply.head.strip_prefix(&[RECALL])?).ok()?;
         let missing = position.filter(|position| !self.peer_logs().history.get().contains::<NodeRules>(*position));
         match missing.filter(|_| !lacks(NodeFlaw::OldCopyUnnoticed)) {
@@ -115,26 +121,30 @@ impl PeerTrust {
         }
     }
 
+    /// Records a peer's rejection of this node, and logs the explanation if it is new.
     pub fn refuse(&self, peer: PeerId, missing: u64) {
-        let is_copied = {
-            let mut now = self.now();
-            let was_accepted = now.accepted_by.contains(&peer);
-            let Some(why) = now.refused.note(peer, missing, self.opened_at, was_accepted) else {
+        let is_duplicate = {
+            let mut state = self.state();
+            let was_accepted = state.accepted_by.contains(&peer);
+            let Some(explanation) = state
+                .refusal
+                .record_rejection(peer, missing, self.opened_at, was_accepted)
+            else {
                 return;
             };
-            tracing::error!("{why}");
-            now.refused.is_copied()
+            tracing::error!("{explanation}");
+            state.refusal.is_duplicate()
         };
-        if is_copied {
+        if is_duplicate {
             self.peer_logs().record_duplicate(missing);
-            let keeping = persist_duplicate(self.peer_logs.clone());
-            self.env.spawner.spawn("remember copy", Box::pin(keeping));
+            let task = persist_duplicate(self.peer_logs.clone());
+            self.env.spawner.spawn("remember copy", Box::pin(task));
         }
         self.changes.changed();
     }
 
     pub fn record_acceptance(&self, peer: PeerId) {
-        let is_new = self.now().add_acceptance(peer);
+        let is_new = self.state().add_acceptance(peer);
         if is_new {
             self.prune_history();
             self.changes.changed();
@@ -143,8 +153,8 @@ impl PeerTrust {
 
     pub(super) fn prune_history(&self) {
         let is_accepted_by_all = {
-            let now = self.now();
-            self.is_tracked && now.knows_layouts && now.others.is_subset(&now.accepted_by)
+            let state = self.state();
+            self.is_tracked && state.knows_layouts && state.others.is_subset(&state.accepted_by)
         };
         let stored = &mut self.peer_logs().history;
         stored.update(|history| history.prune::<NodeRules>(STARTS_KEPT, is_accepted_by_all));

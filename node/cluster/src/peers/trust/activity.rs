@@ -1,9 +1,9 @@
-//! Whether a node has anything to report to its peers.
+//! Whether a node has anything to report to its peers in its periodic greetings.
 //!
 //! A node is *active* for a few intervals after it has committed or served a client, after its clock was set, after a
-//! peer has restarted, and while its clock is not confirmed. An active node greets its peers in every interval, and they
-//! greet it in return, which reads its clock and its load. Between idle nodes a greeting repeats the previous one, so
-//! they are greeted rarely.
+//! peer has restarted, and while its clock is not confirmed. An active node greets its peers in every interval, and
+//! they greet it in return, which reads its clock and its load. Between idle nodes a greeting repeats the previous one,
+//! so they are greeted rarely.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,27 +39,28 @@ impl PeerTrust {
     pub(super) fn observe_clock(&self) -> u64 {
         let wall_us = self.env.clock.wall_us();
         let offset_us = i128::from(wall_us) - i128::from(as_us(self.env.clock.monotonic()));
-        let mut before_us = locked(&self.activity.clock_offset_us);
-        if offset_us.abs_diff(*before_us) > CLOCK_NOISE_US {
-            *before_us = offset_us;
+        let mut last_offset_us = locked(&self.activity.clock_offset_us);
+        if offset_us.abs_diff(*last_offset_us) > CLOCK_NOISE_US {
+            *last_offset_us = offset_us;
             self.record_activity();
         }
         wall_us
     }
 
-    /// Whether this node was active at any time since `greeted`, a monotonic time. `commits` is its last durable commit.
-    pub(super) fn was_active_since(&self, greeted: Duration, commits: u64, every: Duration) -> bool {
+    /// Whether this node was active at any time since `greeted_at`, a monotonic time. `commits` is its last durable
+    /// commit.
+    pub(super) fn was_active_since(&self, greeted_at: Duration, commits: u64, interval: Duration) -> bool {
         self.observe_clock();
         if self.activity.commits.swap(commits, Ordering::Relaxed) != commits
             || self
-                .served
+                .last_served
                 .was_within(CLIENT_ACTIVITY_WINDOW, self.env.clock.monotonic())
             || self.clock.dates().trust != Trust::Confirmed
         {
             self.record_activity();
         }
         let now = self.env.clock.monotonic();
-        let span = now.saturating_sub(greeted) + every * ACTIVE_INTERVALS;
+        let span = now.saturating_sub(greeted_at) + interval * ACTIVE_INTERVALS;
         self.activity.last.was_within(span, now)
     }
 }

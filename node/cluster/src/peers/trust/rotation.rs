@@ -1,4 +1,4 @@
-//! The schedule of greetings.
+//! The schedule of *greetings*, the periodic messages in which a node reports its commit position to a peer.
 //!
 //! In a small cluster, every peer is greeted once per interval. In a large cluster the peers are greeted in rotation,
 //! at most ten per interval. A node does not serve a peer before that peer has accepted it, so such a peer is greeted
@@ -17,7 +17,7 @@ use super::PeerTrust;
 use crate::peers::logs::{locked, persist_periodically};
 
 /// The delay before a failed greeting is retried.
-pub const RETRY: Duration = Duration::from_millis(50);
+pub const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// An idle node greets two peers in this many intervals, and no peer more often.
 const IDLE_INTERVALS: u32 = 5;
@@ -45,12 +45,12 @@ pub(super) struct Report {
 pub(super) struct Greeter {
     network: Weak<dyn Network>,
     commits: Arc<dyn Fn() -> u64 + Send + Sync>,
-    every: Duration,
+    interval: Duration,
 }
 
 /// When one peer is greeted.
 pub struct Schedule {
-    pub every: Duration,
+    pub interval: Duration,
     /// The peer's position in the rotation.
     pub position: u32,
     /// The greetings that have failed in a row.
@@ -59,11 +59,11 @@ pub struct Schedule {
 
 impl PeerTrust {
     /// Starts to greet all peers, until the network is dropped. `commits` returns the last durable commit.
-    pub fn greet(
+    pub fn start_greeting(
         self: &Arc<Self>,
         network: &Arc<dyn Network>,
         commits: Arc<dyn Fn() -> u64 + Send + Sync>,
-        every: Duration,
+        interval: Duration,
     ) {
         // A rejected node must not greet, because peers would take its newer incarnation for the valid one.
         if !self.is_refused() {
@@ -72,21 +72,21 @@ impl PeerTrust {
             let _ = self.greeter.set(Greeter {
                 network,
                 commits,
-                every,
+                interval,
             });
         }
-        let peers = self.now().others.clone();
-        self.meet(peers);
-        if self.peer_logs().is_kept() {
+        let peers = self.state().others.clone();
+        self.add_peers(peers);
+        if self.peer_logs().is_persistent() {
             let (logs, env) = (Arc::downgrade(&self.peer_logs), self.env.clone());
             self.env
                 .spawner
-                .spawn("remember", Box::pin(persist_periodically(logs, env, every)));
+                .spawn("remember", Box::pin(persist_periodically(logs, env, interval)));
         }
     }
 
     /// Starts to greet these peers as well.
-    pub fn meet(self: &Arc<Self>, peers: impl IntoIterator<Item = PeerId>) {
+    pub fn add_peers(self: &Arc<Self>, peers: impl IntoIterator<Item = PeerId>) {
         let Some(greeter) = self.greeter.get() else { return };
         let mut greeted = locked(&self.greeted);
         for peer in peers {
@@ -101,12 +101,12 @@ impl PeerTrust {
 
     /// Greets a peer ahead of the rotation if it has sent a message and has not yet accepted this node.
     pub(super) fn greet_unless_accepted(&self, peer: PeerId) {
-        let now = self.now();
+        let state = self.state();
         // Two rejected nodes would trigger each other without end.
-        if now.accepted_by.contains(&peer) || now.refused.is_some() {
+        if state.accepted_by.contains(&peer) || state.refusal.is_some() {
             return;
         }
-        drop(now);
+        drop(state);
         let greeted = locked(&self.greeted);
         if let Some(prompts) = greeted.get(&peer).filter(|_| is_large(greeted.len())) {
             prompts.now.notify_one();
@@ -122,8 +122,8 @@ impl PeerTrust {
 
     /// By how much the interval between two greetings of one peer exceeds that of a small cluster.
     pub(super) fn rotation_delay(&self) -> Duration {
-        let every = self.greeter.get().map_or(Duration::ZERO, |greeter| greeter.every);
-        every * (rotation_rounds(locked(&self.greeted).len()) - 1)
+        let interval = self.greeter.get().map_or(Duration::ZERO, |greeter| greeter.interval);
+        interval * (rotation_rounds(locked(&self.greeted).len()) - 1)
     }
 }
 
@@ -131,41 +131,44 @@ impl Schedule {
     /// The delay before the next greeting.
     pub fn delay(&self, now: Duration, peers: usize, is_accepted: bool) -> Duration {
         if !is_large(peers) {
-            return if self.failures == 0 { self.every } else { RETRY };
+            return if self.failures == 0 { self.interval } else { RETRY_DELAY };
         }
-        let turn = until_tick(now + self.every * self.position, self.every * rotation_rounds(peers));
+        let until_next_slot = until_tick(
+            now + self.interval * self.position,
+            self.interval * rotation_rounds(peers),
+        );
         match self.failures.checked_sub(1) {
-            Some(retries) if !is_accepted => turn.min(RETRY * (1 << retries.min(16))),
-            Some(_) | None => turn,
+            Some(retries) if !is_accepted => until_next_slot.min(RETRY_DELAY * (1 << retries.min(16))),
+            Some(_) | None => until_next_slot,
         }
     }
 }
 
 /// The interval between two greetings of one peer while both nodes are idle. It bounds the time until an idle node
 /// detects a silent peer.
-pub fn idle_interval(every: Duration, peers: usize) -> Duration {
-    every.saturating_mul(IDLE_INTERVALS.saturating_mul(u32::try_from(peers.max(2)).unwrap_or(u32::MAX))) / 2
+pub fn idle_interval(interval: Duration, peers: usize) -> Duration {
+    interval.saturating_mul(IDLE_INTERVALS.saturating_mul(u32::try_from(peers.max(2)).unwrap_or(u32::MAX))) / 2
 }
 
 /// Greets one peer periodically. The task keeps neither the node nor its network alive.
 async fn greet_peer(trust: Weak<PeerTrust>, greeter: Greeter, peer: PeerId, position: u32, prompts: Arc<Prompts>) {
     let mut schedule = Schedule {
-        every: greeter.every,
+        interval: greeter.interval,
         position,
         failures: 0,
     };
     // The start of the last successful greeting.
-    let (mut greeted, mut is_prompted) = (Duration::ZERO, true);
+    let (mut greeted_at, mut is_prompted) = (Duration::ZERO, true);
     while let (Some(trust), Some(network)) = (trust.upgrade(), greeter.network.upgrade()) {
         let (clock, peers) = (trust.env.clock.clone(), locked(&trust.greeted).len());
         let (now, commits) = (clock.monotonic(), (greeter.commits)());
-        let is_active = trust.was_active_since(greeted, commits, greeter.every);
-        let is_accepted = |trust: &PeerTrust| trust.now().accepted_by.contains(&peer);
+        let is_active = trust.was_active_since(greeted_at, commits, greeter.interval);
+        let is_accepted = |trust: &PeerTrust| trust.state().accepted_by.contains(&peer);
         let is_due = is_active
             || is_prompted
             || schedule.failures > 0
             || !is_accepted(&trust)
-            || now.saturating_sub(greeted) >= idle_interval(greeter.every, peers)
+            || now.saturating_sub(greeted_at) >= idle_interval(greeter.interval, peers)
             // An earlier release does not announce its activity.
             || network.version(peer) < SINCE_QUIET_PEERS
             || network.round_trip(peer).is_none();
@@ -176,7 +179,7 @@ async fn greet_peer(trust: Weak<PeerTrust>, greeter: Greeter, peer: PeerId, posi
             .await
             .is_some()
         {
-            (greeted, schedule.failures) = (now, 0);
+            (greeted_at, schedule.failures) = (now, 0);
         } else {
             schedule.failures = schedule.failures.saturating_add(1);
         }

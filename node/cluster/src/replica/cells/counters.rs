@@ -6,6 +6,9 @@
 //!
 //! Older releases do not update the counters. Every start is therefore recorded, and an unrecorded start invalidates
 //! them.
+//!
+//! A partition's *epoch* is the layout in which this node last became its replica; its rows are stored under that
+//! epoch.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -44,9 +47,9 @@ pub(crate) type BucketCounters = BTreeMap<BucketId, UsageCounters>;
 
 impl UsageCounters {
     /// What a row adds to the usage of its bucket. A current row is only a copy of a version.
-    pub fn of(key: &[u8], held: Option<&Accepted<Row>>) -> Self {
-        let held = held.filter(|_| !key.starts_with(b"c"));
-        let Some((held, row)) = held.and_then(|held| Some((held, held.content.live()?))) else {
+    pub fn of(key: &[u8], accepted: Option<&Accepted<Row>>) -> Self {
+        let accepted = accepted.filter(|_| !key.starts_with(b"c"));
+        let Some((accepted, row)) = accepted.and_then(|accepted| Some((accepted, accepted.content.live()?))) else {
             return UsageCounters::default();
         };
         let is_unfinished = |state: &UploadState| matches!(state, UploadState::Open | UploadState::Completing(_));
@@ -59,7 +62,7 @@ impl UsageCounters {
             (None, None, Some(upload)) if is_unfinished(&upload.state) => (0, 0, 1),
             (None, None, _) => return UsageCounters::default(),
         };
-        let [a, b, c, d, e, f, g, h, ..] = held.op.0;
+        let [a, b, c, d, e, f, g, h, ..] = accepted.op.0;
         UsageCounters {
             objects,
             bytes,
@@ -69,19 +72,19 @@ impl UsageCounters {
     }
 
     pub fn plus(self, other: Self) -> Self {
-        self.by(other, u64::wrapping_add)
+        self.combine(other, u64::wrapping_add)
     }
 
     fn minus(self, other: Self) -> Self {
-        self.by(other, u64::wrapping_sub)
+        self.combine(other, u64::wrapping_sub)
     }
 
-    fn by(self, other: Self, join: impl Fn(u64, u64) -> u64) -> Self {
+    fn combine(self, other: Self, operation: impl Fn(u64, u64) -> u64) -> Self {
         UsageCounters {
-            objects: join(self.objects, other.objects),
-            bytes: join(self.bytes, other.bytes),
-            uploads: join(self.uploads, other.uploads),
-            written_by: join(self.written_by, other.written_by),
+            objects: operation(self.objects, other.objects),
+            bytes: operation(self.bytes, other.bytes),
+            uploads: operation(self.uploads, other.uploads),
+            written_by: operation(self.written_by, other.written_by),
         }
     }
 }
@@ -98,13 +101,13 @@ pub(in crate::replica) fn count(
     if before == after {
         return None;
     }
-    let now = counters.get(&bucket).copied().unwrap_or_default();
-    let now = now.plus(after).minus(before);
-    match now == UsageCounters::default() {
+    let usage = counters.get(&bucket).copied().unwrap_or_default();
+    let usage = usage.plus(after).minus(before);
+    match usage == UsageCounters::default() {
         true => counters.remove(&bucket),
-        false => counters.insert(bucket, now),
+        false => counters.insert(bucket, usage),
     };
-    Some((bucket, now))
+    Some((bucket, usage))
 }
 
 /// The in-memory copy of an epoch's stored counters.
@@ -129,15 +132,15 @@ impl EpochCounters {
         let mut rows = value.into_iter();
         if rows.next().is_none_or(|(key, _)| key.len() != PREFIX_BYTES) {
             let heads = physical(HEADS, epoch, &[]);
-            let found = cells.rows.scan(&heads, &end_of(&heads), 1)?;
-            return Ok(found.value.is_empty().then(EpochCounters::default));
+            let first_head = cells.rows.scan(&heads, &end_of(&heads), 1)?;
+            return Ok(first_head.value.is_empty().then(EpochCounters::default));
         }
-        let read = |(key, value): (Bytes, Bytes)| {
+        let parse = |(key, value): (Bytes, Bytes)| {
             let bucket = key[PREFIX_BYTES..].try_into().map(BucketId).unwrap_or_default();
             Ok((bucket, decode(&value)?))
         };
         Ok(Some(EpochCounters {
-            counters: rows.map(read).collect::<Result<_, CellsError>>()?,
+            counters: rows.map(parse).collect::<Result<_, CellsError>>()?,
             is_marked: true,
             written_at,
         }))
@@ -153,7 +156,7 @@ fn counters_change(epoch: PartitionEpoch, bucket: BucketId, usage: UsageCounters
     (physical(TALLIES, epoch, &bucket.0), change)
 }
 
-fn mark(epoch: PartitionEpoch) -> (Bytes, Change) {
+fn completeness_mark(epoch: PartitionEpoch) -> (Bytes, Change) {
     (physical(TALLIES, epoch, &[]), Change::Put(encode(&())))
 }
 
@@ -161,8 +164,8 @@ impl Writer<'_> {
     /// The counters of an epoch; `None` until its rows have been counted.
     fn counted(&mut self, epoch: PartitionEpoch) -> Result<Option<&mut EpochCounters>, CellsError> {
         let counted = match self.state.counted.entry(epoch) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(unknown) => unknown.insert(EpochCounters::load(self.cells, epoch)?.map(Box::new)),
+            Entry::Occupied(occupied) => occupied.into_mut(),
+            Entry::Vacant(vacant) => vacant.insert(EpochCounters::load(self.cells, epoch)?.map(Box::new)),
         };
         Ok(counted.as_deref_mut())
     }
@@ -180,7 +183,7 @@ impl Writer<'_> {
             return Ok(());
         };
         if !std::mem::replace(&mut counted.is_marked, true) {
-            batch.push(mark(epoch));
+            batch.push(completeness_mark(epoch));
         }
         let changed = count(&mut counted.counters, key, before, after);
         batch.extend(changed.map(|(bucket, usage)| counters_change(epoch, bucket, usage)));
@@ -190,7 +193,7 @@ impl Writer<'_> {
     /// Discards the counters of an epoch, so that its rows are counted again.
     pub(in crate::replica) fn discard_counters(&mut self, epoch: PartitionEpoch) -> Result<(), CellsError> {
         self.state.counted.remove(&epoch);
-        self.distrust(epoch);
+        self.discard_totals(epoch);
         // The mark comes first: without it, the other rows are ignored.
         let start = physical(TALLIES, epoch, &[]);
         let keys = self.cells.rows.keys(&start, &end_of(&start), usize::MAX)?.value;
@@ -202,16 +205,16 @@ impl Writer<'_> {
     }
 
     /// Records the log position of a batch that updated the counters.
-    pub(super) fn counters_written(&mut self, epoch: PartitionEpoch, at: Position) {
+    pub(super) fn counters_written(&mut self, epoch: PartitionEpoch, position: Position) {
         if let Some(Some(counted)) = self.state.counted.get_mut(&epoch) {
-            counted.written_at = counted.written_at.max(at);
+            counted.written_at = counted.written_at.max(position);
         }
     }
 
     /// Replaces the counters of an epoch with the result of a full scan, if they differ.
-    pub(super) fn apply_recount(&mut self, epoch: PartitionEpoch, found: BucketCounters) -> Result<(), CellsError> {
-        let before = match self.counted(epoch)? {
-            Some(counted) if counted.counters == found => return Ok(()),
+    pub(super) fn apply_recount(&mut self, epoch: PartitionEpoch, recounted: BucketCounters) -> Result<(), CellsError> {
+        let old_counters = match self.counted(epoch)? {
+            Some(counted) if counted.counters == recounted => return Ok(()),
             Some(counted) => {
                 tracing::warn!(
                     partition = epoch.partition.0,
@@ -223,19 +226,19 @@ impl Writer<'_> {
         };
         // If the update fails halfway, the counters are loaded from the row store again.
         self.state.counted.remove(&epoch);
-        let removals = before.keys().filter(|bucket| !found.contains_key(bucket));
+        let removals = old_counters.keys().filter(|bucket| !recounted.contains_key(bucket));
         let removals = removals.map(|bucket| counters_change(epoch, *bucket, UsageCounters::default()));
-        let updates = found
+        let updates = recounted
             .iter()
             .map(|(bucket, usage)| counters_change(epoch, *bucket, *usage));
         // The mark comes last: without it, the other rows are ignored.
-        let rows: Batch = removals.chain(updates).chain([mark(epoch)]).collect();
+        let rows: Batch = removals.chain(updates).chain([completeness_mark(epoch)]).collect();
         let mut written_at = Position::default();
         for rows in rows.chunks(BATCH_ROWS) {
             written_at = self.cells.rows.apply_within(rows.to_vec(), SpaceClass::Upkeep)?;
         }
         let counted = EpochCounters {
-            counters: found,
+            counters: recounted,
             is_marked: true,
             written_at,
         };
@@ -266,7 +269,7 @@ impl Writer<'_> {
 pub(crate) fn record_start(rows: &dyn Rows) -> Result<bool, RowsError> {
     match store_start_number(rows) {
         Err(RowsError::Full { .. }) => Ok(false),
-        noted => noted.map(|()| true),
+        result => result.map(|()| true),
     }
 }
 
@@ -274,7 +277,7 @@ fn store_start_number(rows: &dyn Rows) -> Result<(), RowsError> {
     let current_start = rows.starts();
     let last = match rows.get(COUNTED_AT) {
         Err(RowsError::Corrupt) => None,
-        found => found?.value.and_then(|at| decode::<u64>(&at).ok()),
+        result => result?.value.and_then(|encoded| decode::<u64>(&encoded).ok()),
     };
     let is_up_to_date = last.is_some_and(|last| last == current_start || last.checked_add(1) == Some(current_start));
     if !is_up_to_date {
@@ -286,11 +289,11 @@ fn store_start_number(rows: &dyn Rows) -> Result<(), RowsError> {
 
 fn discard_all(rows: &dyn Rows) -> Result<(), RowsError> {
     loop {
-        let found = rows.scan(&[TALLIES], &[TALLIES + 1], BATCH_ROWS)?.value;
-        if found.is_empty() {
+        let page = rows.scan(&[TALLIES], &[TALLIES + 1], BATCH_ROWS)?.value;
+        if page.is_empty() {
             return Ok(());
         }
-        let removals = found.into_iter().map(|(key, _)| (key, Change::Remove));
+        let removals = page.into_iter().map(|(key, _)| (key, Change::Remove));
         rows.apply_within(removals.collect(), SpaceClass::Upkeep)?;
     }
 }

@@ -10,6 +10,8 @@
 //! missed.
 //!
 //! Reads need no lock. Changes hold the lock of their partition (see [`Cells::lock`]).
+//!
+//! A *cell* is this replica's state of one register: its promise and its accepted value.
 
 pub mod counters;
 pub(super) mod reserve;
@@ -74,8 +76,8 @@ impl Cells {
 
     /// Locks a partition for reading. Readers also see a row and its gate consistently, but do not wait for each
     /// other's I/O.
-    pub(super) fn share(&self, partition: Partition) -> SharedGuard<'_, PartitionState> {
-        self.partitions.share(partition)
+    pub(super) fn lock_shared(&self, partition: Partition) -> SharedGuard<'_, PartitionState> {
+        self.partitions.lock_shared(partition)
     }
 
     /// Fails if the row store is unusable.
@@ -85,9 +87,9 @@ impl Cells {
 
     /// Reads a row, with its inline body if `fetch` requests it.
     pub fn load(&self, epoch: PartitionEpoch, key: &[u8], fetch: Fetch) -> Result<Versioned<Cell<Row>>, CellsError> {
-        let found = self.rows.get(&physical(HEADS, epoch, key))?;
-        let written_at = found.written_at;
-        let Some(head) = found.value else {
+        let stored = self.rows.get(&physical(HEADS, epoch, key))?;
+        let written_at = stored.written_at;
+        let Some(head) = stored.value else {
             return Ok(Versioned {
                 value: Cell::default(),
                 written_at,
@@ -109,10 +111,10 @@ impl Cells {
 
     /// The purge watermark of the epoch; `None` if it was never raised.
     pub fn floor(&self, epoch: PartitionEpoch) -> Result<Versioned<Option<Stamp>>, CellsError> {
-        let found = self.rows.get(&physical(FLOORS, epoch, &[]))?;
+        let stored = self.rows.get(&physical(FLOORS, epoch, &[]))?;
         Ok(Versioned {
-            value: found.value.as_deref().map(decode).transpose()?,
-            written_at: found.written_at,
+            value: stored.value.as_deref().map(decode).transpose()?,
+            written_at: stored.written_at,
         })
     }
 
@@ -169,20 +171,20 @@ impl Cells {
             Some(to) => physical(HEADS, epoch, to),
             None => end_of(&physical(HEADS, epoch, &[])),
         };
-        let (step, most) = (limit.saturating_add(1), limit.saturating_add(V::UNCOUNTED_MAX_ROWS));
+        let (step, max_rows) = (limit.saturating_add(1), limit.saturating_add(V::UNCOUNTED_MAX_ROWS));
         let (mut cells, mut written_at) = (Vec::new(), Position::default());
         let (mut counted, mut bytes) = (0_usize, 0_usize);
         loop {
-            let found = self.rows.scan(&start, &end, step)?;
-            written_at = written_at.max(found.written_at);
-            let next = found.value.last().map(|(last, _)| [&last[..], &[0]].concat().into());
-            let next = next.filter(|_| found.value.len() == step);
-            cells.reserve(found.value.len());
-            for (key, value) in found.value {
+            let page = self.rows.scan(&start, &end, step)?;
+            written_at = written_at.max(page.written_at);
+            let next = page.value.last().map(|(last, _)| [&last[..], &[0]].concat().into());
+            let next = next.filter(|_| page.value.len() == step);
+            cells.reserve(page.value.len());
+            for (key, value) in page.value {
                 let key = key[PREFIX_BYTES..].to_vec();
-                let cell = V::read(&value)?;
+                let cell = V::decode_stored(&value)?;
                 bytes += key.len() + V::bytes(&cell, &value);
-                let is_full = counted == limit || cells.len() == most;
+                let is_full = counted == limit || cells.len() == max_rows;
                 if is_full || (bytes > max_bytes && !cells.is_empty()) {
                     let value = Range {
                         cells,
@@ -190,7 +192,7 @@ impl Cells {
                     };
                     return Ok(Versioned { value, written_at });
                 }
-                counted += usize::from(V::counts(&cell));
+                counted += usize::from(V::counts_toward_limit(&cell));
                 cells.push((key, cell));
             }
             let Some(next) = next else {
@@ -212,8 +214,8 @@ impl Cells {
     pub fn next_epoch(&self, from: PartitionEpoch) -> Result<Option<PartitionEpoch>, CellsError> {
         let mut next = None;
         for table in [HEADS, FLOORS].into_iter().chain(ITEM_TABLES) {
-            let found = self.rows.keys(&physical(table, from, &[]), &[table + 1], 1)?.value;
-            let epoch = found.first().and_then(|key| epoch_of(key));
+            let keys = self.rows.keys(&physical(table, from, &[]), &[table + 1], 1)?.value;
+            let epoch = keys.first().and_then(|key| epoch_of(key));
             next = next.into_iter().chain(epoch).min();
         }
         Ok(next)

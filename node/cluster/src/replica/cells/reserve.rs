@@ -23,13 +23,14 @@ pub(crate) fn for_request(request: &Request<Row>, before: &Cell<Row>) -> SpaceCl
 pub(crate) fn for_value(new: &Accepted<Row>, before: &Cell<Row>) -> SpaceClass {
     // Sealing an annotation stores the same text under another operation, and reads depend on it.
     let text = |row: &Accepted<Row>| Some(row.content.live()?.annotation()?.text.version);
-    let is_same = |held: &Accepted<Row>| held.op == new.op || (text(held).is_some() && text(held) == text(new));
-    let is_held = before.accepted.as_ref().is_some_and(is_same);
+    let is_same =
+        |accepted: &Accepted<Row>| accepted.op == new.op || (text(accepted).is_some() && text(accepted) == text(new));
+    let is_already_stored = before.accepted.as_ref().is_some_and(is_same);
     let is_data = |row: &Row| {
         let is_page = matches!(row, Row::Manifest(_) | Row::Page(_));
         is_page || row.object().is_some() || row.part().is_some() || row.annotation().is_some()
     };
-    if !is_held && new.content.live().is_some_and(is_data) {
+    if !is_already_stored && new.content.live().is_some_and(is_data) {
         SpaceClass::New
     } else {
         SpaceClass::Upkeep

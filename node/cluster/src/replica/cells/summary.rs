@@ -2,6 +2,10 @@
 //!
 //! A listing needs little of an object's row. For a summary, the row is therefore decoded only up to the last field
 //! needed, without copying the rest, and only the summary is sent between nodes.
+//!
+//! A row's *head* is the row without its inline body. A *cell* is a replica's state for one row: its promise and its
+//! accepted value. A *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has
+//! versioning.
 
 use std::fmt;
 
@@ -30,15 +34,15 @@ pub trait Listable: Shape {
     /// The maximum number of rows in a page that do not count against its limit.
     const UNCOUNTED_MAX_ROWS: usize;
     /// Whether the row counts against the limit of a page.
-    fn counts(cell: &Cell<Self>) -> bool;
+    fn counts_toward_limit(cell: &Cell<Self>) -> bool;
     /// The approximate size of the row in a message.
     fn bytes(cell: &Cell<Self>, stored: &[u8]) -> usize;
     /// Decodes a stored row.
-    fn read(stored: &[u8]) -> Result<Cell<Self>, DecodeError>;
+    fn decode_stored(stored: &[u8]) -> Result<Cell<Self>, DecodeError>;
     /// Converts a row. Returns `None` if it is of another kind.
     fn of(row: Row) -> Option<Self>;
-    /// The request for a page. `knows_summaries` is whether the receiver supports summaries.
-    fn call(span: &Span, knows_summaries: bool) -> Call;
+    /// The request for a page. `supports_summaries` is whether the receiver supports summaries.
+    fn call(span: &Span, supports_summaries: bool) -> Call;
     /// Wraps a page in a reply.
     fn into_reply(page: Scanned<RowKey, Self>) -> CallReply;
     /// Extracts the page from a reply, if it has one.
@@ -48,7 +52,7 @@ pub trait Listable: Shape {
 impl Listable for Row {
     const UNCOUNTED_MAX_ROWS: usize = 0;
 
-    fn counts(_: &Cell<Self>) -> bool {
+    fn counts_toward_limit(_: &Cell<Self>) -> bool {
         true
     }
 
@@ -56,7 +60,7 @@ impl Listable for Row {
         stored.len()
     }
 
-    fn read(stored: &[u8]) -> Result<Cell<Self>, DecodeError> {
+    fn decode_stored(stored: &[u8]) -> Result<Cell<Self>, DecodeError> {
         decode(stored)
     }
 
@@ -84,22 +88,22 @@ impl Listable for Summary {
     /// Lets each page skip many tombstones after a mass deletion.
     const UNCOUNTED_MAX_ROWS: usize = 16 << 10;
 
-    fn counts(cell: &Cell<Self>) -> bool {
+    fn counts_toward_limit(cell: &Cell<Self>) -> bool {
         live(cell).is_some()
     }
 
     fn bytes(cell: &Cell<Self>, _: &[u8]) -> usize {
         /// The size of the stamps and the operation ID.
-        const HELD_BYTES: usize = 40;
-        live(cell).map_or(HELD_BYTES, |summary| 2 * HELD_BYTES + summary.etag.len())
+        const METADATA_BYTES: usize = 40;
+        live(cell).map_or(METADATA_BYTES, |summary| 2 * METADATA_BYTES + summary.etag.len())
     }
 
-    fn read(stored: &[u8]) -> Result<Cell<Self>, DecodeError> {
+    fn decode_stored(stored: &[u8]) -> Result<Cell<Self>, DecodeError> {
         let Cell { promised, accepted } = read_object::<Headers<'_>>(stored)?;
         let summary = |object: StoredObject<'_, Headers<'_>>| {
             Some(object.headers.summary(object.modified_ms, object.size, object.etag))
         };
-        let accepted = accepted.and_then(|held| replaced(held, summary));
+        let accepted = accepted.and_then(|value| map_accepted(value, summary));
         Ok(Cell { promised, accepted })
     }
 
@@ -107,9 +111,9 @@ impl Listable for Summary {
         row.object().map(summarize)
     }
 
-    fn call(span: &Span, knows_summaries: bool) -> Call {
-        if !knows_summaries {
-            return Row::call(span, knows_summaries);
+    fn call(span: &Span, supports_summaries: bool) -> Call {
+        if !supports_summaries {
+            return Row::call(span, supports_summaries);
         }
         let (from, to, gate) = (span.from.clone(), span.to.clone(), span.gate.clone());
         let limit = span.replica_limit();
@@ -128,7 +132,7 @@ impl Listable for Summary {
         let Scanned { rows, bound, gate } = Row::page(reply)?;
         let rows = rows
             .into_iter()
-            .map(|(key, held)| Some((key, replaced(held, Summary::of)?)));
+            .map(|(key, accepted)| Some((key, map_accepted(accepted, Summary::of)?)));
         let rows = rows.collect::<Option<_>>()?;
         Some(Scanned { rows, bound, gate })
     }
@@ -139,13 +143,13 @@ pub(in crate::replica) fn read_object<'a, H: Deserialize<'a>>(
     stored: &'a [u8],
 ) -> Result<Cell<StoredObject<'a, H>>, DecodeError> {
     let Cell { promised, accepted } = decode_in_place::<Cell<StoredRow<'a, H>>>(stored)?;
-    let object = |mut held: Accepted<StoredRow<'a, H>>| {
-        if let Content::Value(StoredRow::Version(version)) = &held.content
+    let object = |mut row: Accepted<StoredRow<'a, H>>| {
+        if let Content::Value(StoredRow::Version(version)) = &row.content
             && matches!(version.body, Body::DeleteMarker)
         {
-            held.content = Content::Tombstone;
+            row.content = Content::Tombstone;
         }
-        replaced(held, StoredRow::object).ok_or(DecodeError::NoObject)
+        map_accepted(row, StoredRow::object).ok_or(DecodeError::NoObject)
     };
     let accepted = accepted.map(object).transpose()?;
     Ok(Cell { promised, accepted })
@@ -155,7 +159,7 @@ pub(in crate::replica) fn read_object<'a, H: Deserialize<'a>>(
 pub(crate) fn summarize(object: &Object) -> Summary {
     let mut headers = Headers::default();
     for (name, value) in &object.headers {
-        headers.note(name, value);
+        headers.add_header(name, value);
     }
     headers.summary(object.modified_ms, object.size, &object.etag)
 }
@@ -165,15 +169,15 @@ fn live(cell: &Cell<Summary>) -> Option<&Summary> {
 }
 
 /// Converts the value and keeps the ballot. Returns `None` if `replace` does.
-pub fn replaced<V, W>(held: Accepted<V>, replace: impl FnOnce(V) -> Option<W>) -> Option<Accepted<W>> {
-    let content = match held.content {
+pub fn map_accepted<V, W>(accepted: Accepted<V>, replace: impl FnOnce(V) -> Option<W>) -> Option<Accepted<W>> {
+    let content = match accepted.content {
         Content::Value(value) => Content::Value(replace(value)?),
         Content::Tombstone => Content::Tombstone,
     };
     Some(Accepted {
-        ballot: held.ballot,
-        op: held.op,
-        base: held.base,
+        ballot: accepted.ballot,
+        op: accepted.op,
+        base: accepted.base,
         content,
     })
 }
@@ -259,14 +263,17 @@ impl<'a, H> StoredRow<'a, H> {
 }
 
 impl<'a> Headers<'a> {
-    fn note(&mut self, name: &str, value: &'a str) {
+    fn add_header(&mut self, name: &str, value: &'a str) {
         if name == STORAGE_CLASS {
             self.storage_class = Some(value);
         } else if name == CHECKSUM_TYPE {
             let kind = KINDS.iter().zip(0..).find(|(kind, _)| kind.name() == value);
             self.kind = kind.map_or(0, |(_, number)| number);
         } else if name.starts_with(CHECKSUM_PREFIX) {
-            let algorithm = Algorithm::ALL.iter().zip(0..).find(|(known, _)| known.header() == name);
+            let algorithm = Algorithm::ALL
+                .iter()
+                .zip(0..)
+                .find(|(candidate, _)| candidate.header() == name);
             let algorithm = algorithm.map(|(_, number)| number);
             self.algorithm = self.algorithm.into_iter().chain(algorithm).min();
         }
@@ -301,7 +308,7 @@ impl<'de> Visitor<'de> for HeadersVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Headers<'de>, A::Error> {
         let mut headers = Headers::default();
         while let Some((name, value)) = map.next_entry::<&str, &str>()? {
-            headers.note(name, value);
+            headers.add_header(name, value);
         }
         Ok(headers)
     }

@@ -3,13 +3,16 @@
 //! Tombstones are totalled separately for each time period ([`Periods`]), so that a comparison can omit old ones during
 //! a purge. Rows with a promise above their accepted ballot also have a separate digest, because syncs must settle
 //! them.
+//!
+//! To *settle* a row is to have a quorum accept its newest value again under a new ballot. A partition's *epoch* is the
+//! layout in which this node last became its replica.
 
 use std::collections::BTreeMap;
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::digest::leaves::Tree;
-use trellis_spec::layout::{is_set_apart, row_digest};
+use trellis_spec::layout::{needs_settling, row_digest};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Accepted, Cell, Content};
 use trellis_spec::row::Row;
@@ -32,14 +35,14 @@ pub struct RowSum {
 impl RowSum {
     /// Adds a row. The digest covers its value but not its promise, which differs between nodes that have the same
     /// data.
-    pub fn add(&mut self, key: &[u8], held: &Accepted<Row>) {
-        self.tree.add(key, &[&row_digest(held)]);
-        self.amount = self.amount.plus(Amount::row(key, held));
+    pub fn add(&mut self, key: &[u8], accepted: &Accepted<Row>) {
+        self.tree.add(key, &[&row_digest(accepted)]);
+        self.amount = self.amount.plus(Amount::row(key, accepted));
     }
 
-    fn remove(&mut self, key: &[u8], held: &Accepted<Row>) {
-        self.tree.remove(key, &[&row_digest(held)]);
-        self.amount = self.amount.beyond(Amount::row(key, held));
+    fn remove(&mut self, key: &[u8], accepted: &Accepted<Row>) {
+        self.tree.remove(key, &[&row_digest(accepted)]);
+        self.amount = self.amount.saturating_sub(Amount::row(key, accepted));
     }
 
     fn add_all(&mut self, other: &RowSum) {
@@ -81,30 +84,30 @@ impl Total {
     }
 
     /// The total that a row belongs to.
-    fn sum_of(&mut self, held: &Accepted<Row>) -> &mut RowSum {
-        match held.content {
+    fn sum_of(&mut self, accepted: &Accepted<Row>) -> &mut RowSum {
+        match accepted.content {
             Content::Value(_) => &mut self.live,
-            Content::Tombstone => match self.periods.begin(held.ballot.time) {
-                begin if begin >= self.since_us => self.tombstones.entry(begin).or_default(),
+            Content::Tombstone => match self.periods.start_of(accepted.ballot.time) {
+                period_start if period_start >= self.since_us => self.tombstones.entry(period_start).or_default(),
                 _ => &mut self.old_tombstones,
             },
         }
     }
 
     fn change(&mut self, key: &[u8], before: &Cell<Row>, after: &Cell<Row>) {
-        let value = |cell: &Cell<Row>| cell.accepted.as_ref().map(|held| (held.ballot, held.op));
+        let value = |cell: &Cell<Row>| cell.accepted.as_ref().map(|accepted| (accepted.ballot, accepted.op));
         // A promise alone does not change these totals.
         if value(before) != value(after) {
-            if let Some(held) = &before.accepted {
-                self.sum_of(held).remove(key, held);
+            if let Some(accepted) = &before.accepted {
+                self.sum_of(accepted).remove(key, accepted);
             }
-            if let Some(held) = &after.accepted {
-                self.sum_of(held).add(key, held);
+            if let Some(accepted) = &after.accepted {
+                self.sum_of(accepted).add(key, accepted);
             }
             counters::count(&mut self.counters, key, before, after);
             sizes::count(&mut self.sizes, key, before, after);
         }
-        match [before, after].map(is_set_apart::<Row, NodeRules>) {
+        match [before, after].map(needs_settling::<Row, NodeRules>) {
             [true, false] => self.unsettled.remove(key, &[]),
             [false, true] => self.unsettled.add(key, &[]),
             [true, true] | [false, false] => {}
@@ -115,8 +118,8 @@ impl Total {
     fn merge_old_tombstones(&mut self, since_us: u64) {
         if self.since_us < since_us {
             self.since_us = since_us;
-            let kept = self.tombstones.split_off(&since_us);
-            let old = std::mem::replace(&mut self.tombstones, kept);
+            let recent = self.tombstones.split_off(&since_us);
+            let old = std::mem::replace(&mut self.tombstones, recent);
             old.values()
                 .for_each(|tombstones| self.old_tombstones.add_all(tombstones));
         }
@@ -148,7 +151,7 @@ impl Total {
             DigestScope::Values { tombstones_since_us } => self.since(tombstones_since_us),
             DigestScope::Everything => {
                 let mut sum = self.everything();
-                sum.tree.set_apart(&self.unsettled, me);
+                sum.tree.salt_leaves(&self.unsettled, me);
                 sum
             }
         }
@@ -161,8 +164,8 @@ pub struct EpochTotals(RunningTotal<Total>);
 
 impl EpochTotals {
     /// Applies the change or removal of a row.
-    pub fn change(&mut self, key: &[u8], before: &Cell<Row>, after: &Cell<Row>, at: Position) {
-        self.0.change(key, at, |total| total.change(key, before, after));
+    pub fn change(&mut self, key: &[u8], before: &Cell<Row>, after: &Cell<Row>, position: Position) {
+        self.0.change(key, position, |total| total.change(key, before, after));
     }
 
     /// The key at which the scan continues.
@@ -171,11 +174,11 @@ impl EpochTotals {
     }
 
     /// Records one step of the scan. Tombstones since `since_us` are totalled by period.
-    pub(crate) fn add_step(&mut self, read: Versioned<Range>, periods: Periods, since_us: u64) -> ScanProgress {
-        let Range { cells, bound } = read.value;
+    pub(crate) fn add_step(&mut self, page: Versioned<Range>, periods: Periods, since_us: u64) -> ScanProgress {
+        let Range { cells, bound } = page.value;
         let bound = Versioned {
             value: bound,
-            written_at: read.written_at,
+            written_at: page.written_at,
         };
         let add = |total: &mut Total| {
             for (key, cell) in &cells {

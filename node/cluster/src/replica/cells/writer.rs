@@ -2,6 +2,10 @@
 //!
 //! A change updates the epoch's running totals ([`EpochTotals`]) in the same step in which it becomes visible. The
 //! totals are therefore never stale, and the holder of the lock may report them.
+//!
+//! A partition's *epoch* is the layout in which this node last became its replica. A row's *head* is the row without
+//! its inline body. A replica's *ceiling* is a durable upper bound on the ballots that it has promised or accepted in a
+//! partition.
 
 use std::collections::BTreeMap;
 use std::sync::RwLockWriteGuard;
@@ -47,7 +51,7 @@ pub struct PartitionState {
 }
 
 /// A row's key, and its state before and after a change.
-type Replaced<'a> = (&'a [u8], &'a Cell<Row>, &'a Cell<Row>);
+type RowTransition<'a> = (&'a [u8], &'a Cell<Row>, &'a Cell<Row>);
 
 /// A change to one row of a versioned key.
 pub(in crate::replica) struct RowChange {
@@ -93,11 +97,11 @@ impl<'a> Writer<'a> {
         key: &[u8],
         before: &Cell<Row>,
         mut after: Cell<Row>,
-        room: SpaceClass,
+        space_class: SpaceClass,
     ) -> Result<Position, CellsError> {
         let mut batch: Batch = Vec::with_capacity(2);
         self.stage(epoch, key, before, &mut after, &mut batch)?;
-        self.commit(epoch, &[(key, before, &after)], batch, room)
+        self.commit(epoch, &[(key, before, &after)], batch, space_class)
     }
 
     /// Replaces several rows of a versioned key, and sets or removes its mark, in one batch.
@@ -106,7 +110,7 @@ impl<'a> Writer<'a> {
         epoch: PartitionEpoch,
         mut changes: Vec<RowChange>,
         mark: Option<Mark<'_>>,
-        room: SpaceClass,
+        space_class: SpaceClass,
     ) -> Result<Position, CellsError> {
         let mut batch: Batch = Vec::with_capacity(6);
         for RowChange { key, before, after } in &mut changes {
@@ -123,7 +127,7 @@ impl<'a> Writer<'a> {
         let rows = changes
             .iter()
             .map(|change| (&change.key[..], &change.before, &change.after));
-        self.commit(epoch, &rows.collect::<Vec<_>>(), batch, room)
+        self.commit(epoch, &rows.collect::<Vec<_>>(), batch, space_class)
     }
 
     /// Adds a row to a batch, and leaves its head in `after`.
@@ -168,9 +172,9 @@ impl<'a> Writer<'a> {
     fn commit(
         &mut self,
         epoch: PartitionEpoch,
-        rows: &[Replaced<'_>],
+        rows: &[RowTransition<'_>],
         mut batch: Batch,
-        room: SpaceClass,
+        space_class: SpaceClass,
     ) -> Result<Position, CellsError> {
         let newest = rows
             .iter()
@@ -183,9 +187,9 @@ impl<'a> Writer<'a> {
         for (key, before, after) in rows {
             self.stage_counters(epoch, key, before, after, &mut batch)?;
         }
-        let position = self.apply_counted(epoch, batch, room)?;
+        let position = self.apply_counted(epoch, batch, space_class)?;
         for (key, before, after) in rows {
-            self.stored_under(epoch, key, ceiling);
+            self.record_ceiling(epoch, key, ceiling);
             if let Some(ledger) = self.state.ledgers.get_mut(&epoch)
                 && before.ballot() != after.ballot()
             {
@@ -197,8 +201,13 @@ impl<'a> Writer<'a> {
     }
 
     /// Applies a batch that includes changes of the counters.
-    fn apply_counted(&mut self, epoch: PartitionEpoch, batch: Batch, room: SpaceClass) -> Result<Position, CellsError> {
-        let applied = self.cells.rows.apply_within(batch, room);
+    fn apply_counted(
+        &mut self,
+        epoch: PartitionEpoch,
+        batch: Batch,
+        space_class: SpaceClass,
+    ) -> Result<Position, CellsError> {
+        let applied = self.cells.rows.apply_within(batch, space_class);
         match &applied {
             Ok(position) => self.counters_written(epoch, *position),
             // The stored counters are unchanged, so load them again.
@@ -214,7 +223,7 @@ impl<'a> Writer<'a> {
             let (before, has_body) = match self.cells.load(epoch, key, Fetch::Head) {
                 // The recount that follows corrects the digests and counters.
                 Err(error) if error.is_corrupt() => {
-                    self.distrust(epoch);
+                    self.discard_totals(epoch);
                     (Cell::default(), true)
                 }
                 loaded => loaded.map(|loaded| (loaded.value, false))?,
@@ -282,9 +291,9 @@ impl<'a> Writer<'a> {
             .chain([TALLIES, DISAGREEMENTS, HEADS, INLINE_BODIES, FLOORS])
         {
             let start = physical(table, epoch, &[]);
-            let found = self.cells.rows.keys(&start, &end_of(&start), limit)?.value;
-            removed += found.len();
-            let batch: Batch = found.into_iter().map(|key| (key, Change::Remove)).collect();
+            let keys = self.cells.rows.keys(&start, &end_of(&start), limit)?.value;
+            removed += keys.len();
+            let batch: Batch = keys.into_iter().map(|key| (key, Change::Remove)).collect();
             if !batch.is_empty() {
                 self.cells.rows.apply_within(batch, SpaceClass::Upkeep)?;
             }
@@ -310,7 +319,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Discards the cached state of an epoch, because some of its rows are unreadable.
-    pub(crate) fn distrust(&mut self, epoch: PartitionEpoch) {
+    pub(crate) fn discard_totals(&mut self, epoch: PartitionEpoch) {
         self.state.tombstone_runs.remove(&epoch);
         self.state.totals.remove(&epoch);
         self.state.ledgers.remove(&epoch);
@@ -329,13 +338,13 @@ impl<'a> Writer<'a> {
         let (cells, periods) = (self.cells, self.cells.periods);
         let totals = self.state.totals.entry(epoch).or_default();
         let rows = cells.scan(epoch, totals.next(), None, SCAN_STEP_ROWS, usize::MAX)?;
-        let read = totals.add_step(rows, periods, periods.kept_since(now_us));
-        if let Some(found) = totals.counters().filter(|_| read != ScanProgress::More) {
+        let progress = totals.add_step(rows, periods, periods.kept_since(now_us));
+        if let Some(recounted) = totals.counters().filter(|_| progress != ScanProgress::More) {
             // If the disk is too full even for the counters, a later scan stores them.
-            let counted = self.apply_recount(epoch, found);
-            counted.or_else(|error| if error.is_full() { Ok(()) } else { Err(error) })?;
+            let result = self.apply_recount(epoch, recounted);
+            result.or_else(|error| if error.is_full() { Ok(()) } else { Err(error) })?;
         }
-        Ok(read)
+        Ok(progress)
     }
 
     fn update_totals(
@@ -344,13 +353,13 @@ impl<'a> Writer<'a> {
         key: &[u8],
         before: &Cell<Row>,
         after: &Cell<Row>,
-        at: Position,
+        position: Position,
     ) {
         if let Some(tombstone_runs) = self.state.tombstone_runs.get_mut(&epoch) {
             tombstone_runs.change(key);
         }
         if let Some(totals) = self.state.totals.get_mut(&epoch) {
-            totals.change(key, before, after, at);
+            totals.change(key, before, after, position);
         }
     }
 }

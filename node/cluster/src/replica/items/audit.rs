@@ -1,7 +1,11 @@
-//! The audit of a partition's items, which rebuilds lost item rows from their value rows and corrects the sums.
+//! The audit of a partition's K2V items, which rebuilds lost item rows from their value rows, and corrects the *sums*:
+//! the counts and digests that are stored for each partition key and bucket.
 //!
 //! It reads one page at a time while writes continue. The sums of the partition key and the bucket that it has only
 //! partly read are kept in memory, and include the changes to the items that it has passed.
+//!
+//! Each write has a unique name, its *dot*, and the *vector* lists the dots that this replica has received. An *offer*
+//! sends existing values to a replica (`docs/design/k2v.md`).
 
 use std::collections::BTreeMap;
 
@@ -14,7 +18,7 @@ use trellis_storage::{Batch, Change, SpaceClass};
 
 use super::ItemReplica;
 use super::sums::{Sums, digest};
-use super::tables::Loaded;
+use super::tables::LoadedItem;
 use super::writer::{ItemWriter, sums_row};
 use crate::common::item_keys::{bucket_prefix_of, partition_prefix_of};
 use crate::common::keyspace::{CellsError, PREFIX_BYTES};
@@ -37,17 +41,17 @@ impl Audit {
     /// Records a change of an item's sums.
     pub(super) fn record(&mut self, key: &[u8], delta: Sums) {
         if *key < self.next[..] {
-            for (table, prefix, share) in delta.shares(key) {
+            for (table, prefix, contribution) in delta.shares(key) {
                 if self.next.starts_with(prefix) {
-                    self.add(table, prefix, share);
+                    self.add(table, prefix, contribution);
                 }
             }
         }
     }
 
-    fn add(&mut self, table: u8, prefix: &[u8], share: Sums) {
+    fn add(&mut self, table: u8, prefix: &[u8], contribution: Sums) {
         let sums = self.sums.entry((table, prefix.to_vec())).or_default();
-        *sums = sums.plus(share);
+        *sums = sums.plus(contribution);
     }
 }
 
@@ -63,27 +67,27 @@ pub struct AuditStep {
 
 impl ItemReplica<'_> {
     /// Audits the next page. `restart` abandons the audit in progress.
-    pub fn audit_items(&self, at: RequestContext, restart: bool) -> Result<AuditStep, ReplicaError> {
-        self.writing_items(at, |writer| {
+    pub fn audit_items(&self, context: RequestContext, restart: bool) -> Result<AuditStep, ReplicaError> {
+        self.writing_items(context, |writer| {
             if restart {
                 writer.state.audit = Audit::default();
             }
-            let audited = writer.audit_page();
-            if audited.as_ref().is_ok_and(|audited| audited.found_damage) {
+            let step = writer.audit_page();
+            if step.as_ref().is_ok_and(|step| step.found_damage) {
                 writer.state.needs_sync = true;
             }
-            audited.inspect_err(|_| writer.state.audit = Audit::default())
+            step.inspect_err(|_| writer.state.audit = Audit::default())
         })
     }
 
     /// Repairs the missing and corrupt value rows of an item, given the values that a quorum has.
     pub(crate) fn restore_values(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         key: &RowKey,
         values: Vec<Value<Blob>>,
     ) -> Result<(), ReplicaError> {
-        self.writing_items(at, |writer| {
+        self.writing_items(context, |writer| {
             let mut rows = writer.tables.rows_of(key)?;
             writer.tables.load_values(key, &mut rows, |_| true)?;
             let mut unrecoverable = Vec::new();
@@ -102,12 +106,12 @@ impl ItemReplica<'_> {
     }
 
     /// Replaces a corrupt row of the vector. Anti-entropy restores the dots that are not in memory either.
-    pub(crate) fn restore_vector(&self, at: RequestContext, stored: &[u8]) -> Result<(), ReplicaError> {
-        self.writing_items(at, |writer| {
+    pub(crate) fn restore_vector(&self, context: RequestContext, physical_key: &[u8]) -> Result<(), ReplicaError> {
+        self.writing_items(context, |writer| {
             writer.rewrite_vector()?;
-            match writer.tables.rows.get(stored) {
+            match writer.tables.rows.get(physical_key) {
                 Ok(_) => Ok(()),
-                Err(_) => writer.apply_in_chunks(&[(stored.to_vec().into(), Change::Remove)]),
+                Err(_) => writer.apply_in_chunks(&[(physical_key.to_vec().into(), Change::Remove)]),
             }
         })
     }
@@ -115,20 +119,20 @@ impl ItemReplica<'_> {
 
 impl ItemWriter<'_> {
     fn audit_page(&mut self) -> Result<AuditStep, CellsError> {
-        let (from, mut audited) = (self.state.audit.next.clone(), AuditStep::default());
+        let (from, mut step) = (self.state.audit.next.clone(), AuditStep::default());
         let mut page = self.tables.page(&from, None, STEP_ITEMS)?.value;
         for (key, loaded) in &page.items {
             if loaded.is_corrupt || !loaded.rows.lost().is_empty() {
                 self.rebuild(key, loaded)?;
-                audited.found_damage = true;
+                step.found_damage = true;
             }
         }
-        if audited.found_damage {
+        if step.found_damage {
             page = self.tables.page(&from, None, STEP_ITEMS)?.value;
         }
         for (key, loaded) in &page.items {
             if loaded.digest().is_none() {
-                audited.incomplete.push(key.clone());
+                step.incomplete.push(key.clone());
             }
             let mut sums = loaded.sums;
             // Otherwise a replica that never received a lost value could have the same digest. It would then skip the
@@ -138,8 +142,8 @@ impl ItemWriter<'_> {
                     .row_digest
                     .wrapping_add(digest(&[key, &encode(&loaded.rows.lost())]));
             }
-            for (table, prefix, share) in sums.shares(key) {
-                self.state.audit.add(table, prefix, share);
+            for (table, prefix, contribution) in sums.shares(key) {
+                self.state.audit.add(table, prefix, contribution);
             }
         }
         let next = page.next.as_deref();
@@ -150,15 +154,16 @@ impl ItemWriter<'_> {
         )?;
         changes.extend(self.wrong_sums(BUCKET_ITEM_SUMS, bucket_prefix_of(&from), next.map(bucket_prefix_of))?);
         self.apply_in_chunks(&changes)?;
-        audited.found_damage |= !changes.is_empty();
-        audited.is_finished = page.next.is_none();
+        step.found_damage |= !changes.is_empty();
+        step.is_finished = page.next.is_none();
         self.state.audit.next = page.next.unwrap_or_default();
-        Ok(audited)
+        Ok(step)
     }
 
     /// Compares the stored sums of the prefixes that the audit has read completely, and returns the corrections.
     fn wrong_sums(&mut self, table: u8, from: &[u8], to: Option<&[u8]>) -> Result<Batch, CellsError> {
-        let is_complete = |(of, prefix): &(u8, RowKey), _: &mut Sums| *of == table && to != Some(prefix);
+        let is_complete =
+            |(sums_table, prefix): &(u8, RowKey), _: &mut Sums| *sums_table == table && to != Some(prefix);
         let counted = self.state.audit.sums.extract_if(.., is_complete);
         let mut counted: BTreeMap<RowKey, Sums> = counted.map(|((_, prefix), sums)| (prefix, sums)).collect();
         let (start, end) = self.tables.bounds(table, from, to);
@@ -197,7 +202,7 @@ impl ItemWriter<'_> {
     }
 
     /// Offers the lost values of an item to this replica itself.
-    fn rebuild(&mut self, key: &RowKey, loaded: &Loaded) -> Result<(), CellsError> {
+    fn rebuild(&mut self, key: &RowKey, loaded: &LoadedItem) -> Result<(), CellsError> {
         let mut values = Vec::new();
         for dot in loaded.rows.lost() {
             values.extend((self.tables.value(key, dot)?).map(|(entry, bytes)| Value { dot, entry, bytes }));

@@ -2,6 +2,10 @@
 //!
 //! Items have their own lock for each partition. A request passes epoch fencing and reads the gate under that lock, so
 //! a sync or an emptiness check that follows a change of view or gate sees every write that preceded it.
+//!
+//! `docs/design/k2v.md` defines the terms of the protocol. A *gate* is the row that rejects writes while a bucket is
+//! being deleted, and records whether it has versioning. A partition's *epoch* is the layout in which this node last
+//! became its replica.
 
 mod audit;
 pub(crate) mod message;
@@ -98,14 +102,14 @@ impl ItemReplica<'_> {
     #[boxed]
     pub(super) async fn serve_items_body(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         body: Bytes,
     ) -> Result<ReplyWithBody, ReplicaError> {
         let Ok(ItemMessage { call, watch, is_bulk }) = decode::<ItemMessage>(&body) else {
             tracing::warn!("cannot decode a peer's request about items");
             return Ok((CallReply::Failed, Bytes::new()));
         };
-        let (call_reply, reply) = self.serve_items(at, &call, watch).await?;
+        let (call_reply, reply) = self.serve_items(context, &call, watch).await?;
         match encode(&reply) {
             body if is_bulk || body.len() <= CONTROL_REPLY_MAX_BYTES => Ok((call_reply, body)),
             _ => Ok((call_reply, encode(&ItemReply::TooLarge))),
@@ -115,14 +119,14 @@ impl ItemReplica<'_> {
     /// Serves a request of this node, without encoding it.
     pub(crate) async fn serve_items_here(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         call: &ItemCall,
         watch: Option<WatchId>,
     ) -> ItemResponse {
         if !self.replica.may_serve_here().await {
             return ItemResponse::failed();
         }
-        match self.serve_items(at, call, watch).await {
+        match self.serve_items(context, call, watch).await {
             Ok((call_reply, reply)) => ItemResponse::served(call_reply, reply),
             Err(rejection) => ItemResponse::rejected(Box::pin(self.replica.reject(rejection)).await),
         }
@@ -131,22 +135,22 @@ impl ItemReplica<'_> {
     #[boxed]
     async fn serve_items(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         call: &ItemCall,
         watch: Option<WatchId>,
     ) -> Result<(CallReply, ItemReply), ReplicaError> {
         let served = match call {
-            ItemCall::Item(key, request @ Request::Read(_)) => self.read_item(at, key, request)?,
+            ItemCall::Item(key, request @ Request::Read(_)) => self.read_item(context, key, request)?,
             ItemCall::Item(key, request) => {
                 self.replica.cells.ready().await?;
-                self.change_item(at, key, request, watch)?
+                self.change_item(context, key, request, watch)?
             }
-            ItemCall::Scan(request) => self.scan_items(at, request)?,
-            ItemCall::WatchRange(range, marker) => Box::pin(self.watch_range(at, range, marker, watch)).await?,
-            ItemCall::Index(range, limit) => self.scan_index(at, range, *limit)?,
-            ItemCall::Occupancy(bucket) => self.occupancy(at, *bucket)?,
-            ItemCall::Summary => self.summarize_items(at)?,
-            ItemCall::Pull(request) => self.export_items(at, request)?,
+            ItemCall::Scan(request) => self.scan_items(context, request)?,
+            ItemCall::WatchRange(range, marker) => Box::pin(self.watch_range(context, range, marker, watch)).await?,
+            ItemCall::Index(range, limit) => self.scan_index(context, range, *limit)?,
+            ItemCall::Occupancy(bucket) => self.occupancy(context, *bucket)?,
+            ItemCall::Summary => self.summarize_items(context)?,
+            ItemCall::Pull(request) => self.export_items(context, request)?,
         };
         self.replica.durable(served.written_at).await?;
         let call_reply = CallReply::Items {
@@ -175,8 +179,8 @@ impl ItemReplica<'_> {
         }
     }
 
-    fn read_item(&self, at: RequestContext, key: &[u8], request: &Request<Blob>) -> Result<Served, ReplicaError> {
-        self.reading_items(at, |tables| {
+    fn read_item(&self, context: RequestContext, key: &[u8], request: &Request<Blob>) -> Result<Served, ReplicaError> {
+        self.reading_items(context, |tables| {
             let Versioned { value, written_at } = tables.item(key)?;
             let (me, item, values) = (self.replica.layouts.now().peer.me, value.item, BTreeMap::new());
             let mut rows = ItemRows { item, values };
@@ -188,12 +192,12 @@ impl ItemReplica<'_> {
 
     fn change_item(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         key: &RowKey,
         request: &Request<Blob>,
         watch: Option<WatchId>,
     ) -> Result<Served, ReplicaError> {
-        self.writing_items(at, |writer| {
+        self.writing_items(context, |writer| {
             let (me, gate) = (
                 self.replica.layouts.now().peer.me,
                 self.item_gate(writer.tables, bucket_in(key))?,
@@ -205,15 +209,17 @@ impl ItemReplica<'_> {
             let is_insert = matches!(request, Request::Write(value) if value.is_live());
             writer.commit(&batch, if is_insert { SpaceClass::New } else { SpaceClass::Upkeep })?;
             let reply = match (response, watch) {
-                (Response::Watching, Some(id)) => ItemReply::Watching(self.watch(id, at, Watched::Item(key.clone()))),
+                (Response::Watching, Some(id)) => {
+                    ItemReply::Watching(self.watch(id, context, Watched::Item(key.clone())))
+                }
                 (response, _) => ItemReply::Item(response),
             };
             Ok(Served::new(reply, &gate, writer.state.written_at))
         })
     }
 
-    fn occupancy(&self, at: RequestContext, bucket: BucketId) -> Result<Served, ReplicaError> {
-        self.reading_items(at, |tables| {
+    fn occupancy(&self, context: RequestContext, bucket: BucketId) -> Result<Served, ReplicaError> {
+        self.reading_items(context, |tables| {
             let (gate, sums) = (self.item_gate(tables, bucket)?, self.item_sums(tables.epoch, bucket)?);
             let reply = ItemReply::Occupancy(Occupancy {
                 gate: gate.value,
@@ -236,24 +242,24 @@ impl ItemReplica<'_> {
     /// Admits a request, and runs `work` while the partition's items cannot change.
     fn reading_items<T>(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         work: impl FnOnce(Tables<'_>) -> Result<T, CellsError>,
     ) -> Result<T, ReplicaError> {
-        let _shared = self.replica.items.partitions.share(at.partition);
-        Ok(work(self.tables(PartitionEpoch::of(&self.replica.enter(at)?)))?)
+        let _shared = self.replica.items.partitions.lock_shared(context.partition);
+        Ok(work(self.tables(PartitionEpoch::of(&self.replica.admit(context)?)))?)
     }
 
     /// Admits a request, and runs `work` with exclusive access to the partition's items.
     fn writing_items<T>(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         work: impl FnOnce(&mut ItemWriter<'_>) -> Result<T, CellsError>,
     ) -> Result<T, ReplicaError> {
-        let mut partitions = self.replica.items.partitions.lock(at.partition);
-        let tables = self.tables(PartitionEpoch::of(&self.replica.enter(at)?));
-        let state = match partitions.entry(at.partition) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(unknown) => unknown.insert(PartitionItems::load(tables)?),
+        let mut partitions = self.replica.items.partitions.lock(context.partition);
+        let tables = self.tables(PartitionEpoch::of(&self.replica.admit(context)?));
+        let state = match partitions.entry(context.partition) {
+            Entry::Occupied(occupied) => occupied.into_mut(),
+            Entry::Vacant(vacant) => vacant.insert(PartitionItems::load(tables)?),
         };
         if state.epoch != tables.epoch {
             *state = PartitionItems::load(tables)?;

@@ -1,7 +1,10 @@
-//! Both ends of a [sync](trellis_spec::causal::sync) of items.
+//! Both ends of a [sync](trellis_spec::causal::sync) of K2V items.
 //!
 //! Identical items are not transferred. The receiver sends the digests of a page of its own items, and the source omits
 //! the items that have one of them. If the digests of the whole partition are equal, no page is requested.
+//!
+//! Each write has a unique name, its *dot*, and a replica's *vector* lists the dots that it has received
+//! (`docs/design/k2v.md`). Its *generation* rises when it removes dots, which restarts the syncs in progress.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +15,10 @@ use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::row::{Blob, RowKey};
 use trellis_storage::{SpaceClass, Versioned};
 
-use super::ItemReplica;
-use super::Served;
 use super::message::{ItemReply, PullRequest, PulledItems, SourceState};
-use super::tables::{Loaded, LoadedPage, Tables};
+use super::tables::{LoadedItem, LoadedPage, Tables};
 use super::writer::ItemWriter;
+use super::{ItemReplica, Served};
 use crate::common::amount::Amount;
 use crate::common::keyspace::CellsError;
 use crate::replica::fencing::{ReplicaError, RequestContext};
@@ -35,7 +37,7 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     /// The request for the items that differ.
     pub(crate) fn request(&self) -> PullRequest {
-        let mut digests: Vec<u64> = self.page.items.values().filter_map(Loaded::digest).collect();
+        let mut digests: Vec<u64> = self.page.items.values().filter_map(LoadedItem::digest).collect();
         digests.sort_unstable();
         let (from, to) = (self.from.clone(), self.page.next.clone());
         PullRequest { from, to, digests }
@@ -43,8 +45,8 @@ impl Snapshot {
 }
 
 impl ItemReplica<'_> {
-    pub(super) fn summarize_items(&self, at: RequestContext) -> Result<Served, ReplicaError> {
-        self.writing_items(at, |writer| {
+    pub(super) fn summarize_items(&self, context: RequestContext) -> Result<Served, ReplicaError> {
+        self.writing_items(context, |writer| {
             Ok(Served::ungated(
                 ItemReply::Summary(writer.source_state()?),
                 writer.state.written_at,
@@ -52,10 +54,11 @@ impl ItemReplica<'_> {
         })
     }
 
-    pub(super) fn export_items(&self, at: RequestContext, request: &PullRequest) -> Result<Served, ReplicaError> {
-        let mut pulled =
-            self.reading_items(at, |tables| export(tables, request, self.replica.limits.scan_max_bytes))?;
-        self.writing_items(at, |writer| {
+    pub(super) fn export_items(&self, context: RequestContext, request: &PullRequest) -> Result<Served, ReplicaError> {
+        let mut pulled = self.reading_items(context, |tables| {
+            export(tables, request, self.replica.limits.scan_max_bytes)
+        })?;
+        self.writing_items(context, |writer| {
             writer.state.pulled_at = Some(self.replica.env.clock.monotonic());
             pulled.page.generation = writer.state.replica.generation();
             Ok(Served::ungated(ItemReply::Pulled(pulled), writer.state.written_at))
@@ -63,15 +66,18 @@ impl ItemReplica<'_> {
     }
 
     /// Whether this replica has received every write that the source has.
-    pub(crate) fn has_writes_of(&self, at: RequestContext, source: &SourceState) -> Result<bool, ReplicaError> {
-        self.writing_items(at, |writer| {
+    pub(crate) fn has_writes_of(&self, context: RequestContext, source: &SourceState) -> Result<bool, ReplicaError> {
+        self.writing_items(context, |writer| {
             Ok(writer.state.replica.vector().contains_all(source.summary.vector()))
         })
     }
 
     /// The writes that this replica has received; `None` if its items must be compared regardless.
-    pub(crate) fn item_vector(&self, at: RequestContext) -> Result<Option<Versioned<VersionVector>>, ReplicaError> {
-        self.writing_items(at, |writer| {
+    pub(crate) fn item_vector(
+        &self,
+        context: RequestContext,
+    ) -> Result<Option<Versioned<VersionVector>>, ReplicaError> {
+        self.writing_items(context, |writer| {
             let (value, written_at) = (writer.state.replica.vector().clone(), writer.state.written_at);
             Ok((!writer.state.needs_sync).then_some(Versioned { value, written_at }))
         })
@@ -79,31 +85,31 @@ impl ItemReplica<'_> {
 
     /// Sets whether anti-entropy must compare the items even if the vectors show nothing missing. Returns the previous
     /// setting.
-    pub(crate) fn set_items_need_sync(&self, at: RequestContext, needs_sync: bool) -> Result<bool, ReplicaError> {
-        self.writing_items(at, |writer| {
+    pub(crate) fn set_items_need_sync(&self, context: RequestContext, needs_sync: bool) -> Result<bool, ReplicaError> {
+        self.writing_items(context, |writer| {
             Ok(std::mem::replace(&mut writer.state.needs_sync, needs_sync))
         })
     }
 
     /// Starts a sync from a quorum of `sets`, and returns the ID of its summaries.
-    pub(crate) fn start_item_sync(&self, at: RequestContext, sets: ReplicaSets) -> Result<u64, ReplicaError> {
-        self.writing_items(at, |writer| Ok(writer.state.replica.start_sync(sets)))
+    pub(crate) fn start_item_sync(&self, context: RequestContext, sets: ReplicaSets) -> Result<u64, ReplicaError> {
+        self.writing_items(context, |writer| Ok(writer.state.replica.start_sync(sets)))
     }
 
     /// Handles a source's summary.
     pub(crate) fn import_summary(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         (id, from): (u64, NodeId),
         source: SourceState,
     ) -> Result<SyncStep<RowKey>, ReplicaError> {
-        self.writing_items(at, |writer| {
-            let own = writer.source_state()?;
+        self.writing_items(context, |writer| {
+            let own_state = writer.source_state()?;
             // A source without rows or dots adds nothing and removes nothing.
             let is_blank = source.digest == 0 && source.summary.vector().is_empty();
             let is_me = from == self.replica.layouts.now().peer.me;
-            let has_differences = !is_me && !is_blank && source.digest != own.digest;
-            let summary = if is_me { own.summary } else { source.summary };
+            let has_differences = !is_me && !is_blank && source.digest != own_state.digest;
+            let summary = if is_me { own_state.summary } else { source.summary };
             let page = summary.page_without_differences();
             match writer.state.replica.on_summary(id, from, summary) {
                 SyncStep::Send(id, _) if !has_differences => Ok(writer.join((id, from), &page, &BTreeMap::new())?.0),
@@ -113,9 +119,9 @@ impl ItemReplica<'_> {
     }
 
     /// Reads the page of this replica's items that starts at `from`.
-    pub(crate) fn snapshot_items(&self, at: RequestContext, from: RowKey) -> Result<Snapshot, ReplicaError> {
+    pub(crate) fn snapshot_items(&self, context: RequestContext, from: RowKey) -> Result<Snapshot, ReplicaError> {
         let page = self
-            .reading_items(at, |tables| tables.page(&from, None, PAGE_ITEMS))?
+            .reading_items(context, |tables| tables.page(&from, None, PAGE_ITEMS))?
             .value;
         Ok(Snapshot { from, page })
     }
@@ -123,38 +129,38 @@ impl ItemReplica<'_> {
     /// Joins the response to a snapshot's request. Also returns the amount that was copied.
     pub(crate) fn import_page(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         source: (u64, NodeId),
         snapshot: &Snapshot,
         PulledItems { mut page, omitted }: PulledItems,
     ) -> Result<(SyncStep<RowKey>, Amount), ReplicaError> {
-        self.writing_items(at, |writer| {
-            let (mut own, mut next) = (BTreeMap::new(), Some(snapshot.from.clone()));
+        self.writing_items(context, |writer| {
+            let (mut own_items, mut next) = (BTreeMap::new(), Some(snapshot.from.clone()));
             while let Some(from) = next {
                 let mut loaded = writer.tables.page(&from, page.bound.as_deref(), PAGE_ITEMS)?.value;
-                own.append(&mut loaded.items);
+                own_items.append(&mut loaded.items);
                 next = loaded.next;
             }
             for (key, earlier) in &snapshot.page.items {
                 let Some(digest) = earlier.digest().filter(|digest| omitted.binary_search(digest).is_ok()) else {
                     continue;
                 };
-                if own.get(key).and_then(Loaded::digest) == Some(digest) {
-                    own.remove(key);
+                if own_items.get(key).and_then(LoadedItem::digest) == Some(digest) {
+                    own_items.remove(key);
                 } else {
                     // The item has changed here since the request. The source still has it as it was. The snapshot has
                     // no content, so its values are exported as lost, which leaves them as they are here.
                     page.rows.insert(key.clone(), earlier.rows.export::<NodeRules>());
                 }
             }
-            let own = own.into_iter().map(|(key, loaded)| (key, loaded.rows)).collect();
-            writer.join(source, &page, &own)
+            let own_items = own_items.into_iter().map(|(key, loaded)| (key, loaded.rows)).collect();
+            writer.join(source, &page, &own_items)
         })
     }
 
     /// Waits until everything that was imported is durable.
-    pub(crate) async fn items_durable(&self, at: RequestContext) -> Result<(), ReplicaError> {
-        let written_at = self.writing_items(at, |writer| Ok(writer.state.written_at))?;
+    pub(crate) async fn items_durable(&self, context: RequestContext) -> Result<(), ReplicaError> {
+        let written_at = self.writing_items(context, |writer| Ok(writer.state.written_at))?;
         self.replica.durable(written_at).await
     }
 }
@@ -171,9 +177,9 @@ impl ItemWriter<'_> {
         &mut self,
         (id, from): (u64, NodeId),
         page: &SourcePage<RowKey, Blob>,
-        own: &BTreeMap<RowKey, ItemRows<Blob>>,
+        own_items: &BTreeMap<RowKey, ItemRows<Blob>>,
     ) -> Result<(SyncStep<RowKey>, Amount), CellsError> {
-        let (step, mut batch) = self.state.replica.on_page::<_, NodeRules>(id, from, page, own);
+        let (step, mut batch) = self.state.replica.on_page::<_, NodeRules>(id, from, page, own_items);
         if self.state.replica.vector().contains_all(&batch.received) {
             batch.received = Default::default();
         }
@@ -183,12 +189,12 @@ impl ItemWriter<'_> {
             blocks: 0,
             bytes: contents.map(|bytes| bytes.len() as u64).sum(),
         };
-        let room = if amount.bytes > 0 {
+        let space_class = if amount.bytes > 0 {
             SpaceClass::New
         } else {
             SpaceClass::Upkeep
         };
-        self.commit(&batch, room)
+        self.commit(&batch, space_class)
             .inspect_err(|_| self.state.replica.abandon_sync())?;
         Ok((step, amount))
     }

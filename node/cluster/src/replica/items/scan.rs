@@ -1,4 +1,8 @@
-//! Reads of ranges: pages of items, pages of the index, and the search that precedes the watch of a range.
+//! Reads of ranges of K2V items: pages of items, pages of the index of partition keys, and the search that precedes the
+//! watch of a range.
+//!
+//! A *watch* is the registration of a client's poll, and a *marker* records which writes to the range that client has
+//! seen (`docs/design/k2v.md`).
 
 use std::time::Duration;
 
@@ -9,48 +13,47 @@ use trellis_spec::causal::{Marker, Value, VersionVector};
 use trellis_spec::row::Blob;
 use trellis_storage::{Position, Versioned};
 
-use super::ItemReplica;
-use super::Served;
 use super::message::{ItemReply, ScanRequest};
 use super::sums::Sums;
 use super::tables::StoredItem;
 use super::watches::{WatchId, Watched};
+use super::{ItemReplica, Served};
 use crate::common::item_keys::{DirectedKey, ItemRange, bucket_in};
 use crate::common::keyspace::CellsError;
 use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::wire::decode;
 
-/// The pause between two pages of a long search, in which the thread serves other requests.
-const PAGE_PAUSE: Duration = Duration::from_millis(1);
+/// The delay between two pages of a long search, in which the thread serves other requests.
+const PAGE_DELAY: Duration = Duration::from_millis(1);
 
 impl ItemReplica<'_> {
-    pub(super) fn scan_items(&self, at: RequestContext, request: &ScanRequest) -> Result<Served, ReplicaError> {
+    pub(super) fn scan_items(&self, context: RequestContext, request: &ScanRequest) -> Result<Served, ReplicaError> {
         let (mut vector, mut vector_at) = (VersionVector::default(), Position::default());
         if request.since.is_some() {
-            (vector, vector_at) = self.writing_items(at, |writer| {
+            (vector, vector_at) = self.writing_items(context, |writer| {
                 Ok((writer.state.replica.vector().clone(), writer.state.written_at))
             })?;
         }
         let (range, limit) = (&request.range, self.replica.pull_limit(request.limit));
         let has_content = request.content_from.contains(&self.replica.layouts.now().peer.me);
-        self.reading_items(at, |tables| {
-            let found = tables.directed(ITEMS, range, limit + 1)?;
+        self.reading_items(context, |tables| {
+            let rows = tables.directed(ITEMS, range, limit + 1)?;
             let (mut items, mut bound, mut bytes) = (Vec::<(Bytes, Vec<Value<Blob>>)>::new(), None, 0);
-            for (examined, (key, row)) in found.value.into_iter().enumerate() {
+            for (examined, (key, row)) in rows.value.into_iter().enumerate() {
                 let item = decode::<StoredItem>(&row)?.item;
                 let dots = item.entries.keys().copied();
-                let is_wanted =
+                let is_included =
                     dots.len() > 0 && (request.since.as_ref()).is_none_or(|since| since.is_outdated_by(dots));
-                if is_wanted {
+                if is_included {
                     // Replicas that omit the content count it too, so that they all end the page at the same key.
-                    let content: u64 = item.entries.values().filter_map(|entry| entry.length).sum();
-                    bytes += key.len() + row.len() + content as usize;
+                    let content_bytes: u64 = item.entries.values().filter_map(|entry| entry.length).sum();
+                    bytes += key.len() + row.len() + content_bytes as usize;
                 }
                 if examined == limit || (bytes > self.replica.limits.scan_max_bytes && !items.is_empty()) {
                     bound = Some(range.directed(&key));
                     break;
                 }
-                if is_wanted {
+                if is_included {
                     let values = item.entries.into_iter().map(|(dot, entry)| Value {
                         dot,
                         entry,
@@ -69,13 +72,18 @@ impl ItemReplica<'_> {
                 .collect();
             let reply = ItemReply::Scanned(Scanned { vector, items, bound });
             let gate = self.item_gate(tables, bucket_in(&range.parent))?;
-            Ok(Served::new(reply, &gate, found.written_at.max(vector_at)))
+            Ok(Served::new(reply, &gate, rows.written_at.max(vector_at)))
         })
     }
 
-    pub(super) fn scan_index(&self, at: RequestContext, range: &ItemRange, limit: u32) -> Result<Served, ReplicaError> {
+    pub(super) fn scan_index(
+        &self,
+        context: RequestContext,
+        range: &ItemRange,
+        limit: u32,
+    ) -> Result<Served, ReplicaError> {
         let limit = self.replica.pull_limit(limit);
-        self.reading_items(at, |tables| {
+        self.reading_items(context, |tables| {
             let Versioned { mut value, written_at } = tables.directed(PARTITION_KEY_SUMS, range, limit + 1)?;
             let bound = value.split_off(limit.min(value.len())).pop();
             let totals = (value.into_iter()).map(|(key, row)| Ok((range.directed(&key), decode::<Sums>(&row)?.totals)));
@@ -86,16 +94,17 @@ impl ItemReplica<'_> {
         })
     }
 
-    /// Registers the watch first, so that it reports the changes that the search passes.
+    /// Watches a range, and searches it for a change that outdates the marker. The watch is registered first, so that
+    /// it reports the changes that the search has already passed.
     pub(super) async fn watch_range(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         range: &ItemRange,
         marker: &Marker,
         watch: Option<WatchId>,
     ) -> Result<Served, ReplicaError> {
-        let (mut watching, is_covered) = self.writing_items(at, |writer| {
-            let nonce = watch.map(|id| self.watch(id, at, Watched::Range(Box::new(range.clone()))));
+        let (mut watching, is_covered) = self.writing_items(context, |writer| {
+            let nonce = watch.map(|id| self.watch(id, context, Watched::Range(Box::new(range.clone()))));
             let reply = nonce.map_or(ItemReply::Range(RangeReport::Watching), ItemReply::Watching);
             let gate = self.item_gate(writer.tables, bucket_in(&range.parent))?;
             let served = Served::new(reply, &gate, writer.state.written_at);
@@ -111,7 +120,7 @@ impl ItemReplica<'_> {
             since: Some(marker.clone()),
         };
         loop {
-            let served = self.scan_items(at, &request)?;
+            let served = self.scan_items(context, &request)?;
             watching.written_at = watching.written_at.max(served.written_at);
             let ItemReply::Scanned(Scanned { mut items, bound, .. }) = served.reply else {
                 return Ok(watching);
@@ -124,7 +133,7 @@ impl ItemReplica<'_> {
                 Some(next) => request.range.advance_to(next),
                 None => return Ok(watching),
             }
-            self.replica.sleep(PAGE_PAUSE).await;
+            self.replica.sleep(PAGE_DELAY).await;
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The sums that a replica keeps for each partition key and each bucket. They change in the same batch as the items.
+//! The *sums* of K2V items: the counts and digests that a replica keeps for each partition key and each bucket. They
+//! change in the same batch as the items.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,8 @@ use crate::common::item_keys::{bucket_prefix_of, partition_prefix_of};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sums {
     pub totals: Totals,
-    /// The digests of the item rows, including tombstones and early dots. It is zero for a partition key.
+    /// The sum of the digests of the item rows, including those with only tombstones, or with only the dots of writes
+    /// that were replaced before they arrived. It is zero for a partition key.
     pub(crate) row_digest: u64,
 }
 
@@ -41,9 +43,9 @@ impl Sums {
 
     /// The rows to which an item contributes these sums: their table, their key and the contribution.
     pub(super) fn shares(self, item: &[u8]) -> [(u8, &[u8], Sums); 2] {
-        let of_live_items = Sums { row_digest: 0, ..self };
+        let live_sums = Sums { row_digest: 0, ..self };
         [
-            (PARTITION_KEY_SUMS, partition_prefix_of(item), of_live_items),
+            (PARTITION_KEY_SUMS, partition_prefix_of(item), live_sums),
             (BUCKET_ITEM_SUMS, bucket_prefix_of(item), self),
         ]
     }
@@ -56,18 +58,18 @@ impl Sums {
         self.combine(other, u64::wrapping_sub)
     }
 
-    fn combine(self, other: Sums, by: fn(u64, u64) -> u64) -> Self {
+    fn combine(self, other: Sums, operation: fn(u64, u64) -> u64) -> Self {
         let (a, b) = (self.totals.counts, other.totals.counts);
         let counts = Counts {
-            entries: by(a.entries, b.entries),
-            conflicts: by(a.conflicts, b.conflicts),
-            values: by(a.values, b.values),
-            bytes: by(a.bytes, b.bytes),
+            entries: operation(a.entries, b.entries),
+            conflicts: operation(a.conflicts, b.conflicts),
+            values: operation(a.values, b.values),
+            bytes: operation(a.bytes, b.bytes),
         };
-        let digest = by(self.totals.digest, other.totals.digest);
+        let digest = operation(self.totals.digest, other.totals.digest);
         Sums {
             totals: Totals { counts, digest },
-            row_digest: by(self.row_digest, other.row_digest),
+            row_digest: operation(self.row_digest, other.row_digest),
         }
     }
 }

@@ -1,4 +1,8 @@
-//! The replica's part in the garbage collection of items.
+//! The replica's part in the garbage collection of K2V items.
+//!
+//! A *dot* is the unique name of a write (`docs/design/k2v.md`). An item keeps an *early dot* if it learned that a
+//! write was replaced before that write arrived. *Pruning* removes those that are no longer needed. A *gate* is the row
+//! that rejects writes while a bucket is being deleted, and records whether it has versioning.
 
 use std::time::Duration;
 
@@ -33,14 +37,14 @@ impl ItemReplica<'_> {
     /// Finds the candidates in the page that starts at `from`, and prunes its early dots.
     pub(crate) fn sweep_items(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         from: &[u8],
         before_ms: u64,
     ) -> Result<SweepPage, ReplicaError> {
-        let (mut swept, mut with_early_dots) = (SweepPage::default(), Vec::new());
-        self.reading_items(at, |tables| {
+        let (mut page, mut with_early_dots) = (SweepPage::default(), Vec::new());
+        self.reading_items(context, |tables| {
             let LoadedPage { items, next } = tables.page(from, None, STEP_ITEMS)?.value;
-            swept.next = next;
+            page.next = next;
             let mut last_gate = None;
             for (key, loaded) in items {
                 let (bucket, item) = (bucket_in(&key), &loaded.rows.item);
@@ -51,9 +55,9 @@ impl ItemReplica<'_> {
                 last_gate = Some((bucket, gate));
                 let is_old = (item.entries.values()).all(|entry| entry.length.is_none() && entry.time_ms < before_ms);
                 if gate.is_closed() {
-                    swept.gated.push(key.clone());
+                    page.gated.push(key.clone());
                 } else if is_old && !item.entries.is_empty() {
-                    swept.deleted.push(key.clone());
+                    page.deleted.push(key.clone());
                 }
                 if !item.early.is_empty() {
                     with_early_dots.push(key);
@@ -62,13 +66,13 @@ impl ItemReplica<'_> {
             Ok(())
         })?;
         for key in with_early_dots {
-            self.prune_item(at, &key)?;
+            self.prune_item(context, &key)?;
         }
-        Ok(swept)
+        Ok(page)
     }
 
-    fn prune_item(&self, at: RequestContext, key: &RowKey) -> Result<(), ReplicaError> {
-        self.writing_items(at, |writer| {
+    fn prune_item(&self, context: RequestContext, key: &RowKey) -> Result<(), ReplicaError> {
+        self.writing_items(context, |writer| {
             let now = self.replica.env.clock.monotonic();
             if (writer.state.pulled_at).is_some_and(|pulled_at| now < pulled_at + SYNC_IDLE) {
                 return Ok(());
@@ -81,7 +85,7 @@ impl ItemReplica<'_> {
     /// Removes these items if their bucket, whose state a quorum has reported, is deleted.
     pub(crate) fn discard_items(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         keys: &[RowKey],
         state: &BucketState,
     ) -> Result<(), ReplicaError> {
@@ -89,7 +93,7 @@ impl ItemReplica<'_> {
             return Ok(());
         }
         keys.iter().try_for_each(|key| {
-            self.writing_items(at, |writer| {
+            self.writing_items(context, |writer| {
                 let delete = writer.tables.rows_of(key)?.values.into_keys().collect();
                 let (item, put) = Default::default();
                 let items = vec![(key.clone(), ItemChange { item, put, delete })];

@@ -7,6 +7,9 @@
 //! | `ITEM_VECTORS` | The first dot of a run | Its last number |
 //! | `ITEM_VECTORS` | Empty | The generation |
 //! | `PARTITION_KEY_SUMS`, `BUCKET_ITEM_SUMS` | A prefix of item keys | [`Sums`] |
+//!
+//! A *dot* is the unique name of a write. The *vector* lists the dots that this replica has received, as *runs* of
+//! consecutive numbers, and the *generation* rises when it removes dots (`docs/design/k2v.md`).
 
 use std::collections::BTreeMap;
 
@@ -43,14 +46,14 @@ pub type StoredValue = (Entry, Option<Blob>);
 
 /// The rows of an item, without the content of its values.
 #[derive(Debug, Default)]
-pub(super) struct Loaded {
+pub(super) struct LoadedItem {
     pub(super) rows: ItemRows<Blob>,
     /// The item's contribution to the sums.
     pub(super) sums: Sums,
     pub(super) is_corrupt: bool,
 }
 
-impl Loaded {
+impl LoadedItem {
     /// The digest of the item row, unless the item has lost a row.
     pub(super) fn digest(&self) -> Option<u64> {
         let is_intact = !self.is_corrupt && self.rows.values.keys().eq(self.rows.item.entries.keys());
@@ -61,7 +64,7 @@ impl Loaded {
 /// Consecutive items.
 #[derive(Debug, Default)]
 pub(super) struct LoadedPage {
-    pub(super) items: BTreeMap<RowKey, Loaded>,
+    pub(super) items: BTreeMap<RowKey, LoadedItem>,
     /// The start of the next page, if there is one.
     pub(super) next: Option<RowKey>,
 }
@@ -104,7 +107,7 @@ impl Tables<'_> {
     pub(super) fn value(self, item: &[u8], dot: Dot) -> Result<Option<StoredValue>, CellsError> {
         match self.rows.get(&self.value_key(item, dot)) {
             Err(RowsError::Corrupt) => Ok(None),
-            found => Ok(found?.value.and_then(|row| decode(&row).ok())),
+            result => Ok(result?.value.and_then(|row| decode(&row).ok())),
         }
     }
 
@@ -112,7 +115,7 @@ impl Tables<'_> {
     pub(super) fn rows_of(self, key: &[u8]) -> Result<ItemRows<Blob>, CellsError> {
         let start = self.key(ITEM_VALUES, key);
         let keys = self.rows.keys(&start, &end_of(&start), PAGE_VALUES_MAX)?.value;
-        let dots = keys.iter().filter_map(|stored| split_value_key(stored));
+        let dots = keys.iter().filter_map(|physical_key| split_value_key(physical_key));
         Ok(ItemRows {
             item: self.item(key)?.value.item,
             values: dots.map(|(_, dot)| (dot, ValueRow::Present)).collect(),
@@ -152,11 +155,11 @@ impl Tables<'_> {
         }
         for (key, row) in value {
             let key = key[PREFIX_BYTES..].to_vec();
-            let mut loaded = Loaded::default();
+            let mut loaded = LoadedItem::default();
             match decode::<StoredItem>(&row) {
-                Ok(stored) => {
-                    loaded.sums = Sums::of(&stored, digest(&[&key, &row]));
-                    loaded.rows.item = stored.item;
+                Ok(stored_item) => {
+                    loaded.sums = Sums::of(&stored_item, digest(&[&key, &row]));
+                    loaded.rows.item = stored_item.item;
                 }
                 Err(_) => loaded.is_corrupt = true,
             }
@@ -164,14 +167,18 @@ impl Tables<'_> {
         }
         let (start, end) = self.bounds(ITEM_VALUES, from, page.next.as_deref().or(to));
         let values = self.rows.keys(&start, &end, PAGE_VALUES_MAX)?;
-        for (key, dot) in values.value.iter().filter_map(|stored| split_value_key(stored)) {
+        for (key, dot) in values
+            .value
+            .iter()
+            .filter_map(|physical_key| split_value_key(physical_key))
+        {
             let loaded = page.items.entry(key.to_vec()).or_default();
             loaded.rows.values.insert(dot, ValueRow::Present);
         }
         if let Some((last, _)) = values
             .value
             .get(PAGE_VALUES_MAX - 1)
-            .and_then(|stored| split_value_key(stored))
+            .and_then(|physical_key| split_value_key(physical_key))
         {
             page.items.split_off(last);
             page.next = Some(last.to_vec());
@@ -270,18 +277,18 @@ fn dot_bytes(dot: Dot) -> [u8; DOT_BYTES] {
 }
 
 /// Splits a physical key that ends with a dot into the logical key before it, and the dot.
-pub(crate) fn split_value_key(stored: &[u8]) -> Option<(&[u8], Dot)> {
-    let (key, dot) = stored.get(PREFIX_BYTES..)?.split_last_chunk::<DOT_BYTES>()?;
+pub(crate) fn split_value_key(physical_key: &[u8]) -> Option<(&[u8], Dot)> {
+    let (key, dot) = physical_key.get(PREFIX_BYTES..)?.split_last_chunk::<DOT_BYTES>()?;
     let dot = u128::from_be_bytes(*dot);
     let (by, number) = (Incarnation((dot >> 64) as u64), dot as u64);
     Some((key, Dot { by, number }))
 }
 
 /// The item to which a physical key belongs, if it is that of an item row or a value row.
-pub(crate) fn item_of(stored: &[u8]) -> Option<&[u8]> {
-    match *stored.first()? {
-        ITEMS => stored.get(PREFIX_BYTES..),
-        ITEM_VALUES => split_value_key(stored).map(|(key, _)| key),
+pub(crate) fn item_of(physical_key: &[u8]) -> Option<&[u8]> {
+    match *physical_key.first()? {
+        ITEMS => physical_key.get(PREFIX_BYTES..),
+        ITEM_VALUES => split_value_key(physical_key).map(|(key, _)| key),
         _ => None,
     }
 }

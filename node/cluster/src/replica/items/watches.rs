@@ -1,4 +1,4 @@
-//! The watches that polls have registered on this replica.
+//! The *watches* that clients' polls of K2V items have registered on this replica.
 //!
 //! A link serves only a few hundred requests at a time, so a poll cannot wait in a request of its own. Instead, each
 //! coordinator has a *session*, and keeps one [`Listen`] request outstanding, which returns the watches that have
@@ -25,7 +25,7 @@ use crate::replica::fencing::RequestContext;
 const SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 /// A watch fires at this age, which exceeds the longest poll. That removes watches whose cancellation was lost.
 const WATCH_MAX_AGE: Duration = Duration::from_secs(660);
-/// The interval between two searches for such watches.
+/// The interval between two searches for watches that are older than [`WATCH_MAX_AGE`].
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of watches in one message.
 pub(crate) const LISTED_MAX: usize = 50_000;
@@ -178,13 +178,14 @@ impl Table {
     }
 
     /// Fires the watches that are too old, or were registered under an older view.
-    fn fire_stale(&mut self, session: u64, env: &Env, known: &LayoutSnapshot) {
+    fn fire_stale(&mut self, session: u64, env: &Env, snapshot: &LayoutSnapshot) {
         let (now, state) = (env.clock.monotonic(), self.session(session, env));
-        if state.checked.1 == known.written_at && now < state.checked.0 + EXPIRY_INTERVAL {
+        if state.checked.1 == snapshot.written_at && now < state.checked.0 + EXPIRY_INTERVAL {
             return;
         }
-        state.checked = (now, known.written_at);
-        let is_stale = |watch: &Watch| watch.expires <= now || watch.view != known.peer.knowledge.view(watch.partition);
+        state.checked = (now, snapshot.written_at);
+        let is_stale =
+            |watch: &Watch| watch.expires <= now || watch.view != snapshot.peer.knowledge.view(watch.partition);
         let stale = state.watches.iter().filter(|(_, watch)| is_stale(watch));
         let stale: Vec<u64> = stale.map(|(number, _)| *number).collect();
         (stale.into_iter()).for_each(|number| self.fire(WatchId { session, number }));
@@ -193,20 +194,20 @@ impl Table {
 
 impl ItemReplica<'_> {
     /// Registers a watch, and returns the nonce of its session. The caller holds the partition's lock.
-    pub(super) fn watch(&self, id: WatchId, at: RequestContext, subject: Watched) -> u64 {
+    pub(super) fn watch(&self, id: WatchId, context: RequestContext, subject: Watched) -> u64 {
         let mut table = self.replica.items.watches.table();
         table.by_prefix.entry(subject.prefix().clone()).or_default().insert(id);
         let watch = Watch {
             subject,
-            partition: at.partition,
-            view: at.view,
+            partition: context.partition,
+            view: context.view,
             expires: self.replica.env.clock.monotonic() + WATCH_MAX_AGE,
         };
         let session = table.session(id.session, &self.replica.env);
         session.watches.insert(id.number, watch);
         let nonce = session.nonce;
         // The view may have advanced, and the other watches been checked, since the request was admitted.
-        if self.replica.layouts.now().peer.knowledge.view(at.partition) != at.view {
+        if self.replica.layouts.now().peer.knowledge.view(context.partition) != context.view {
             table.fire(id);
         }
         nonce

@@ -1,4 +1,8 @@
-//! All changes to items, which are made under the lock of their partition.
+//! All changes to K2V items, which are made under the lock of their partition.
+//!
+//! A *dot* is the unique name of a write. The *vector* lists the dots that this replica has received, as *runs* of
+//! consecutive numbers, and the *generation* rises when it removes dots (`docs/design/k2v.md`). *Sums* are the counts
+//! and digests of a partition key or a bucket.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -57,7 +61,11 @@ pub(super) struct ItemWriter<'a> {
 
 impl ItemWriter<'_> {
     /// Writes the items, their sums and the vector in one batch, and notifies the watches of the items.
-    pub(super) fn commit(&mut self, batch: &causal::Batch<RowKey, Blob>, room: SpaceClass) -> Result<(), CellsError> {
+    pub(super) fn commit(
+        &mut self,
+        batch: &causal::Batch<RowKey, Blob>,
+        space_class: SpaceClass,
+    ) -> Result<(), CellsError> {
         if batch.is_empty() {
             return Ok(());
         }
@@ -74,7 +82,7 @@ impl ItemWriter<'_> {
         // harmless.
         let remaining = absorbed.split_off(absorbed.len().min(CHUNK_ROWS));
         changes.append(&mut absorbed);
-        self.apply(changes, room)?;
+        self.apply(changes, space_class)?;
         self.state.replica.commit::<_, NodeRules>(batch);
         for (key, delta) in deltas {
             self.state.audit.record(key, delta);
@@ -117,9 +125,9 @@ impl ItemWriter<'_> {
         (changes.chunks(CHUNK_ROWS)).try_for_each(|chunk| self.apply(chunk.to_vec(), SpaceClass::Upkeep))
     }
 
-    fn apply(&mut self, changes: Batch, room: SpaceClass) -> Result<(), CellsError> {
+    fn apply(&mut self, changes: Batch, space_class: SpaceClass) -> Result<(), CellsError> {
         self.tables.rows.enter_format(SINCE_ITEMS)?;
-        self.state.written_at = self.tables.rows.apply_within(changes, room)?;
+        self.state.written_at = self.tables.rows.apply_within(changes, space_class)?;
         Ok(())
     }
 
@@ -128,10 +136,10 @@ impl ItemWriter<'_> {
         let before = match self.tables.item(key) {
             // The repair of a corrupt row includes an audit, which corrects the sums.
             Err(error) if error.is_corrupt() => StoredItem::default(),
-            found => found?.value,
+            result => result?.value,
         };
-        let known: BTreeMap<_, _> = before.item.entries.keys().zip(&before.contents).collect();
-        let content = |dot| match (known.get(dot), change.put.get(dot)) {
+        let known_contents: BTreeMap<_, _> = before.item.entries.keys().zip(&before.contents).collect();
+        let content = |dot| match (known_contents.get(dot), change.put.get(dot)) {
             (Some(content), _) => **content,
             (None, Some(Some(bytes))) => digest(&[bytes]),
             (None, Some(None) | None) => 0,
@@ -155,15 +163,15 @@ impl ItemWriter<'_> {
 
     fn stage_sums(&self, deltas: &[(&[u8], Sums)], changes: &mut Batch) -> Result<(), CellsError> {
         let mut rows: BTreeMap<(u8, &[u8]), Sums> = BTreeMap::new();
-        for (table, prefix, share) in deltas.iter().flat_map(|(key, delta)| delta.shares(key)) {
+        for (table, prefix, contribution) in deltas.iter().flat_map(|(key, delta)| delta.shares(key)) {
             let sums = rows.entry((table, prefix)).or_default();
-            *sums = sums.plus(share);
+            *sums = sums.plus(contribution);
         }
         for ((table, prefix), delta) in rows.into_iter().filter(|(_, delta)| *delta != Sums::default()) {
             match self.tables.sums(table, prefix) {
                 // The row stays corrupt until an audit replaces it.
                 Err(error) if error.is_corrupt() => {}
-                found => changes.push((self.tables.key(table, prefix), sums_row(found?.value.plus(delta)))),
+                result => changes.push((self.tables.key(table, prefix), sums_row(result?.value.plus(delta)))),
             }
         }
         Ok(())

@@ -1,6 +1,10 @@
 //! Corrupt rows at a replica. The rules are in [`trellis_spec::register::corrupt`].
 //!
-//! Versions without ceilings do not maintain them, so the bound for a corrupt row is never below the current time.
+//! A row's *head* is the row without its inline body. A replica's *ceiling* is a durable upper bound on the ballots
+//! that it has promised or accepted in a partition. A corrupt row accepts only values above it. Earlier releases do not
+//! maintain ceilings, so the bound for a corrupt row is never below the current time.
+//!
+//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use std::collections::BTreeMap;
 
@@ -52,14 +56,17 @@ pub(crate) enum Corrupt {
 }
 
 /// The register that a key of the row store belongs to.
-pub(crate) fn register_of(stored: &[u8]) -> Option<(PartitionEpoch, &[u8])> {
-    let is_register = matches!(stored.first(), Some(&(HEADS | INLINE_BODIES)));
-    Some((epoch_of(stored).filter(|_| is_register)?, &stored[PREFIX_BYTES..]))
+pub(crate) fn register_of(physical_key: &[u8]) -> Option<(PartitionEpoch, &[u8])> {
+    let is_register = matches!(physical_key.first(), Some(&(HEADS | INLINE_BODIES)));
+    Some((
+        epoch_of(physical_key).filter(|_| is_register)?,
+        &physical_key[PREFIX_BYTES..],
+    ))
 }
 
 /// Whether a value has an inline body that does not match its digest.
-fn is_altered(held: &Accepted<Row>) -> bool {
-    held.content.live().is_some_and(|row| {
+fn is_altered(accepted: &Accepted<Row>) -> bool {
+    accepted.content.live().is_some_and(|row| {
         let body = row.clone().detach();
         body.is_some_and(|body| row.body_digest() != Some(BlockName::of(&body)))
     })
@@ -74,14 +81,14 @@ impl Writer<'_> {
         if let Some(ceiling) = self.state.ceilings.current.get(&partition) {
             return Ok(*ceiling);
         }
-        let stored = self.cells.rows.get(&ceiling_key(partition))?.value;
-        let ceiling = stored.as_deref().map(decode).transpose()?.unwrap_or_default();
+        let physical_key = self.cells.rows.get(&ceiling_key(partition))?.value;
+        let ceiling = physical_key.as_deref().map(decode).transpose()?.unwrap_or_default();
         self.state.ceilings.current.insert(partition, ceiling);
         Ok(ceiling)
     }
 
     /// Adds a higher ceiling to the batch that stores `row`, if the row needs one. Returns it for
-    /// [`Writer::stored_under`].
+    /// [`Writer::record_ceiling`].
     pub(in crate::replica) fn raise_ceiling(
         &mut self,
         partition: Partition,
@@ -94,7 +101,7 @@ impl Writer<'_> {
     }
 
     /// Updates the in-memory ceilings after the batch of [`Writer::raise_ceiling`] was applied.
-    pub(in crate::replica) fn stored_under(&mut self, epoch: PartitionEpoch, key: &[u8], raised: Option<Stamp>) {
+    pub(in crate::replica) fn record_ceiling(&mut self, epoch: PartitionEpoch, key: &[u8], raised: Option<Stamp>) {
         let Ceilings { current, frozen } = &mut self.state.ceilings;
         current.extend(raised.map(|raised| (epoch.partition, raised)));
         if !frozen.is_empty() {
@@ -119,8 +126,8 @@ impl Writer<'_> {
     }
 
     /// Cleans up after a corrupt head was replaced: its body is unknown, and so is its share in digests and usage.
-    pub(in crate::replica) fn replaced_corrupt(&mut self, epoch: PartitionEpoch, key: &[u8]) -> Result<(), CellsError> {
-        self.distrust(epoch);
+    pub(in crate::replica) fn clean_up_corrupt(&mut self, epoch: PartitionEpoch, key: &[u8]) -> Result<(), CellsError> {
+        self.discard_totals(epoch);
         if !has_separate_body(&self.cells.load(epoch, key, Fetch::Head)?.value) {
             let body = (physical(INLINE_BODIES, epoch, key), Change::Remove);
             self.cells.rows.apply_within(vec![body], SpaceClass::Upkeep)?;
@@ -163,56 +170,56 @@ impl RowRepair<'_> {
     }
 
     /// Reads a listed key again, and removes it from the list unless it is still corrupt.
-    pub(crate) fn examine(&self, stored: &[u8]) -> Result<Corrupt, CellsError> {
-        let found = match register_of(stored) {
+    pub(crate) fn examine(&self, physical_key: &[u8]) -> Result<Corrupt, CellsError> {
+        let state = match register_of(physical_key) {
             Some((epoch, key)) if self.replica.epoch(epoch.partition) == Some(epoch) => {
                 self.examine_register(epoch, key)?
             }
             // This node has left the partition.
             Some(_) => Corrupt::Resolved,
-            None => match self.replica.cells.rows.get(stored) {
-                Err(RowsError::Corrupt) => self.rewrite_local(stored)?,
-                found => found.map(|_| Corrupt::Resolved)?,
+            None => match self.replica.cells.rows.get(physical_key) {
+                Err(RowsError::Corrupt) => self.rewrite_local(physical_key)?,
+                result => result.map(|_| Corrupt::Resolved)?,
             },
         };
-        if matches!(found, Corrupt::Resolved) {
-            let unlisted = (corrupt_key(stored), Change::Remove);
+        if matches!(state, Corrupt::Resolved) {
+            let unlisted = (corrupt_key(physical_key), Change::Remove);
             self.replica
                 .cells
                 .rows
                 .apply_within(vec![unlisted], SpaceClass::Upkeep)?;
         }
-        Ok(found)
+        Ok(state)
     }
 
     /// Replaces a corrupt row that is not replicated, if the node can do that alone.
-    fn rewrite_local(&self, stored: &[u8]) -> Result<Corrupt, CellsError> {
-        let change = match stored.first() {
-            Some(&(CEILINGS | DISAGREEMENTS | FLOORS | TALLIES)) => return self.rewrite_in_partition(stored),
-            Some(&LAYOUTS) if self.replica.layouts.rewrite(stored)? => return Ok(Corrupt::Resolved),
+    fn rewrite_local(&self, physical_key: &[u8]) -> Result<Corrupt, CellsError> {
+        let change = match physical_key.first() {
+            Some(&(CEILINGS | DISAGREEMENTS | FLOORS | TALLIES)) => return self.rewrite_in_partition(physical_key),
+            Some(&LAYOUTS) if self.replica.layouts.rewrite(physical_key)? => return Ok(Corrupt::Resolved),
             // A mark has no effect while the block has a reference.
             Some(&BLOCK_MARKS) => Change::Put(encode(&derived::mark(self.replica.env.clock.wall_us()))),
             // The scrub starts over, the next start counts the usage again, and the date is recorded again.
             Some(&(SCRUB | COUNTED_AT | CLOCK)) => Change::Remove,
             Some(_) | None => return Ok(Corrupt::Other),
         };
-        let row = (Bytes::copy_from_slice(stored), change);
+        let row = (Bytes::copy_from_slice(physical_key), change);
         self.replica.cells.rows.apply_within(vec![row], SpaceClass::Upkeep)?;
         Ok(Corrupt::Resolved)
     }
 
     /// Replaces a corrupt row that only bounds or summarises the rows of a partition.
-    fn rewrite_in_partition(&self, stored: &[u8]) -> Result<Corrupt, CellsError> {
-        let Some(&[table, high, low]) = stored.first_chunk::<3>() else {
+    fn rewrite_in_partition(&self, physical_key: &[u8]) -> Result<Corrupt, CellsError> {
+        let Some(&[table, high, low]) = physical_key.first_chunk::<3>() else {
             return Ok(Corrupt::Other);
         };
         let partition = Partition(u16::from_be_bytes([high, low]));
         let mut rows = self.replica.cells.lock(partition);
-        if self.replica.cells.rows.get(stored).is_ok() {
+        if self.replica.cells.rows.get(physical_key).is_ok() {
             return Ok(Corrupt::Resolved);
         }
         let now_us = self.replica.now_us().max(self.replica.greatest_us());
-        let change = match (table, epoch_of(stored)) {
+        let change = match (table, epoch_of(physical_key)) {
             (CEILINGS, _) => {
                 let bound = derived::ceiling::<NodeRules>(now_us, self.replica.skew_us());
                 Change::Put(encode(rows.state.ceilings.current.entry(partition).or_insert(bound)))
@@ -226,7 +233,7 @@ impl RowRepair<'_> {
             // Only the presence of a mark matters, and a superfluous one is harmless.
             _ => Change::Put(encode(&())),
         };
-        let row = (Bytes::copy_from_slice(stored), change);
+        let row = (Bytes::copy_from_slice(physical_key), change);
         self.replica.cells.rows.apply_within(vec![row], SpaceClass::Upkeep)?;
         Ok(Corrupt::Resolved)
     }
@@ -249,7 +256,7 @@ impl RowRepair<'_> {
                 Cell { promised, accepted },
                 SpaceClass::Upkeep,
             )?;
-            rows.replaced_corrupt(epoch, key)?;
+            rows.clean_up_corrupt(epoch, key)?;
             self.replica.repairs.report_loss(&[epoch.partition]);
         }
         Ok(())
@@ -265,22 +272,22 @@ impl RowRepair<'_> {
             head => head?.value,
         };
         match (self.replica.cells.load(epoch, key, Fetch::Full), head.accepted) {
-            (Err(error), Some(held)) if error.is_corrupt() => Ok(Corrupt::Body(epoch, key.to_vec(), held)),
-            (Ok(whole), _) if whole.value.accepted.as_ref().is_some_and(is_altered) => {
+            (Err(error), Some(accepted)) if error.is_corrupt() => Ok(Corrupt::Body(epoch, key.to_vec(), accepted)),
+            (Ok(full_row), _) if full_row.value.accepted.as_ref().is_some_and(is_altered) => {
                 Ok(Corrupt::Altered(epoch, key.to_vec()))
             }
-            (whole, _) => whole.map(|_| Corrupt::Resolved),
+            (full_row, _) => full_row.map(|_| Corrupt::Resolved),
         }
     }
 
     /// Lists the inline body of an object, version, annotation or part as corrupt if it does not match its digest. The
-    /// same applies to the copy of a version in the current row. `held` is the value of the row `key`.
-    pub(in crate::replica) fn verify_body(&self, partition: Partition, key: &[u8], held: &Accepted<Row>) {
+    /// same applies to the copy of a version in the current row. `accepted` is the value of the row `key`.
+    pub(in crate::replica) fn verify_body(&self, partition: Partition, key: &[u8], accepted: &Accepted<Row>) {
         let is_data = matches!(key.first(), Some(b'a' | b'o' | b'p' | b'v'));
         let Some((epoch, row)) = self
             .replica
             .epoch(partition)
-            .zip(held.content.live())
+            .zip(accepted.content.live())
             .filter(|_| is_data)
         else {
             return;
@@ -289,7 +296,7 @@ impl RowRepair<'_> {
             let copy = self.replica.cells.load(epoch, copy, Fetch::Full);
             copy.is_ok_and(|copy| copy.value.accepted.as_ref().is_some_and(is_altered))
         });
-        for altered in is_altered(held)
+        for altered in is_altered(accepted)
             .then_some(key)
             .into_iter()
             .chain(altered_copy.as_deref())
@@ -310,10 +317,11 @@ impl RowRepair<'_> {
         offered: &Accepted<Row>,
     ) -> Result<bool, CellsError> {
         let _rows = self.replica.cells.lock(epoch.partition);
-        let held = self.replica.cells.load(epoch, key, Fetch::Head)?.value.accepted;
+        let stored_value = self.replica.cells.load(epoch, key, Fetch::Head)?.value.accepted;
         let body = offered.content.live().and_then(|row| row.clone().detach());
-        let Some(body) = body.filter(|_| held.is_some_and(|held| restores(&held, offered) && !is_altered(offered)))
-        else {
+        let Some(body) = body.filter(|_| {
+            stored_value.is_some_and(|stored_value| restores(&stored_value, offered) && !is_altered(offered))
+        }) else {
             return Ok(false);
         };
         self.store_body(epoch, key, &body).map(|()| true)
@@ -323,10 +331,10 @@ impl RowRepair<'_> {
     pub(crate) fn restore_body_locally(&self, epoch: PartitionEpoch, key: &[u8]) -> Result<bool, CellsError> {
         let _rows = self.replica.cells.lock(epoch.partition);
         let mut cell = self.replica.cells.load(epoch, key, Fetch::Head)?.value;
-        let body = live_mut(&mut cell).and_then(|held| {
-            let other = physical(INLINE_BODIES, epoch, &row_with_copy(key, held)?);
+        let body = live_mut(&mut cell).and_then(|row| {
+            let other = physical(INLINE_BODIES, epoch, &row_with_copy(key, row)?);
             let body = self.replica.cells.rows.get(&other).ok()?.value?;
-            (held.body_digest() == Some(BlockName::of(&body))).then(|| Blob::from(&body[..]))
+            (row.body_digest() == Some(BlockName::of(&body))).then(|| Blob::from(&body[..]))
         });
         body.map_or(Ok(false), |body| self.store_body(epoch, key, &body).map(|()| true))
     }

@@ -3,6 +3,13 @@
 //!
 //! A purge holds the partition's lock like any change of rows, so no request sees the tombstone gone together with the
 //! old watermark. A reader that does not hold the lock reads the watermark last.
+//!
+//! A floor is the stamp above which a replica has purged no tombstone of a partition (`docs/design/tombstones.md`). A
+//! *view* is the range of layout versions that are active for a partition. A *sync* copies a partition to a node that
+//! owns it in a new layout (`docs/design/layouts.md`).
+//!
+//! A partition's *epoch* is the layout in which this node last became its replica. A *stamp* is a unique version number
+//! that is derived from a clock, and also serves as a Paxos ballot.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -35,7 +42,7 @@ pub(crate) struct ActivePulls(Arc<Mutex<BTreeMap<Partition, usize>>>);
 #[derive(Debug)]
 pub(crate) struct PullGuard {
     partition: Partition,
-    all: Arc<Mutex<BTreeMap<Partition, usize>>>,
+    counts: Arc<Mutex<BTreeMap<Partition, usize>>>,
 }
 
 impl ActivePulls {
@@ -44,7 +51,7 @@ impl ActivePulls {
         *locked(&self.0).entry(partition).or_default() += 1;
         PullGuard {
             partition,
-            all: self.0.clone(),
+            counts: self.0.clone(),
         }
     }
 
@@ -58,11 +65,11 @@ impl ActivePulls {
 
 impl Drop for PullGuard {
     fn drop(&mut self) {
-        let mut all = locked(&self.all);
-        if let Some(count) = all.get_mut(&self.partition) {
+        let mut counts = locked(&self.counts);
+        if let Some(count) = counts.get_mut(&self.partition) {
             *count -= 1;
         }
-        all.retain(|_, count| *count > 0);
+        counts.retain(|_, count| *count > 0);
     }
 }
 
@@ -82,7 +89,7 @@ impl RowReplica<'_> {
         request: &Request<Row>,
     ) -> Result<Versioned<Stamp>, CellsError> {
         let is_read = matches!(request, Request::Read(_));
-        let is_needed = !is_read || self.replica.recorder().is_some_and(|recorder| recorder.wants(key));
+        let is_needed = !is_read || self.replica.recorder().is_some_and(|recorder| recorder.is_traced(key));
         let (mut value, mut written_at) = (Stamp::ZERO, Position::default());
         if cell.accepted.is_none() && is_needed {
             match self.replica.cells().floor(epoch) {
@@ -99,30 +106,30 @@ impl RowReplica<'_> {
     }
 
     /// Whether this node serves the partition of a sync that runs under this view.
-    pub(crate) fn has_opened(&self, at: RequestContext) -> Result<bool, ReplicaError> {
-        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+    pub(crate) fn has_opened(&self, context: RequestContext) -> Result<bool, ReplicaError> {
+        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
         Ok(self.replica.is_open(&self.replica.layouts().now(), epoch)?)
     }
 
     /// Raises the purge watermark to the one that this node's sync received under this view. The node then serves the
     /// partition, so its gates and fences must already be durable.
-    pub(crate) async fn raise_floor(&self, at: RequestContext, floor: Stamp) -> Result<(), ReplicaError> {
+    pub(crate) async fn raise_floor(&self, context: RequestContext, floor: Stamp) -> Result<(), ReplicaError> {
         self.replica.cells().ready().await?;
-        let position = self.raise_now(at, floor)?;
+        let position = self.raise_floor_locked(context, floor)?;
         self.replica.durable(position).await
     }
 
-    fn raise_now(&self, at: RequestContext, floor: Stamp) -> Result<Position, ReplicaError> {
-        let mut rows = self.replica.cells().lock(at.partition);
-        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
-        let own = self.replica.cells().floor(epoch)?;
-        let is_higher = own.value.is_none_or(|own| own < floor) && floor > Stamp::ZERO;
+    fn raise_floor_locked(&self, context: RequestContext, floor: Stamp) -> Result<Position, ReplicaError> {
+        let mut rows = self.replica.cells().lock(context.partition);
+        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
+        let own_floor = self.replica.cells().floor(epoch)?;
+        let is_higher = own_floor.value.is_none_or(|own_floor| own_floor < floor) && floor > Stamp::ZERO;
         if is_higher || !self.replica.is_open(&self.replica.layouts().now(), epoch)? {
             let position = rows.raise(epoch, floor)?;
             self.record_raised(epoch, floor, position);
             return Ok(position);
         }
-        Ok(own.written_at)
+        Ok(own_floor.written_at)
     }
 
     /// Reports the stamp that this node holds for each of these rows.
@@ -130,70 +137,83 @@ impl RowReplica<'_> {
     /// An absent row is not reported with the purge watermark, which the purges of other rows may have raised just as
     /// high. A sync that started before the tombstone was written could still copy the deleted value below the
     /// watermark.
-    pub async fn report(&self, at: RequestContext, keys: &[RowKey]) -> Result<CallReply, ReplicaError> {
+    pub async fn report(&self, context: RequestContext, keys: &[RowKey]) -> Result<CallReply, ReplicaError> {
         if keys.len() > REQUEST_MAX_ROWS {
             return Ok(CallReply::Failed);
         }
-        let (mut held, mut position) = (Vec::with_capacity(keys.len()), Position::default());
-        for some in keys.chunks(ROWS_UNDER_LOCK) {
-            let Some(reported) = self.report_now(at, some)? else {
+        let (mut stamps, mut position) = (Vec::with_capacity(keys.len()), Position::default());
+        for chunk in keys.chunks(ROWS_UNDER_LOCK) {
+            let Some(reported) = self.report_chunk(context, chunk)? else {
                 return Ok(CallReply::Failed);
             };
-            held.extend(reported.value);
+            stamps.extend(reported.value);
             position = position.max(reported.written_at);
         }
         // The report is valid only under this view.
-        self.replica.enter(at)?;
+        self.replica.admit(context)?;
         self.replica.durable(position).await?;
-        Ok(CallReply::Reported(held))
+        Ok(CallReply::Reported(stamps))
     }
 
-    /// Returns `None` if this node may not purge. Other replicas then keep their tombstones too, because repair would
-    /// copy them back from this node.
-    fn report_now(&self, at: RequestContext, keys: &[RowKey]) -> Result<Option<Versioned<Vec<Stamp>>>, ReplicaError> {
-        let _partition = self.replica.cells().lock(at.partition);
-        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
-        let Some(grounds) = self.purge_context(at) else {
+    /// Reads the stamps for a report, under the partition's lock. Returns `None` if this node may not purge. Other
+    /// replicas then keep their tombstones too, because repair would copy them back from this node.
+    fn report_chunk(
+        &self,
+        context: RequestContext,
+        keys: &[RowKey],
+    ) -> Result<Option<Versioned<Vec<Stamp>>>, ReplicaError> {
+        let _partition = self.replica.cells().lock(context.partition);
+        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
+        let Some(purge_context) = self.purge_context(context) else {
             return Ok(None);
         };
         let (mut value, mut written_at) = (Vec::with_capacity(keys.len()), Position::default());
         for key in keys {
             let cell = self.replica.cells().load(epoch, key, Fetch::Head)?;
-            let is_allowed = self.replica.shards().allows_purge(at, epoch, key)?;
+            let is_allowed = self.replica.shards().allows_purge(context, epoch, key)?;
             value.push(if is_allowed { report(&cell.value) } else { Stamp::ZERO });
             written_at = written_at.max(cell.written_at);
         }
-        self.record_reported(epoch, grounds, keys, &value);
+        self.record_reported(epoch, purge_context, keys, &value);
         Ok(Some(Versioned { value, written_at }))
     }
 
     /// Purges those of the tombstones that this node may purge. All replicas have reported them under the request's
     /// view.
-    pub async fn purge(&self, at: RequestContext, tombstones: &[(RowKey, Stamp)]) -> Result<CallReply, ReplicaError> {
+    pub async fn purge(
+        &self,
+        context: RequestContext,
+        tombstones: &[(RowKey, Stamp)],
+    ) -> Result<CallReply, ReplicaError> {
         self.replica.cells().ready().await?;
         if tombstones.len() > REQUEST_MAX_ROWS {
             return Ok(CallReply::Failed);
         }
         let (mut count, mut position) = (0, Position::default());
-        for some in tombstones.chunks(ROWS_UNDER_LOCK) {
-            let (purged, written_at) = self.purge_now(at, some)?;
+        for chunk in tombstones.chunks(ROWS_UNDER_LOCK) {
+            let (purged, written_at) = self.purge_chunk(context, chunk)?;
             (count, position) = (count + purged, position.max(written_at));
         }
         self.replica.durable(position).await?;
         Ok(CallReply::Forgotten(count))
     }
 
-    fn purge_now(&self, at: RequestContext, tombstones: &[(RowKey, Stamp)]) -> Result<(u32, Position), ReplicaError> {
-        let mut rows = self.replica.cells().lock(at.partition);
-        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
-        let Some(grounds) = self.purge_context(at) else {
+    fn purge_chunk(
+        &self,
+        context: RequestContext,
+        tombstones: &[(RowKey, Stamp)],
+    ) -> Result<(u32, Position), ReplicaError> {
+        let mut rows = self.replica.cells().lock(context.partition);
+        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
+        let Some(purge_context) = self.purge_context(context) else {
             return Ok((0, Position::default()));
         };
         let mut floor = self.replica.cells().floor(epoch)?.value.unwrap_or_default();
         let mut purged = Vec::new();
         for (key, tombstone) in tombstones {
-            let is_allowed =
-                is_purgeable(key) && self.is_old(*tombstone) && self.replica.shards().allows_purge(at, epoch, key)?;
+            let is_allowed = is_purgeable(key)
+                && self.is_old(*tombstone)
+                && self.replica.shards().allows_purge(context, epoch, key)?;
             let cell = self.replica.cells().load(epoch, key, Fetch::Head)?;
             let raised = floor_after_purge::<Row, NodeRules>(&cell.value, floor, *tombstone);
             if let Some(raised) = raised.filter(|_| is_allowed) {
@@ -206,25 +226,34 @@ impl RowReplica<'_> {
         }
         let keys: Vec<&RowKey> = purged.iter().map(|(key, _)| *key).collect();
         let position = rows.purge(epoch, &keys, floor)?;
-        self.record_purged(epoch, grounds, &purged, floor, position);
+        self.record_purged(epoch, purge_context, &purged, floor, position);
         Ok((u32::try_from(purged.len()).unwrap_or(u32::MAX), position))
     }
 
     /// The context in which this node may purge tombstones that were reported under this view; `None` if it may not.
-    fn purge_context(&self, at: RequestContext) -> Option<PurgeContext> {
+    fn purge_context(&self, context: RequestContext) -> Option<PurgeContext> {
         // With a skewed clock, this node would misjudge the age of tombstones.
-        if self.replica.standing().and_then(PeerTrust::clock_differs_us).is_some() {
+        if self
+            .replica
+            .peer_trust()
+            .and_then(PeerTrust::clock_differs_us)
+            .is_some()
+        {
             return None;
         }
-        let known = self.replica.layouts().now();
-        let (me, knowledge) = (known.peer.me, &known.peer.knowledge);
-        let grounds = PurgeContext {
-            view: at.view,
-            known_at: known.written_at.0,
-            syncs: self.replica.active_pulls.of(at.partition),
+        let snapshot = self.replica.layouts().now();
+        let (me, knowledge) = (snapshot.peer.me, &snapshot.peer.knowledge);
+        let purge_context = PurgeContext {
+            view: context.view,
+            known_at: snapshot.written_at.0,
+            syncs: self.replica.active_pulls.of(context.partition),
         };
-        let activity = SyncActivity::of(grounds.syncs, known.synced(at.partition, me), known.newest());
-        may_purge::<NodeRules>(knowledge, me, at.partition, at.view, activity).then_some(grounds)
+        let activity = SyncActivity::of(
+            purge_context.syncs,
+            snapshot.synced(context.partition, me),
+            snapshot.newest(),
+        );
+        may_purge::<NodeRules>(knowledge, me, context.partition, context.view, activity).then_some(purge_context)
     }
 
     /// Whether a tombstone is old enough by this node's clock, because the requester's clock may be ahead. A watermark
@@ -234,21 +263,21 @@ impl RowReplica<'_> {
         tombstone.time.saturating_add(age_us / 2) <= self.replica.dates().due_us
     }
 
-    /// The caller of this and the following functions holds the partition's lock, so that the trace has the order in
-    /// which the rows and the watermark changed.
-    fn record_reported(&self, epoch: PartitionEpoch, grounds: PurgeContext, keys: &[RowKey], held: &[Stamp]) {
+    /// Traces a report. The caller of this and the following functions holds the partition's lock, so that the trace
+    /// has the order in which the rows and the watermark changed.
+    fn record_reported(&self, epoch: PartitionEpoch, purge_context: PurgeContext, keys: &[RowKey], stamps: &[Stamp]) {
         let Some(recorder) = self.replica.recorder() else {
             return;
         };
-        let all = keys.iter().zip(held);
-        let wanted = all.filter(|(key, _)| recorder.wants(key));
-        let held: Vec<(RowKey, Stamp)> = wanted.map(|(key, held)| (key.clone(), *held)).collect();
-        if !held.is_empty() {
+        let rows = keys.iter().zip(stamps);
+        let traced = rows.filter(|(key, _)| recorder.is_traced(key));
+        let stamps: Vec<(RowKey, Stamp)> = traced.map(|(key, stamp)| (key.clone(), *stamp)).collect();
+        if !stamps.is_empty() {
             recorder.record(&Record::Reported(ReportStep {
                 partition: epoch.partition,
                 entered: epoch.entered,
-                grounds,
-                held,
+                grounds: purge_context,
+                held: stamps,
             }));
         }
     }
@@ -256,7 +285,7 @@ impl RowReplica<'_> {
     fn record_purged(
         &self,
         epoch: PartitionEpoch,
-        grounds: PurgeContext,
+        purge_context: PurgeContext,
         purged: &[(&RowKey, Stamp)],
         floor: Stamp,
         position: Position,
@@ -264,11 +293,11 @@ impl RowReplica<'_> {
         let Some(recorder) = self.replica.recorder() else {
             return;
         };
-        for (key, tombstone) in purged.iter().filter(|(key, _)| recorder.wants(key)) {
+        for (key, tombstone) in purged.iter().filter(|(key, _)| recorder.is_traced(key)) {
             recorder.record(&Record::Forgotten(PurgedRow {
                 partition: epoch.partition,
                 entered: epoch.entered,
-                grounds,
+                grounds: purge_context,
                 key: (*key).clone(),
                 tombstone: *tombstone,
                 floor,

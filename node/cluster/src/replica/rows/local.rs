@@ -1,4 +1,11 @@
 //! The replica's side of [local reads](trellis_spec::local): reports about rows, and the ledger that they rest on.
+//!
+//! The *ledger* is a replica's record of the rows that it may serve without a quorum (`docs/design/local-reads.md`). A
+//! *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has versioning. A
+//! *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
+//!
+//! A partition's *epoch* is the layout in which this node last became its replica. A *cell* is a replica's state for
+//! one row: its promise and its accepted value.
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::digest::leaves::LeafSet;
@@ -33,7 +40,7 @@ struct LocalValue {
 impl RowReplica<'_> {
     pub(in crate::replica) async fn serve_local(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         request: Request,
     ) -> Result<CallReply, ReplicaError> {
         match request {
@@ -43,19 +50,19 @@ impl RowReplica<'_> {
                 fetch,
                 max_stale_ms,
             } => {
-                let (response, position) = self.report_row(at, &key, gate.as_deref(), fetch)?;
+                let (response, position) = self.report_row(context, &key, gate.as_deref(), fetch)?;
                 // The next comparison should end before this one is too old for the reader.
                 if let Response::Report { report, .. } = &response
                     && report.staleness_ms.is_none_or(|ms| ms > max_stale_ms / 2)
                 {
-                    self.replica.repairs.due.add([at.partition], Priority::Routine);
+                    self.replica.repairs.due.add([context.partition], Priority::Routine);
                 }
                 self.replica.durable(position).await?;
                 Ok(CallReply::Local(response))
             }
             Request::Confirm { key, ballot } => {
-                let mut rows = self.replica.cells.lock(at.partition);
-                let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+                let mut rows = self.replica.cells.lock(context.partition);
+                let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
                 rows.state.ledgers.entry(epoch).or_default().confirm(key, ballot);
                 Ok(CallReply::Local(Response::Confirmed))
             }
@@ -65,37 +72,37 @@ impl RowReplica<'_> {
     /// Reads the row, its gate, its fence and the ledger in one snapshot.
     fn report_row(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         key: &[u8],
         gate: Option<&[u8]>,
         fetch: Fetch,
     ) -> Result<(Response, Position), ReplicaError> {
-        let state = self.replica.cells.share(at.partition);
-        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
-        self.replica.shards().check_row_fence(at, epoch, key)?;
+        let state = self.replica.cells.lock_shared(context.partition);
+        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
+        self.replica.shards().check_row_fence(context, epoch, key)?;
         let (gate, fence) = (
             self.replica.gate(epoch, gate)?,
             self.replica.shards().fence_of_row(epoch, key)?,
         );
         let empty = Ledger::default();
         let ledger = state.ledgers.get(&epoch).map_or(&empty, |ledger| ledger);
-        let held = match VersionedKey::of_row(key, 0) {
-            Some((key, RowId::Current)) => self.held_version(epoch, &key, fetch, ledger)?,
-            Some((_, RowId::Version(_))) | None => self.held_row(epoch, key, fetch, ledger)?,
+        let local_value = match VersionedKey::of_row(key, 0) {
+            Some((key, RowId::Current)) => self.local_version(epoch, &key, fetch, ledger)?,
+            Some((_, RowId::Version(_))) | None => self.local_row(epoch, key, fetch, ledger)?,
         };
         let report = Report {
-            accepted: held.value.cell.accepted,
-            is_confirmed: held.value.is_confirmed,
+            accepted: local_value.value.cell.accepted,
+            is_confirmed: local_value.value.is_confirmed,
             staleness_ms: ledger.staleness_ms::<NodeRules>(key, fence.as_ref(), self.ledger_ms()),
             gate: gate.value.gate,
-            agrees: held.value.agrees,
+            agrees: local_value.value.agrees,
         };
-        let is_legacy = held.value.is_legacy;
-        let position = held.written_at.max(gate.written_at);
+        let is_legacy = local_value.value.is_legacy;
+        let position = local_value.written_at.max(gate.written_at);
         Ok((Response::Report { report, is_legacy }, position))
     }
 
-    fn held_row(
+    fn local_row(
         &self,
         epoch: PartitionEpoch,
         key: &[u8],
@@ -112,7 +119,7 @@ impl RowReplica<'_> {
         Ok(Versioned { value, written_at })
     }
 
-    fn held_version(
+    fn local_version(
         &self,
         epoch: PartitionEpoch,
         key: &VersionedKey,
@@ -127,14 +134,14 @@ impl RowReplica<'_> {
             true => RowId::Version(VersionId::Null),
             false => RowId::Current,
         };
-        let (cell, stored) = (loaded.stored_form(row), key.row(row).key);
+        let (cell, stored_key) = (loaded.stored_form(row), key.row(row).key);
         let version = loaded.current().map(|version| RowId::Version(version.id));
         let is_confirmed = match version {
             Some(version) => {
                 let ballot = loaded.cell(version).map(Cell::ballot).unwrap_or_default();
-                ledger.is_version_confirmed::<NodeRules>((&stored, cell.ballot()), (&key.row(version).key, ballot))
+                ledger.is_version_confirmed::<NodeRules>((&stored_key, cell.ballot()), (&key.row(version).key, ballot))
             }
-            None => is_row_confirmed(ledger, &stored, &cell),
+            None => is_row_confirmed(ledger, &stored_key, &cell),
         };
         let value = LocalValue {
             cell,
@@ -148,7 +155,7 @@ impl RowReplica<'_> {
 
     /// Records the start of a comparison in the ledger. Returns `None` for a partition of blocks, which has no ledger.
     pub(crate) fn start_comparison(&self, partition: Partition) -> Option<StartedComparison> {
-        let mut rows = (!self.replica.is_of_blocks(partition)).then(|| self.replica.cells.lock(partition))?;
+        let mut rows = (!self.replica.is_block_partition(partition)).then(|| self.replica.cells.lock(partition))?;
         let (epoch, started_ms) = (self.replica.epoch(partition)?, self.ledger_ms());
         let fences = self.replica.shards().fences(epoch).ok()?.into_iter();
         let fences = fences.map(|fence| (fence.shard, fence.version)).collect();

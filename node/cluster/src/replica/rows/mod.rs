@@ -1,4 +1,11 @@
 //! The replica's side of the protocols on rows: registers, listings, searches, local reads, purges and syncs.
+//!
+//! A *view* is the range of layout versions that are active for a partition. A *gate* is the row that rejects writes
+//! while a bucket is being deleted, and records whether it has versioning. A replica's *ceiling* is a durable upper
+//! bound on the ballots that it has promised or accepted in a partition.
+//!
+//! A partition's *epoch* is the layout in which this node last became its replica. A *cell* is a replica's state for
+//! one row: its promise and its accepted value.
 
 pub(crate) mod corrupt;
 pub(crate) mod floors;
@@ -31,7 +38,7 @@ pub struct RowReplica<'a> {
 impl RowReplica<'_> {
     pub(super) async fn serve_row(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         key: &[u8],
         gate: Option<&[u8]>,
         request: &Request<Row>,
@@ -39,16 +46,18 @@ impl RowReplica<'_> {
         if !matches!(request, Request::Read(_)) {
             self.replica.cells.ready().await?;
         }
-        let (call_reply, position) = self.transact(at, key, gate, request)?;
+        let (call_reply, position) = self.transact(context, key, gate, request)?;
         // Clients read objects through their gate. A read without it is a repair, or follows a failed authentication.
         if let (None, Request::Read(Fetch::Full), CallReply::Row { reply, .. }) = (gate, request, &call_reply)
-            && let Reply::Row { accepted: Some(held) } = reply
+            && let Reply::Row {
+                accepted: Some(accepted),
+            } = reply
         {
-            self.replica.row_repair().verify_body(at.partition, key, held);
+            self.replica.row_repair().verify_body(context.partition, key, accepted);
         }
         self.replica.durable(position).await?;
         if let Some(recorder) = &self.replica.recorder {
-            recorder.durable(position);
+            recorder.record_durable(position);
         }
         Ok(call_reply)
     }
@@ -57,18 +66,18 @@ impl RowReplica<'_> {
     /// change visible.
     fn transact(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         key: &[u8],
         gate: Option<&[u8]>,
         request: &Request<Row>,
     ) -> Result<(CallReply, Position), ReplicaError> {
         // The view is checked under the lock, so a pull under a newer view waits for this change and cannot miss it.
         let is_read = matches!(request, Request::Read(_));
-        let _shared = is_read.then(|| self.replica.cells.share(at.partition));
-        let mut rows = (!is_read).then(|| self.replica.cells.lock(at.partition));
-        let (shown, admitted) = self.replica.enter_for(at, key)?;
+        let _shared = is_read.then(|| self.replica.cells.lock_shared(context.partition));
+        let mut rows = (!is_read).then(|| self.replica.cells.lock(context.partition));
+        let (fencing_input, admitted) = self.replica.admit_for_row(context, key)?;
         let epoch = PartitionEpoch::of(&admitted);
-        self.replica.shards().check_row_fence(at, epoch, key)?;
+        self.replica.shards().check_row_fence(context, epoch, key)?;
         let gate_key = gate;
         let gate = self.replica.gate(epoch, gate_key)?;
         let versioned = rows
@@ -103,35 +112,36 @@ impl RowReplica<'_> {
         };
         let (now_us, skew_us) = (self.replica.now_us(), self.replica.skew_us());
         let served = serve_row::<Row, NodeRules>(&admitted, &stored, now_us, skew_us, request);
-        let at = RowContext {
+        let row_context = RowContext {
             admitted,
-            shown,
+            shown: fencing_input,
             key,
             gate_key,
             now_us,
             skew_us,
         };
         let recorder = self.replica.recorder.as_ref();
-        let mut step = recorder.and_then(|recorder| recorder.start_step(at, &stored, request, &served));
+        let mut step = recorder.and_then(|recorder| recorder.start_step(row_context, &stored, request, &served));
         let mut position = cell.written_at.max(gate.written_at).max(floor.written_at);
         if let Some(changed) = served.changed.filter(|_| !self.drops_change(request)) {
-            let room = reserve::for_request(request, &stored.cell);
+            let space_class = reserve::for_request(request, &stored.cell);
             let rows = rows.as_mut().expect("a read changes nothing");
             let replaced = match &versioned {
-                None => rows.replace(epoch, key, &stored.cell, changed, room)?,
-                // Some row of the key is corrupt.
+                None => rows.replace(epoch, key, &stored.cell, changed, space_class)?,
+                // The row belongs to a versioned key, but was served separately because some row of that key is
+                // corrupt.
                 Some((versioned, _)) => {
                     let change = RowChange::new(key, stored.cell, changed);
-                    rows.replace_all(epoch, vec![change], Some(Mark::disagreeing(versioned)), room)?
+                    rows.replace_all(epoch, vec![change], Some(Mark::disagreeing(versioned)), space_class)?
                 }
             };
             if is_corrupt {
-                rows.replaced_corrupt(epoch, key)?;
+                rows.clean_up_corrupt(epoch, key)?;
                 self.replica.repairs.report_loss(&[epoch.partition]);
             }
             step.iter_mut().for_each(|step| step.stored(replaced));
             position = position.max(replaced);
-            self.replica.note_stamp(newest_stamp(request).unwrap_or_default());
+            self.replica.record_stamp(newest_stamp(request).unwrap_or_default());
         }
         Ok((
             CallReply::Row {
@@ -144,7 +154,7 @@ impl RowReplica<'_> {
 
     /// Whether a seeded defect drops this change. Only test builds have such defects.
     fn drops_change(&self, request: &Request<Row>) -> bool {
-        let forgotten = matches!(request, Request::Prepare { .. }) && lacks(NodeFlaw::PromisesForgotten);
-        forgotten || lacks(NodeFlaw::ChangesLost) && self.replica.env.random_u64().is_multiple_of(50)
+        let drops_promise = matches!(request, Request::Prepare { .. }) && lacks(NodeFlaw::PromisesForgotten);
+        drops_promise || lacks(NodeFlaw::ChangesLost) && self.replica.env.random_u64().is_multiple_of(50)
     }
 }

@@ -2,6 +2,12 @@
 //!
 //! Keys are not ordered by digest leaf, so the rows of a leaf are found by scanning. A request for some leaves examines
 //! many more rows than it returns, to avoid one message per row.
+//!
+//! A *leaf* is one hash range of a partition's digest tree (`docs/design/anti-entropy.md`). A *view* is the range of
+//! layout versions that are active for a partition. A row is *settled* if a quorum has accepted its value. A
+//! partition's *epoch* is the layout in which this node last became its replica. The *floor*, or purge watermark, is
+//! the stamp above which a replica has purged no tombstone (`docs/design/tombstones.md`). A *cell* is a replica's state
+//! for one row: its promise and its accepted value.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,9 +25,8 @@ use trellis_storage::{Position, Versioned};
 use super::RowReplica;
 use super::scan::Page;
 use crate::common::keyspace::PartitionEpoch;
-use crate::replica::cells::Range;
-use crate::replica::cells::reserve;
 use crate::replica::cells::writer::{Mark, RowChange};
+use crate::replica::cells::{Range, reserve};
 use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::replica::versions;
 use crate::wire::encode;
@@ -37,9 +42,9 @@ pub(in crate::replica) const STEPS_MAX: usize = 8;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyOutcome {
     /// The replica already holds the value, or a newer one.
-    Held,
+    AlreadyStored,
     /// The replica has stored the value.
-    Taken,
+    Stored,
     /// The value must be sent again with its inline body.
     NeedsBody,
     /// The replica has promised this ballot, which is above the value's.
@@ -51,28 +56,28 @@ impl RowReplica<'_> {
     /// visible.
     pub(crate) async fn pull(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         extent: &Extent,
         from: RowKey,
         limit: u32,
     ) -> Result<CallReply, ReplicaError> {
         let epoch = {
-            let _rows = self.replica.cells.lock(at.partition);
-            PartitionEpoch::of(&self.replica.enter(at)?)
+            let _rows = self.replica.cells.lock(context.partition);
+            PartitionEpoch::of(&self.replica.admit(context)?)
         };
         let limit = self.replica.pull_limit(limit);
-        let (page_recorder, first) = (self.page_recorder(&at.partition.0.to_be_bytes()), from.clone());
+        let (page_recorder, first) = (self.page_recorder(&context.partition.0.to_be_bytes()), from.clone());
         let range = match extent {
             Extent::Everything => {
                 self.replica
                     .cells
                     .scan(epoch, &from, None, limit, self.replica.limits.scan_max_bytes)?
             }
-            Extent::Leaves(leaves) => self.pick(epoch, leaves, from, limit).await?,
+            Extent::Leaves(leaves) => self.scan_leaves(epoch, leaves, from, limit).await?,
         };
         // Read the watermark after the rows, so that it covers the tombstones that were purged from them.
         let floor = self.replica.cells.floor(epoch)?;
-        let (shown, admitted) = self.replica.enter_for(at, &first)?;
+        let (fencing_input, admitted) = self.replica.admit_for_row(context, &first)?;
         self.replica.durable(range.written_at.max(floor.written_at)).await?;
         let Range { cells, bound } = range.value;
         let sends_rows = !lacks(NodeFlaw::EmptyPulls);
@@ -89,14 +94,14 @@ impl RowReplica<'_> {
                 bound: pulled.bound.as_ref(),
             };
             let (extent, floor) = (*extent, pulled.floor);
-            let step = page_recorder.read(admitted, shown, &page, PageOf::Pull { extent, floor });
+            let step = page_recorder.read(admitted, fencing_input, &page, PageOf::Pull { extent, floor });
             step.into_iter().for_each(|step| page_recorder.record(step));
         }
         Ok(CallReply::Pulled(pulled))
     }
 
     /// The rows in the given leaves, starting at `from`.
-    async fn pick(
+    async fn scan_leaves(
         &self,
         epoch: PartitionEpoch,
         leaves: &LeafSet,
@@ -129,40 +134,40 @@ impl RowReplica<'_> {
     /// Stores a settled row for a sync of this node under this view.
     pub async fn copy(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         key: &[u8],
-        held: &Accepted<Row>,
+        accepted: &Accepted<Row>,
     ) -> Result<CopyOutcome, ReplicaError> {
         self.replica.cells.ready().await?;
-        let partition = at.partition;
+        let partition = context.partition;
         let mut rows = self.replica.cells.lock(partition);
-        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
-        if !self.replica.shards().admits_copy(at, epoch, key)? {
-            return Ok(CopyOutcome::Held);
+        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
+        if !self.replica.shards().admits_copy(context, epoch, key)? {
+            return Ok(CopyOutcome::AlreadyStored);
         }
         let Versioned {
             value: cell,
             written_at,
         } = self.replica.cells.load(epoch, key, Fetch::Head)?;
-        let copied = match at.is_frozen() {
-            true => cell.merge(held),
-            false => cell.copy::<NodeRules>(held),
+        let copied = match context.is_frozen() {
+            true => cell.merge(accepted),
+            false => cell.copy::<NodeRules>(accepted),
         };
         match copied {
             Copied::Held => {
                 // A client's write may have stored it just now, and may not be durable yet.
                 self.replica.copied.fetch_max(written_at.0, Ordering::Relaxed);
-                Ok(CopyOutcome::Held)
+                Ok(CopyOutcome::AlreadyStored)
             }
             Copied::Promised(above) => Ok(CopyOutcome::Promised(above)),
-            Copied::Taken(_) if !held.content.is_whole() => Ok(CopyOutcome::NeedsBody),
+            Copied::Taken(_) if !accepted.content.is_whole() => Ok(CopyOutcome::NeedsBody),
             Copied::Taken(changed) => {
-                let (room, gate) = (
-                    reserve::for_value(held, &cell),
+                let (space_class, gate) = (
+                    reserve::for_value(accepted, &cell),
                     self.replica.gate(epoch, gate_of(key).as_deref())?,
                 );
                 let position = match versions::versioned_row(key, gate.value.gate) {
-                    None => rows.replace(epoch, key, &cell, changed, room)?,
+                    None => rows.replace(epoch, key, &cell, changed, space_class)?,
                     Some((versioned, row)) => {
                         let disagrees = self
                             .replica
@@ -172,22 +177,22 @@ impl RowReplica<'_> {
                             key: &versioned,
                             disagrees,
                         };
-                        rows.replace_all(epoch, vec![RowChange::new(key, cell, changed)], Some(mark), room)?
+                        rows.replace_all(epoch, vec![RowChange::new(key, cell, changed)], Some(mark), space_class)?
                     }
                 };
                 self.replica.copied.fetch_max(position.0, Ordering::Relaxed);
-                if let Some(recorder) = self.replica.recorder().filter(|recorder| recorder.wants(key)) {
+                if let Some(recorder) = self.replica.recorder().filter(|recorder| recorder.is_traced(key)) {
                     recorder.record(&Record::Copied {
                         partition,
                         entered: epoch.entered,
                         key: key.to_vec(),
                     });
                 }
-                self.replica.note_stamp(held.ballot);
-                if held.content.live().is_some_and(|row| row.fence().is_some()) {
+                self.replica.record_stamp(accepted.ballot);
+                if accepted.content.live().is_some_and(|row| row.fence().is_some()) {
                     self.replica.shards.fences.changed();
                 }
-                Ok(CopyOutcome::Taken)
+                Ok(CopyOutcome::Stored)
             }
         }
     }

@@ -1,4 +1,7 @@
 //! Serves pages of rows for listings, and records pages in the trace.
+//!
+//! A *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has versioning. A
+//! *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
 
 use trellis_spec::layout::{Admitted, Partition};
 use trellis_spec::listing::Scanned;
@@ -36,17 +39,26 @@ impl PageRecorder<'_> {
     pub(in crate::replica) fn read<V: Shape>(
         &self,
         admitted: Admitted,
-        shown: FencingInput,
+        fencing_input: FencingInput,
         page: &Page<'_, V>,
-        of: PageOf,
+        page_kind: PageOf,
     ) -> Option<PageStep> {
-        let at = Reading {
+        let reading = Reading {
             durable: self.durable,
             admitted,
-            shown,
+            shown: fencing_input,
         };
         let is_short = page.cells.len() <= RECORDED_ROWS_MAX;
-        is_short.then(|| PageStep::read(at, page.from.clone(), page.limit, page.cells, page.bound.cloned(), of))
+        is_short.then(|| {
+            PageStep::from_cells(
+                reading,
+                page.from.clone(),
+                page.limit,
+                page.cells,
+                page.bound.cloned(),
+                page_kind,
+            )
+        })
     }
 
     /// Adds the record to the trace.
@@ -56,9 +68,12 @@ impl PageRecorder<'_> {
 }
 
 impl RowReplica<'_> {
-    /// Prepares to record a page, if tracing is enabled and its sample includes the key `chosen_by`.
-    pub(super) fn page_recorder(&self, chosen_by: &[u8]) -> Option<PageRecorder<'_>> {
-        let recorder = self.replica.recorder().filter(|recorder| recorder.wants(chosen_by))?;
+    /// Prepares to record a page, if tracing is enabled and its sample includes `sample_key`.
+    pub(super) fn page_recorder(&self, sample_key: &[u8]) -> Option<PageRecorder<'_>> {
+        let recorder = self
+            .replica
+            .recorder()
+            .filter(|recorder| recorder.is_traced(sample_key))?;
         let durable = recorder.durable_so_far();
         Some(PageRecorder { recorder, durable })
     }
@@ -82,14 +97,14 @@ impl RowReplica<'_> {
     /// A page of a listing.
     pub async fn scan<V: Listable>(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         from: &RowKey,
         to: &RowKey,
         limit: u32,
         gate_key: Option<&[u8]>,
     ) -> Result<CallReply, ReplicaError> {
         let page_recorder = self.page_recorder(from);
-        let (_, admitted) = self.replica.enter_for(at, from)?;
+        let (_, admitted) = self.replica.admit_for_row(context, from)?;
         let epoch = PartitionEpoch::of(&admitted);
         let limit = self.replica.limits.scan_max_rows.min(limit as usize).max(1);
         // Read the gate first: if it is closed, every write that it ever admitted is visible to the scan.
@@ -99,27 +114,27 @@ impl RowReplica<'_> {
                 .cells
                 .scan_as::<V>(epoch, from, Some(to), limit, self.replica.limits.scan_max_bytes)?;
         // Rows that were read after a newer view or fence took effect must not be sent under the older one.
-        let (shown, admitted) = self.replica.enter_for(at, from)?;
-        self.replica.shards().check_row_fence(at, epoch, from)?;
-        let read = page_recorder.as_ref().and_then(|page_recorder| {
+        let (fencing_input, admitted) = self.replica.admit_for_row(context, from)?;
+        self.replica.shards().check_row_fence(context, epoch, from)?;
+        let traced_step = page_recorder.as_ref().and_then(|page_recorder| {
             let page = Page {
                 from,
                 limit: limit + V::UNCOUNTED_MAX_ROWS,
                 cells: &range.value.cells,
                 bound: range.value.bound.as_ref(),
             };
-            let of = PageOf::Scan {
+            let page_kind = PageOf::Scan {
                 to: to.clone(),
                 gate_key: gate_key.map(<[u8]>::to_vec),
                 gate: gate.value,
                 told: Vec::new(),
             };
-            page_recorder.read(admitted, shown, &page, of)
+            page_recorder.read(admitted, fencing_input, &page, page_kind)
         });
         let rows = scanned_rows(range.value.cells);
-        if let Some((page_recorder, mut step)) = page_recorder.zip(read) {
-            if let PageOf::Scan { told, .. } = &mut step.of {
-                told.extend(rows.iter().map(|(_, held)| held.ballot));
+        if let Some((page_recorder, mut step)) = page_recorder.zip(traced_step) {
+            if let PageOf::Scan { told: ballots, .. } = &mut step.of {
+                ballots.extend(rows.iter().map(|(_, accepted)| accepted.ballot));
             }
             page_recorder.record(step);
         }

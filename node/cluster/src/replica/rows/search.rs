@@ -1,4 +1,10 @@
 //! The replica's side of a [search](trellis_spec::search): scans the current objects, and evaluates the filter.
+//!
+//! The replica divides the range into *chunks* at keys that all replicas agree on, so that the coordinator can compare
+//! their results (`docs/design/search.md`). In a versioned bucket, each key has one row per version, and a *current
+//! row* that points to the newest one (`docs/design/versioning.md`).
+//!
+//! A *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has versioning.
 
 use std::time::Duration;
 
@@ -73,7 +79,7 @@ impl RowReplica<'_> {
     /// The chunks of a range, from its start up to the first limit that the scan reaches.
     pub(in crate::replica) async fn search(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         request: &Request,
     ) -> Result<CallReply, ReplicaError> {
         let Ok(filter) = Filter::parse(&request.query) else {
@@ -82,9 +88,12 @@ impl RowReplica<'_> {
         let range = &request.range;
         let gate_key = Address::gate(range.bucket, range.shard).key;
         if range.gate.gate.is_versioned() {
-            self.replica.versions().adopt_gate(at, &gate_key, range.gate).await?;
+            self.replica
+                .versions()
+                .adopt_gate(context, &gate_key, range.gate)
+                .await?;
         }
-        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
         let gate = self.replica.gate(epoch, Some(&gate_key))?;
         let mut scan = Scan {
             filter,
@@ -112,8 +121,8 @@ impl RowReplica<'_> {
             yield_now().await;
         };
         // Rows that were read after a newer view or fence took effect must not be sent under the older one.
-        self.replica.enter(at)?;
-        self.replica.shards().check_fence(at, epoch, range.bucket)?;
+        self.replica.admit(context)?;
+        self.replica.shards().check_fence(context, epoch, range.bucket)?;
         self.replica.durable(written_at).await?;
         let (chunks, gate) = (scan.chunker.finish(bound), gate.value.gate);
         Ok(CallReply::Searched(Response { chunks, gate }))
@@ -123,26 +132,26 @@ impl RowReplica<'_> {
     fn read_batch(&self, epoch: PartitionEpoch, request: &Request, from: &[u8]) -> Result<Batch, CellsError> {
         let range = &request.range;
         let (mut bound, mut written_at) = (None::<Bytes>, Position::default());
-        let mut read = |table: u8, head: &[u8]| {
-            let row = |key: &[u8]| physical(table, epoch, &[head, key].concat());
+        let mut read_table = |table: u8, key_prefix: &[u8]| {
+            let row = |key: &[u8]| physical(table, epoch, &[key_prefix, key].concat());
             let end = request.end.clone().or_else(|| successor(&range.prefix));
             let (end, skipped) = (end.map_or_else(|| end_of(&row(&[])), |end| row(&end)), row(&[]).len());
-            let mut found = self.replica.cells.rows.scan(&row(from), &end, BATCH_ROWS + 1)?;
-            found.value.iter_mut().for_each(|(key, _)| key.advance(skipped));
-            let next = found.value.get(BATCH_ROWS).map(|(key, _)| key.clone());
+            let mut page = self.replica.cells.rows.scan(&row(from), &end, BATCH_ROWS + 1)?;
+            page.value.iter_mut().for_each(|(key, _)| key.advance(skipped));
+            let next = page.value.get(BATCH_ROWS).map(|(key, _)| key.clone());
             bound = bound.take().into_iter().chain(next).min();
-            written_at = written_at.max(found.written_at);
-            Ok::<_, CellsError>(found.value)
+            written_at = written_at.max(page.written_at);
+            Ok::<_, CellsError>(page.value)
         };
         let (mut marks, mut rows) = if range.gate.gate.is_versioned() {
-            let marks = read(DISAGREEMENTS, &range.bucket.0)?;
-            let nulls = read(HEADS, &range.bucket.objects_from(&[]))?;
-            let mut rows = read(HEADS, &range.bucket.currents_from(&[]))?;
+            let marks = read_table(DISAGREEMENTS, &range.bucket.0)?;
+            let nulls = read_table(HEADS, &range.bucket.objects_from(&[]))?;
+            let mut rows = read_table(HEADS, &range.bucket.currents_from(&[]))?;
             rows.extend(nulls);
-            rows.sort_by(|(one, _), (other, _)| one.cmp(other));
+            rows.sort_by(|(left, _), (right, _)| left.cmp(right));
             (marks, rows)
         } else {
-            (Vec::new(), read(HEADS, &range.bucket.objects_from(&[]))?)
+            (Vec::new(), read_table(HEADS, &range.bucket.objects_from(&[]))?)
         };
         if let Some(bound) = &bound {
             for table in [&mut marks, &mut rows] {
@@ -166,7 +175,7 @@ impl Scan {
             if previous == Some(key) {
                 continue;
             }
-            let Some(held) = read_object(stored)?.accepted else {
+            let Some(accepted) = read_object(stored)?.accepted else {
                 continue;
             };
             previous = Some(key);
@@ -179,7 +188,7 @@ impl Scan {
                 }
                 self.chunker.cut(key.to_vec());
             }
-            self.add_row(key, &held, stored)?;
+            self.add_row(key, &accepted, stored)?;
         }
         if marks.next().is_some() {
             self.chunker.invalidate();
@@ -197,20 +206,23 @@ impl Scan {
         total.rows > 0 && (total.rows >= limit.rows || total.matches >= limit.matches || total.bytes >= limit.bytes)
     }
 
-    fn add_row(&mut self, key: &[u8], held: &Accepted<Head<'_>>, stored: &[u8]) -> Result<(), DecodeError> {
+    fn add_row(&mut self, key: &[u8], accepted: &Accepted<Head<'_>>, stored: &[u8]) -> Result<(), DecodeError> {
         self.chunk.rows += 1;
         let mut matched = None;
-        if let Content::Value(head) = &held.content
+        if let Content::Value(head) = &accepted.content
             && self.filter.matches(&Candidate { key, head })
         {
             let header_bytes = head.headers.iter().map(|(name, value)| name.len() + value.len() + 4);
             self.chunk.matches += 1;
             self.chunk.bytes += key.len() + head.etag.len() + header_bytes.sum::<usize>() + ENTRY_BYTES;
             let cell: Cell<Row> = decode(stored)?;
-            let object = cell.accepted.as_ref().and_then(|held| held.content.live()?.object());
+            let object = cell
+                .accepted
+                .as_ref()
+                .and_then(|accepted| accepted.content.live()?.object());
             matched = Some((key.to_vec(), hit(object.ok_or(DecodeError::NoObject)?)));
         }
-        self.chunker.add(key, held, matched);
+        self.chunker.add(key, accepted, matched);
         Ok(())
     }
 }

@@ -36,12 +36,12 @@ pub struct CachedRun {
 impl RunCache {
     /// Invalidates the run that contains a row which was changed or removed.
     pub(in crate::replica) fn change(&mut self, key: &[u8]) {
-        if let Some(first) = self.around(key).cloned() {
+        if let Some(first) = self.run_containing(key).cloned() {
             self.0.remove(&first);
         }
     }
 
-    fn around(&self, key: &[u8]) -> Option<&RowKey> {
+    fn run_containing(&self, key: &[u8]) -> Option<&RowKey> {
         let mut before = self.0.range::<[u8], _>((Bound::Unbounded, Bound::Included(key)));
         let (first, run) = before.next_back()?;
         (*key < *run.end).then_some(first)
@@ -66,8 +66,8 @@ impl Writer<'_> {
         to: &RowKey,
         limit: u64,
     ) -> Result<ControlFlow<Option<RowKey>>, CellsError> {
-        let known = self.state.tombstone_runs.entry(epoch).or_default();
-        while let Some(next) = known.0.get(&skipped.end)
+        let cache = self.state.tombstone_runs.entry(epoch).or_default();
+        while let Some(next) = cache.0.get(&skipped.end)
             && next.end <= *to
             && skipped.tombstones.count + next.tombstones.count <= limit
         {
@@ -77,21 +77,21 @@ impl Writer<'_> {
         if from >= *to {
             return Ok(ControlFlow::Break(None));
         }
-        let mut later = known.0.range::<RowKey, _>((Bound::Excluded(&from), Bound::Unbounded));
+        let mut later = cache.0.range::<RowKey, _>((Bound::Excluded(&from), Bound::Unbounded));
         let end = later.next().map_or(to, |(first, _)| first.min(to));
-        let read = self.cells.scan(epoch, &from, Some(end), STEP_ROWS, usize::MAX)?;
-        let (mut tombstones, left) = (Tombstones::default(), limit - skipped.tombstones.count);
-        let cells = read.value.cells.into_iter();
-        let mut held = cells.filter_map(|(key, cell)| Some((key, cell.accepted?)));
-        let until = held.find_map(|(key, held)| (!tombstones.take(&key, &held, left)).then_some(key));
+        let page = self.cells.scan(epoch, &from, Some(end), STEP_ROWS, usize::MAX)?;
+        let (mut tombstones, remaining) = (Tombstones::default(), limit - skipped.tombstones.count);
+        let cells = page.value.cells.into_iter();
+        let mut values = cells.filter_map(|(key, cell)| Some((key, cell.accepted?)));
+        let until = values.find_map(|(key, accepted)| (!tombstones.try_add(&key, &accepted, remaining)).then_some(key));
         let next = CachedRun {
             tombstones,
-            end: until.clone().or(read.value.bound).unwrap_or_else(|| end.clone()),
-            written_at: read.written_at,
+            end: until.clone().or(page.value.bound).unwrap_or_else(|| end.clone()),
+            written_at: page.written_at,
         };
         skipped.extend(&next);
-        if tombstones.count >= CACHED_MIN_ROWS && known.around(&from).is_none() {
-            known.0.insert(from, next);
+        if tombstones.count >= CACHED_MIN_ROWS && cache.run_containing(&from).is_none() {
+            cache.0.insert(from, next);
         }
         Ok(until.map_or(ControlFlow::Continue(()), |until| ControlFlow::Break(Some(until))))
     }
@@ -101,12 +101,12 @@ impl RowReplica<'_> {
     /// Summarises the tombstones at the start of a range, at most `limit` of them.
     pub(in crate::replica) async fn summarize_tombstones(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         from: RowKey,
         to: &RowKey,
         limit: u64,
     ) -> Result<CallReply, ReplicaError> {
-        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
         let first = from.clone();
         let mut skipped = CachedRun {
             end: from,
@@ -116,11 +116,11 @@ impl RowReplica<'_> {
             let step = self
                 .replica
                 .cells
-                .lock(at.partition)
+                .lock(context.partition)
                 .skip_tombstones(epoch, &mut skipped, to, limit)?;
             // Rows that were read after a newer view or fence took effect must not be sent under the older one.
-            self.replica.enter(at)?;
-            self.replica.shards().check_row_fence(at, epoch, &first)?;
+            self.replica.admit(context)?;
+            self.replica.shards().check_row_fence(context, epoch, &first)?;
             match step {
                 ControlFlow::Break(until) => break until,
                 ControlFlow::Continue(()) => yield_now().await,

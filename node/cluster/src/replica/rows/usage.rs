@@ -1,4 +1,6 @@
 //! Reports the usage of buckets on this replica to a coordinator.
+//!
+//! A *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
 
 use std::collections::BTreeMap;
 
@@ -52,10 +54,10 @@ impl RowReplica<'_> {
             MapVersions::new(),
         );
         for (partition, view, buckets) in &request.partitions {
-            let at = RequestContext::of_reader(*partition, *view, request.newest);
-            let counters = self.usage_in(at, buckets, &mut versions).await;
-            reports.push(counters.unwrap_or_else(|refused| {
-                tracing::debug!(%refused, "rejected a bucket usage query");
+            let context = RequestContext::of_reader(*partition, *view, request.newest);
+            let counters = self.usage_in(context, buckets, &mut versions).await;
+            reports.push(counters.unwrap_or_else(|error| {
+                tracing::debug!(refused = %error, "rejected a bucket usage query");
                 None
             }));
         }
@@ -64,13 +66,13 @@ impl RowReplica<'_> {
 
     async fn usage_in(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         buckets: &[BucketId],
         versions: &mut MapVersions,
     ) -> Result<Option<Vec<UsageCounters>>, ReplicaError> {
         let (epoch, counters) = {
-            let mut rows = self.replica.cells.lock(at.partition);
-            let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+            let mut rows = self.replica.cells.lock(context.partition);
+            let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
             (epoch, rows.counters(epoch, buckets)?)
         };
         let Some(mut counters) = counters else { return Ok(None) };

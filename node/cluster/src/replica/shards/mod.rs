@@ -1,4 +1,11 @@
 //! The replica's side of [range shards](trellis_spec::shard): stores fences, and applies their rules to requests.
+//!
+//! A *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
+//! Each request carries its sender's fence in a shard *header*. A row has *departed* once its range has moved to
+//! another shard, which a *mover* node drives.
+//!
+//! A partition's *epoch* is the layout in which this node last became its replica. The *floor*, or purge watermark, is
+//! the stamp above which a replica has purged no tombstone (`docs/design/tombstones.md`).
 
 mod moves;
 mod removal;
@@ -10,7 +17,7 @@ use std::sync::Mutex;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::register::{Accepted, Content, Fetch};
 use trellis_spec::row::{Address, Row};
-use trellis_spec::shard::{Fence, Header, ShardId, is_frozen_version, position, shard_of_row};
+use trellis_spec::shard::{Fence, Header, ShardId, is_frozen_version, object_key_of, shard_of_row};
 use trellis_spec::stamp::Stamp;
 use trellis_storage::{Position, Versioned};
 
@@ -54,31 +61,31 @@ impl ShardReplica<'_> {
     /// Makes everything in a request's header durable, and returns the context in which to serve the request.
     pub(super) async fn enter_shard(
         &self,
-        mut at: RequestContext,
+        mut context: RequestContext,
         header: &Header,
     ) -> Result<RequestContext, ReplicaError> {
         let Header { fence, floor, gate } = header;
-        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
         if gate.gate.is_versioned() {
             self.replica
                 .versions()
-                .adopt_gate(at, &Address::gate(fence.shard, 0).key, *gate)
+                .adopt_gate(context, &Address::gate(fence.shard, 0).key, *gate)
                 .await?;
         }
         if *floor > Stamp::ZERO && self.replica.cells.floor(epoch)?.value < Some(*floor) {
-            self.replica.rows().raise_floor(at, *floor).await?;
+            self.replica.rows().raise_floor(context, *floor).await?;
         }
         let mut stored = self.stored_fence(epoch, fence.shard)?;
         if fence.replaces::<NodeRules>(stored.value.as_ref()) {
             self.replica
                 .rows()
-                .copy(at, &Fence::key(fence.shard), &row_of(fence))
+                .copy(context, &Fence::key(fence.shard), &row_of(fence))
                 .await?;
             stored = self.stored_fence(epoch, fence.shard)?;
         }
         self.replica.durable(stored.written_at).await?;
-        at.fence = Some((fence.shard, fence.version));
-        Ok(at)
+        context.fence = Some((fence.shard, fence.version));
+        Ok(context)
     }
 
     /// The local fence of a shard. It may be out of date, or missing.
@@ -103,7 +110,7 @@ impl ShardReplica<'_> {
             return Ok(Versioned { value, written_at });
         }
         let Versioned { value, written_at } = self.replica.cells.load(epoch, &Fence::key(shard), Fetch::Head)?;
-        let value = match value.accepted.map(|held| held.content) {
+        let value = match value.accepted.map(|accepted| accepted.content) {
             Some(Content::Value(Row::Fence(fence))) => Some(fence),
             Some(Content::Value(_) | Content::Tombstone) | None => None,
         };
@@ -113,12 +120,12 @@ impl ShardReplica<'_> {
     /// Rejects a request under an older shard map. The caller holds the partition's lock, or has already read its rows.
     pub(super) fn check_fence(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         epoch: PartitionEpoch,
         shard: ShardId,
     ) -> Result<(), ReplicaError> {
         match self.fence(epoch, shard)? {
-            Some(fence) if fence.rejects::<NodeRules>(at.fence_version(shard)) => {
+            Some(fence) if fence.rejects::<NodeRules>(context.fence_version(shard)) => {
                 Err(ReplicaError::Resharded(fence.into()))
             }
             Some(_) | None => Ok(()),
@@ -128,38 +135,40 @@ impl ShardReplica<'_> {
     /// Like [`Self::check_fence`], for the shard of a row, if it has one.
     pub(super) fn check_row_fence(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         epoch: PartitionEpoch,
         row: &[u8],
     ) -> Result<(), ReplicaError> {
-        shard_of_row(row).map_or(Ok(()), |shard| self.check_fence(at, epoch, shard))
+        shard_of_row(row).map_or(Ok(()), |shard| self.check_fence(context, epoch, shard))
     }
 
     /// Whether the row's shard allows its tombstone to be reported or purged.
     pub(super) fn allows_purge(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         epoch: PartitionEpoch,
         row: &[u8],
     ) -> Result<bool, ReplicaError> {
         let fence = self.fence_of_row(epoch, row)?;
-        Ok(fence.is_none_or(|fence| fence.allows_purge::<NodeRules>(at.fence_version(fence.shard), &position(row))))
+        Ok(fence.is_none_or(|fence| {
+            fence.allows_purge::<NodeRules>(context.fence_version(fence.shard), &object_key_of(row))
+        }))
     }
 
     /// Whether a row may be copied here. A repair must not restore a row that has departed, and a mover is fenced like
     /// a client.
     pub(super) fn admits_copy(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         epoch: PartitionEpoch,
         row: &[u8],
     ) -> Result<bool, ReplicaError> {
-        if at.fence.is_some() {
-            self.check_row_fence(at, epoch, row)?;
+        if context.fence.is_some() {
+            self.check_row_fence(context, epoch, row)?;
         }
         let departed = self.fence_of_row(epoch, row)?;
-        let departed = departed.and_then(|fence| fence.departed::<NodeRules>());
-        Ok(departed.is_none_or(|keys| !keys.contains(&position(row))))
+        let departed = departed.and_then(|fence| fence.removable_keys::<NodeRules>());
+        Ok(departed.is_none_or(|keys| !keys.contains(&object_key_of(row))))
     }
 
     /// The local fence of the shard that a stored row belongs to.

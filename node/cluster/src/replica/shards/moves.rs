@@ -1,4 +1,8 @@
-//! Serves the requests of a node that plans or drives a move.
+//! Serves the requests of a *mover*: a node that plans or drives the move of a key range to another shard.
+//!
+//! A *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
+//! A partition's *epoch* is the layout in which this node last became its replica. The *floor*, or purge watermark, is
+//! the stamp above which a replica has purged no tombstone (`docs/design/tombstones.md`).
 
 use tokio::task::yield_now;
 use trellis_env::seeded::NodeRules;
@@ -24,29 +28,33 @@ const COPIES_PER_YIELD: usize = 32;
 impl ShardReplica<'_> {
     pub(in crate::replica) async fn serve_move(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         request: Request,
     ) -> Result<CallReply, ReplicaError> {
-        let epoch = match self.replica.enter(at) {
+        let epoch = match self.replica.admit(context) {
             Ok(admitted) => PartitionEpoch::of(&admitted),
             // A former owner can supply bodies, because the caller accepts only the value that a majority has reported.
             Err(rejection) if rejection.is_not_owner() && matches!(request, Request::Fetch(_)) => {
-                self.former_epoch(at.partition)?.ok_or(rejection)?
+                self.former_epoch(context.partition)?.ok_or(rejection)?
             }
             Err(rejection) => return Err(rejection),
         };
-        let response = match (request, at.fence) {
+        let response = match (request, context.fence) {
             (Request::Floor, Some((shard, _))) => {
-                self.check_fence(at, epoch, shard)?;
+                self.check_fence(context, epoch, shard)?;
                 let floor = self.replica.cells.floor(epoch)?;
                 self.replica.durable(floor.written_at).await?;
                 self.replica.rows().copies_durable().await?;
                 Response::Floor(floor.value.unwrap_or_default())
             }
-            (Request::Pull { from, to }, Some(_)) => Response::Pulled(self.pull_range(at, epoch, &from, &to).await?),
+            (Request::Pull { from, to }, Some(_)) => {
+                Response::Pulled(self.pull_range(context, epoch, &from, &to).await?)
+            }
             // The mover retries when enough new owners are synced.
-            (Request::Copy(_), _) if !at.is_frozen() && !self.accepts_copies(epoch) => return Ok(CallReply::Failed),
-            (Request::Copy(rows), Some(_)) => Response::Copied(self.copy_rows(at, &rows).await?),
+            (Request::Copy(_), _) if !context.is_frozen() && !self.accepts_copies(epoch) => {
+                return Ok(CallReply::Failed);
+            }
+            (Request::Copy(rows), Some(_)) => Response::Copied(self.copy_rows(context, &rows).await?),
             (Request::IsClean, Some((shard, _))) => {
                 let fence = self.fence(epoch, shard)?;
                 Response::IsClean(fence.is_some_and(|fence| self.is_clean(epoch, &fence)))
@@ -55,7 +63,7 @@ impl ShardReplica<'_> {
                 return Ok(CallReply::Failed);
             }
             (Request::Fetch(keys), _) => Response::Rows(self.fetch_full_rows(epoch, &keys).await?),
-            (Request::Size(shard), _) => Response::Size(self.table_sizes(at, shard).await?.values().sum()),
+            (Request::Size(shard), _) => Response::Size(self.table_sizes(context, shard).await?.values().sum()),
             (
                 Request::Cut {
                     shard,
@@ -63,7 +71,7 @@ impl ShardReplica<'_> {
                     upper_permille,
                 },
                 _,
-            ) => Response::Cut(self.find_cut(at, shard, &keys, upper_permille).await?),
+            ) => Response::Cut(self.find_cut(context, shard, &keys, upper_permille).await?),
             (Request::Wake, _) => {
                 self.replica.shards.requested_moves.changed();
                 Response::Awake
@@ -80,14 +88,15 @@ impl ShardReplica<'_> {
     }
 
     fn accepts_copies(&self, epoch: PartitionEpoch) -> bool {
-        let known = self.replica.layouts.now();
-        accepts_copies::<NodeRules>(epoch.entered, known.synced(epoch.partition, known.peer.me))
+        let snapshot = self.replica.layouts.now();
+        accepts_copies::<NodeRules>(epoch.entered, snapshot.synced(epoch.partition, snapshot.peer.me))
     }
 
-    /// The request's fence was stored under the partition's lock, so the page shows every change under an older one.
+    /// Reads a page of rows for the mover. The request's fence was stored under the partition's lock, so the page shows
+    /// every change under an older one.
     async fn pull_range(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         epoch: PartitionEpoch,
         from: &[u8],
         to: &[u8],
@@ -96,8 +105,8 @@ impl ShardReplica<'_> {
         let range = self.replica.cells.scan(epoch, from, Some(to), limit, max_bytes)?;
         let floor = self.replica.cells.floor(epoch)?;
         // Under a newer view or fence, the rows may have been removed during the scan.
-        self.replica.enter(at)?;
-        self.check_row_fence(at, epoch, from)?;
+        self.replica.admit(context)?;
+        self.check_row_fence(context, epoch, from)?;
         self.replica.durable(range.written_at.max(floor.written_at)).await?;
         let (Range { cells: rows, bound }, floor) = (range.value, floor.value.unwrap_or_default());
         Ok(Pulled { rows, bound, floor })
@@ -105,14 +114,14 @@ impl ShardReplica<'_> {
 
     async fn copy_rows(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         rows: &[(RowKey, Accepted<Row>)],
     ) -> Result<Vec<CopyResult>, ReplicaError> {
         let mut results = Vec::with_capacity(rows.len());
-        for some in rows.chunks(COPIES_PER_YIELD) {
-            for (key, held) in some {
-                results.push(match self.replica.rows().copy(at, key, held).await? {
-                    CopyOutcome::Held | CopyOutcome::Taken => CopyResult::Stored,
+        for chunk in rows.chunks(COPIES_PER_YIELD) {
+            for (key, accepted) in chunk {
+                results.push(match self.replica.rows().copy(context, key, accepted).await? {
+                    CopyOutcome::AlreadyStored | CopyOutcome::Stored => CopyResult::Stored,
                     CopyOutcome::NeedsBody => CopyResult::NeedsBody,
                     CopyOutcome::Promised(_) => CopyResult::Promised,
                 });
@@ -123,7 +132,7 @@ impl ShardReplica<'_> {
         Ok(results)
     }
 
-    /// A corrupt row is returned as missing, and the caller tries another replica.
+    /// Reads rows with their inline bodies. A corrupt row is returned as missing, and the caller tries another replica.
     async fn fetch_full_rows(
         &self,
         epoch: PartitionEpoch,
@@ -131,7 +140,7 @@ impl ShardReplica<'_> {
     ) -> Result<Vec<Option<Accepted<Row>>>, ReplicaError> {
         let (mut rows, mut bytes, mut written_at) = (Vec::new(), 0, Position::default());
         for key in keys {
-            let held = match self.replica.cells.load(epoch, key, Fetch::Full) {
+            let accepted = match self.replica.cells.load(epoch, key, Fetch::Full) {
                 Err(error) if error.is_corrupt() => None,
                 loaded => {
                     let loaded = loaded?;
@@ -139,11 +148,11 @@ impl ShardReplica<'_> {
                     loaded.value.accepted
                 }
             };
-            bytes += encode(&held).len();
+            bytes += encode(&accepted).len();
             if bytes > FETCHED_MAX_BYTES && !rows.is_empty() {
                 break;
             }
-            rows.push(held);
+            rows.push(accepted);
         }
         self.replica.durable(written_at).await?;
         Ok(rows)

@@ -1,4 +1,7 @@
-//! Removes the rows that have [departed](Fence::departed) from a shard.
+//! Removes the rows that have [departed](Fence::departed) from a shard, because their range has moved to another one.
+//!
+//! A *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
+//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use std::sync::PoisonError;
 
@@ -18,17 +21,17 @@ impl ShardReplica<'_> {
     /// Whether no departed row is left. None can appear later, because the fence keeps them out.
     pub fn is_clean(&self, epoch: PartitionEpoch, fence: &Fence) -> bool {
         let clean = self.replica.shards.clean.lock().unwrap_or_else(PoisonError::into_inner);
-        fence.departed::<NodeRules>().is_none() || clean.get(&(epoch, fence.shard)) == Some(&fence.version)
+        fence.removable_keys::<NodeRules>().is_none() || clean.get(&(epoch, fence.shard)) == Some(&fence.version)
     }
 
-    /// Removes all departed rows of a locally stored fence, and awaits `pause` after each batch.
+    /// Removes all departed rows of a locally stored fence, and awaits `throttle` after each batch.
     pub(crate) async fn remove_departed<'a>(
         &self,
         epoch: PartitionEpoch,
         fence: &Fence,
-        pause: impl Fn() -> Boxed<'a, ()>,
+        throttle: impl Fn() -> Boxed<'a, ()>,
     ) -> Result<(), CellsError> {
-        let Some(departed) = fence.departed::<NodeRules>() else {
+        let Some(departed) = fence.removable_keys::<NodeRules>() else {
             return Ok(());
         };
         for table in TABLES {
@@ -39,7 +42,7 @@ impl ShardReplica<'_> {
                 let Some(last) = keys.last() else { break };
                 from.clone_from(last);
                 self.replica.cells.lock(epoch.partition).remove(epoch, &keys)?;
-                pause().await;
+                throttle().await;
             }
         }
         let marks = physical(DISAGREEMENTS, epoch, &fence.shard.0);
@@ -51,7 +54,7 @@ impl ShardReplica<'_> {
             }
             let batch = keys.into_iter().map(|key| (key, Change::Remove)).collect();
             self.replica.cells.rows.apply_within(batch, SpaceClass::Upkeep)?;
-            pause().await;
+            throttle().await;
         }
         let mut clean = self.replica.shards.clean.lock().unwrap_or_else(PoisonError::into_inner);
         clean.insert((epoch, fence.shard), fence.version);

@@ -2,13 +2,15 @@
 //!
 //! Usage counters are unsuitable for this, because they include the blocks of large objects, which are spread
 //! independently.
+//!
+//! Such a key is called a *cut*.
 
 use std::collections::BTreeMap;
 
 use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::register::{Accepted, Cell};
 use trellis_spec::row::{Row, RowKey};
-use trellis_spec::shard::{Cut, KeySpan, ShardId, position, row_range, separator, shard_of_row};
+use trellis_spec::shard::{Cut, KeySpan, ShardId, object_key_of, row_range, separator, shard_of_row};
 use trellis_spec::stamp::Stamp;
 
 use super::ShardReplica;
@@ -29,8 +31,8 @@ const TAIL_DIVISOR: u64 = 50;
 pub(in crate::replica) type Sizes = BTreeMap<(ShardId, u8), u64>;
 
 /// The size of a row. Tombstones are temporary, and do not count.
-pub(crate) fn row_size(key: &[u8], held: Option<&Accepted<Row>>) -> u64 {
-    let row = held.and_then(|held| held.content.live());
+pub(crate) fn row_size(key: &[u8], accepted: Option<&Accepted<Row>>) -> u64 {
+    let row = accepted.and_then(|accepted| accepted.content.live());
     row.map_or(0, |row| ROW_OVERHEAD_BYTES + key.len() as u64 + row.inline_bytes())
 }
 
@@ -66,43 +68,44 @@ impl ShardReplica<'_> {
     /// The size of each table of a shard.
     pub(super) async fn table_sizes(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         shard: ShardId,
     ) -> Result<BTreeMap<u8, u64>, ReplicaError> {
         loop {
-            let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
-            let sizes = self.replica.cells.lock(at.partition).sizes(epoch);
+            let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
+            let sizes = self.replica.cells.lock(context.partition).sizes(epoch);
             if let Some(sizes) = sizes {
                 let tables = sizes.range((shard, 0)..=(shard, u8::MAX));
                 return Ok(tables.map(|((_, table), size)| (*table, *size)).collect());
             }
-            self.replica.digests().tree(at, DigestScope::Everything).await?;
+            self.replica.digests().tree(context, DigestScope::Everything).await?;
         }
     }
 
-    /// Scans the shard's largest table, which stands for all of them.
+    /// Finds the cut that leaves about `upper_permille` thousandths of a range above it. Only the shard's largest table
+    /// is scanned, which stands for all of them.
     pub(super) async fn find_cut(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         shard: ShardId,
         keys: &KeySpan,
         upper_permille: u16,
     ) -> Result<Option<Cut>, ReplicaError> {
-        let tables = self.table_sizes(at, shard).await?;
+        let tables = self.table_sizes(context, shard).await?;
         let Some((table, size)) = tables.into_iter().max_by_key(|(_, size)| *size) else {
             return Ok(None);
         };
         let (mut from, to) = row_range(table, shard, keys);
         let mut profile = Profile::new(size / CANDIDATES);
         loop {
-            let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+            let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
             let page = self
                 .replica
                 .cells
                 .scan(epoch, &from, Some(&to), STEP_ROWS, usize::MAX)?
                 .value;
             for (row, cell) in &page.cells {
-                profile.add(position(row), row_size(row, cell.accepted.as_ref()), cell.ballot());
+                profile.add(object_key_of(row), row_size(row, cell.accepted.as_ref()), cell.ballot());
             }
             match page.bound {
                 Some(bound) => from = bound,

@@ -4,7 +4,7 @@ use trellis_spec::register::{Accepted, Cell, Reply, Request};
 use trellis_spec::row::{Object, Row};
 use trellis_spec::version::{Body, Snapshot, Version};
 
-use crate::replica::cells::summary::replaced;
+use crate::replica::cells::summary::map_accepted;
 use crate::wire::object_row;
 
 /// The version in a row. An object that is not stored as a version is from before versioning was enabled.
@@ -31,7 +31,7 @@ pub(super) fn row_of(version: Version<Object>) -> Row {
 /// Converts the value in a cell. Returns `None` if `convert` does.
 pub(super) fn map_cell<V, W>(cell: Cell<V>, convert: impl FnOnce(V) -> Option<W>) -> Option<Cell<W>> {
     let accepted = match cell.accepted {
-        Some(accepted) => Some(replaced(accepted, convert)?),
+        Some(accepted) => Some(map_accepted(accepted, convert)?),
         None => None,
     };
     let promised = cell.promised;
@@ -40,7 +40,7 @@ pub(super) fn map_cell<V, W>(cell: Cell<V>, convert: impl FnOnce(V) -> Option<W>
 
 /// A request for a single row, as the versioning protocol expects it. Returns `None` if it carries another kind of row.
 pub(super) fn version_request(request: &Request<Row>) -> Option<Request<Version<Object>>> {
-    let convert = |new: &Accepted<Row>| replaced(new.clone(), version_of);
+    let convert = |new: &Accepted<Row>| map_accepted(new.clone(), version_of);
     Some(match request {
         Request::Read(fetch) => Request::Read(*fetch),
         &Request::Prepare { ballot, purpose } => Request::Prepare { ballot, purpose },
@@ -52,7 +52,7 @@ pub(super) fn version_request(request: &Request<Row>) -> Option<Request<Version<
 
 /// The reply to a request for a single row.
 pub(super) fn row_reply(reply: Reply<Version<Object>>) -> Reply<Row> {
-    let convert = |held: Option<Accepted<Version<Object>>>| replaced(held?, |version| Some(row_of(version)));
+    let convert = |value: Option<Accepted<Version<Object>>>| map_accepted(value?, |version| Some(row_of(version)));
     match reply {
         Reply::Row { accepted } => Reply::Row {
             accepted: convert(accepted),
@@ -86,11 +86,13 @@ pub(crate) fn map_version<P, Q>(version: Version<P>, convert: impl FnOnce(P) -> 
 
 /// Converts the payloads in a snapshot.
 pub(super) fn map_snapshot<P, Q>(snapshot: Snapshot<P>, convert: impl Fn(P) -> Q) -> Snapshot<Q> {
-    let map = |held| replaced(held, |version| Some(map_version(version, &convert)));
+    let map = |accepted| map_accepted(accepted, |version| Some(map_version(version, &convert)));
     let versions = snapshot.versions.into_iter();
     Snapshot {
         current: snapshot.current.and_then(map),
-        versions: versions.filter_map(|(id, held)| Some((id, map(held)?))).collect(),
+        versions: versions
+            .filter_map(|(id, accepted)| Some((id, map(accepted)?)))
+            .collect(),
         agrees: snapshot.agrees,
         bound: snapshot.bound,
     }

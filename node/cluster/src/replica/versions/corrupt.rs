@@ -1,4 +1,10 @@
 //! Corrupt rows of a versioned key that no other replica can repair ([`trellis_spec::register::corrupt`]).
+//!
+//! In a versioned bucket, each key has one row per version, and a *current row* that points to the newest one
+//! (`docs/design/versioning.md`). A row's *head* is the row without its inline body. A replica's *ceiling* is a durable
+//! upper bound on the ballots that it has promised or accepted in a partition.
+//!
+//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{DISAGREEMENTS, INLINE_BODIES};
@@ -12,19 +18,18 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{Response, RowId, VersionId};
 use trellis_storage::{Position, SpaceClass, Versioned};
 
-use super::VersionReplica;
-use super::VersionRequest;
 use super::convert::{map_cell, row_of, version_of};
 use super::loaded::mark_of;
+use super::{VersionReplica, VersionRequest};
 use crate::common::keyspace::{CellsError, PartitionEpoch, physical};
 use crate::replica::cells::writer::{Mark, RowChange, Writer};
 
-/// The other row that can hold the same inline body as this one, whose head is `held`.
-pub(in crate::replica) fn row_with_copy(row: &[u8], held: &Row) -> Option<RowKey> {
+/// The other row that can hold the same inline body as this one, whose head is `head`.
+pub(in crate::replica) fn row_with_copy(row: &[u8], head: &Row) -> Option<RowKey> {
     // The shard does not affect the keys of rows.
     let (key, row) = VersionedKey::of_row(row, 0)?;
     let other = match row {
-        RowId::Current => RowId::Version(version_of(held.clone())?.id),
+        RowId::Current => RowId::Version(version_of(head.clone())?.id),
         RowId::Version(_) => RowId::Current,
     };
     Some(key.row(other).key)
@@ -99,8 +104,10 @@ impl VersionReplica<'_> {
             .rows
             .get(&physical(DISAGREEMENTS, epoch, &mark_of(&key)));
         let agreed = mark.is_ok_and(|mark| mark.value.is_none());
-        let held = self.replica.cells.load(epoch, &current, Fetch::Head)?.value.accepted;
-        let copy = held.as_ref().and_then(|held| version_of(held.content.live()?.clone()));
+        let current_value = self.replica.cells.load(epoch, &current, Fetch::Head)?.value.accepted;
+        let copy = current_value
+            .as_ref()
+            .and_then(|current_value| version_of(current_value.content.live()?.clone()));
         let Some(version) = copy.and_then(|copy| derived::version::<_, NodeRules>(id, copy, agreed)) else {
             return Ok(());
         };
@@ -141,7 +148,7 @@ impl VersionReplica<'_> {
     ) -> Result<Position, CellsError> {
         let change = RowChange::new(row, Cell::default(), after);
         let position = writer.replace_all(epoch, vec![change], Some(Mark::disagreeing(key)), SpaceClass::Upkeep)?;
-        writer.replaced_corrupt(epoch, row)?;
+        writer.clean_up_corrupt(epoch, row)?;
         self.replica.repairs.report_loss(&[epoch.partition]);
         Ok(position)
     }

@@ -1,4 +1,11 @@
 //! A replica's pages of the listings of a versioned bucket ([`trellis_spec::version::page`]).
+//!
+//! In a versioned bucket, each key has one row per version, and a *current row* that points to the newest one
+//! (`docs/design/versioning.md`). A key has a disagreement *mark* while its current row may not point to its newest
+//! version.
+//!
+//! A partition's *epoch* is the layout in which this node last became its replica. A *gate* is the row that rejects
+//! writes while a bucket is being deleted, and records whether it has versioning.
 
 use std::collections::BTreeMap;
 
@@ -36,16 +43,16 @@ impl VersionReplica<'_> {
     /// A page of current versions.
     pub(in crate::replica) async fn list_current<V: Listable>(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         range: &KeyRange,
     ) -> Result<CurrentPage<V>, ReplicaError> {
-        let (epoch, gate) = self.enter_range(at, range).await?;
+        let (epoch, gate) = self.enter_range(context, range).await?;
         // The marks come first: a change that removes one has updated the current row, which is read afterwards.
         let marks = self.scan_marks(epoch, range)?;
         let nulls = self.scan_table::<V>(epoch, range, BucketId::objects_from, None)?;
         let currents = self.scan_table::<V>(epoch, range, BucketId::currents_from, None)?;
-        self.replica.enter(at)?;
-        self.replica.shards().check_fence(at, epoch, range.bucket)?;
+        self.replica.admit(context)?;
+        self.replica.shards().check_fence(context, epoch, range.bucket)?;
         let written_at = [gate.written_at, marks.written_at, nulls.written_at, currents.written_at];
         self.replica
             .durable(written_at.into_iter().max().unwrap_or_default())
@@ -57,7 +64,7 @@ impl VersionReplica<'_> {
         let bound = bounds.map(object_key).chain(marks_bound).min();
         let rows = scanned_rows(nulls.value.cells).into_iter();
         let rows = rows.chain(scanned_rows(currents.value.cells));
-        let mut rows: BTreeMap<_, _> = rows.map(|(row, held)| (object_key(row), held)).collect();
+        let mut rows: BTreeMap<_, _> = rows.map(|(row, accepted)| (object_key(row), accepted)).collect();
         if let Some(bound) = &bound {
             rows.split_off(bound);
         }
@@ -69,14 +76,14 @@ impl VersionReplica<'_> {
     /// A page of versions.
     pub(in crate::replica) async fn list_versions(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         range: &KeyRange,
         below: Option<Stamp>,
     ) -> Result<CallReply, ReplicaError> {
-        let (epoch, gate) = self.enter_range(at, range).await?;
+        let (epoch, gate) = self.enter_range(context, range).await?;
         let Versioned { value, written_at } = self.scan_versions(epoch, range, below)?;
-        self.replica.enter(at)?;
-        self.replica.shards().check_fence(at, epoch, range.bucket)?;
+        self.replica.admit(context)?;
+        self.replica.shards().check_fence(context, epoch, range.bucket)?;
         self.replica.durable(written_at.max(gate.written_at)).await?;
         let keys = value.keys.into_iter();
         let keys = keys.map(|(key, snapshot)| (key, map_snapshot(snapshot, |object| summarize(&object))));
@@ -87,12 +94,12 @@ impl VersionReplica<'_> {
 
     async fn enter_range(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         range: &KeyRange,
     ) -> Result<(PartitionEpoch, Versioned<GateState>), ReplicaError> {
         let gate_key = Address::gate(range.bucket, range.shard).key;
-        self.adopt_gate(at, &gate_key, range.gate).await?;
-        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+        self.adopt_gate(context, &gate_key, range.gate).await?;
+        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
         Ok((epoch, self.replica.gate(epoch, Some(&gate_key))?))
     }
 
@@ -111,7 +118,7 @@ impl VersionReplica<'_> {
         };
         let decode = |row: &[u8]| VersionedKey::of_row(row, range.shard).ok_or(DecodeError::NoObject);
         // Each key's snapshot must show its rows at one instant.
-        let _shared = self.replica.cells.share(epoch.partition);
+        let _shared = self.replica.cells.lock_shared(epoch.partition);
         let start = below.map(|below| after_version(&key_named(range.from.clone()), below));
         let tables = [
             self.scan_table::<Row>(epoch, range, BucketId::versions_from, start)?,
@@ -188,7 +195,7 @@ impl VersionReplica<'_> {
 
     /// The marked keys of a range.
     fn scan_marks(&self, epoch: PartitionEpoch, range: &KeyRange) -> Result<Versioned<MarkedKeys>, CellsError> {
-        /// Each marked key takes the coordinator several round trips.
+        /// The maximum number of marks in a page. Each marked key costs the coordinator several round trips.
         const MARKS_MAX: usize = 128;
         let mark = |key: &[u8]| physical(DISAGREEMENTS, epoch, &[&range.bucket.0[..], key].concat());
         let (from, to) = (mark(&range.from), end_of(&mark(&range.prefix)));

@@ -5,6 +5,13 @@
 //! the key's rows. For an unmarked key, the newest version is the one in the current row, and point lookups suffice.
 //! Listings read the marks of a range instead of the versions of each key. Marks are local, and a superfluous one only
 //! costs time.
+//!
+//! In a versioned bucket, each key has one row per version, and a *current row* that points to the newest one
+//! (`docs/design/versioning.md`).
+//!
+//! A partition's *epoch* is the layout in which this node last became its replica. A *stamp* is a unique version number
+//! that is derived from a clock, and also serves as a Paxos ballot. A *cell* is a replica's state for one row: its
+//! promise and its accepted value.
 
 use std::collections::BTreeMap;
 
@@ -83,9 +90,9 @@ impl<'a> LoadedKey<'a> {
     }
 
     fn read(&mut self, row: RowId, fetch: Fetch) -> Result<Cell<Version<Object>>, CellsError> {
-        let found = self.cells.load(self.epoch, &self.key.row(row).key, fetch)?;
-        self.written_at = self.written_at.max(found.written_at);
-        Ok(map_cell(found.value, version_of).ok_or(DecodeError::NoObject)?)
+        let stored = self.cells.load(self.epoch, &self.key.row(row).key, fetch)?;
+        self.written_at = self.written_at.max(stored.written_at);
+        Ok(map_cell(stored.value, version_of).ok_or(DecodeError::NoObject)?)
     }
 
     /// Loads a version's row, unless it has been loaded.
@@ -125,14 +132,14 @@ impl<'a> LoadedKey<'a> {
         let (mut from, mut limit) = (self.key.versions(), SEARCH_ROWS[0]);
         let to = self.key.version(VersionId::Stamped(stamp)).key;
         loop {
-            let found = self.cells.scan(self.epoch, &from, Some(&to), limit, usize::MAX)?;
-            self.written_at = self.written_at.max(found.written_at);
-            for (row, cell) in found.value.cells {
+            let page = self.cells.scan(self.epoch, &from, Some(&to), limit, usize::MAX)?;
+            self.written_at = self.written_at.max(page.written_at);
+            for (row, cell) in page.value.cells {
                 if holds_value(&cell) && holds_value(self.insert(&row, cell)?) {
                     return Ok(());
                 }
             }
-            match found.value.bound {
+            match page.value.bound {
                 Some(bound) => (from, limit) = (bound, SEARCH_ROWS[1]),
                 None => return Ok(()),
             }
@@ -163,12 +170,12 @@ impl<'a> LoadedKey<'a> {
         let to = successor(&prefix).expect("a table tag is below 0xff");
         let from = window.below.map_or(prefix, |below| after_version(self.key, below));
         let limit = window.limit.max(1) as usize;
-        let found = self.cells.scan(self.epoch, &from, Some(&to), limit, max_bytes)?;
-        self.written_at = self.written_at.max(found.written_at);
-        for (row, cell) in found.value.cells {
+        let page = self.cells.scan(self.epoch, &from, Some(&to), limit, max_bytes)?;
+        self.written_at = self.written_at.max(page.written_at);
+        for (row, cell) in page.value.cells {
             self.insert(&row, cell)?;
         }
-        Ok(found.value.bound.and_then(|bound| stamped_id(&bound)?.stamp()))
+        Ok(page.value.bound.and_then(|bound| stamped_id(&bound)?.stamp()))
     }
 
     /// Copies the loaded rows, so that [`LoadedKey::changes`] can report their previous values.
@@ -207,7 +214,7 @@ impl<'a> LoadedKey<'a> {
 }
 
 fn holds_value<V: trellis_spec::register::Value>(cell: &Cell<V>) -> bool {
-    (cell.accepted.as_ref()).is_some_and(|held| held.content.live().is_some())
+    (cell.accepted.as_ref()).is_some_and(|accepted| accepted.content.live().is_some())
 }
 
 fn stamped_id(row: &[u8]) -> Option<VersionId> {

@@ -4,6 +4,13 @@
 //! Clients' operations arrive as `Call::Key`. Repairs, syncs and the garbage collector address single rows with
 //! `Call::Row`, and the same rule serves them, so that no path can change one row of a key without regard to the
 //! others.
+//!
+//! In a versioned bucket, each key has one row per version, and a *current row* that points to the newest one
+//! (`docs/design/versioning.md`). A *gate* is the row that rejects writes while a bucket is being deleted, and records
+//! whether it has versioning.
+//!
+//! A partition's *epoch* is the layout in which this node last became its replica. The *floor*, or purge watermark, is
+//! the stamp above which a replica has purged no tombstone (`docs/design/tombstones.md`).
 
 pub(crate) mod convert;
 pub(super) mod corrupt;
@@ -51,9 +58,9 @@ pub struct VersionReplica<'a> {
 
 impl VersionReplica<'_> {
     /// Serves a request about one key.
-    pub(super) async fn key(
+    pub(super) async fn serve_key(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         key: &VersionedKey,
         carried: GateState,
         request: &Request<Object>,
@@ -67,12 +74,12 @@ impl VersionReplica<'_> {
         let mut is_outdated = false;
         let (call_reply, position) = loop {
             if is_outdated {
-                Box::pin(self.adopt_gate(at, &gate_key, carried)).await?;
+                Box::pin(self.adopt_gate(context, &gate_key, carried)).await?;
             }
-            let _shared = is_read.then(|| self.replica.cells.share(at.partition));
-            let mut writer = (!is_read).then(|| self.replica.cells.lock(at.partition));
-            let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
-            self.replica.shards().check_fence(at, epoch, key.bucket)?;
+            let _shared = is_read.then(|| self.replica.cells.lock_shared(context.partition));
+            let mut writer = (!is_read).then(|| self.replica.cells.lock(context.partition));
+            let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
+            self.replica.shards().check_fence(context, epoch, key.bucket)?;
             let gate = self.replica.gate(epoch, Some(&gate_key))?;
             if !is_outdated && gate.value.adopted::<NodeRules>(carried).is_some() {
                 is_outdated = true;
@@ -81,13 +88,22 @@ impl VersionReplica<'_> {
             let served = match request {
                 _ if !gate.value.gate.is_versioned() => return Ok(CallReply::Failed),
                 Request::Scan(window) => self.scan_key(epoch, key, *window)?,
-                Request::Row(row, inner) if gate.value.refuses_versioned::<_, NodeRules>(carried, inner) => Versioned {
-                    value: self.rejected(*row, Reply::Gated),
-                    written_at: Position::default(),
-                },
-                Request::Row(row, inner) => {
-                    self.serve_key_row(writer.as_mut(), epoch, key, gate.value.gate, (*row, inner), request)?
+                Request::Row(row, row_request)
+                    if gate.value.refuses_versioned::<_, NodeRules>(carried, row_request) =>
+                {
+                    Versioned {
+                        value: self.rejected(*row, Reply::Gated),
+                        written_at: Position::default(),
+                    }
                 }
+                Request::Row(row, row_request) => self.serve_key_row(
+                    writer.as_mut(),
+                    epoch,
+                    key,
+                    gate.value.gate,
+                    (*row, row_request),
+                    request,
+                )?,
             };
             let (response, written_at) = (served.value, served.written_at.max(gate.written_at));
             let gate = gate.value.gate;
@@ -100,11 +116,11 @@ impl VersionReplica<'_> {
     /// Stores the gate that a versioned request carries if it is newer than this replica's.
     pub(super) async fn adopt_gate(
         &self,
-        at: RequestContext,
+        context: RequestContext,
         gate_key: &[u8],
         carried: GateState,
     ) -> Result<(), ReplicaError> {
-        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
         let Some(adopted) = self
             .replica
             .gate(epoch, Some(gate_key))?
@@ -122,7 +138,9 @@ impl VersionReplica<'_> {
         // A write-back of a missing row would be rejected forever once the purge watermark had passed its ballot. Gates
         // are never purged, so they can be copied regardless. The caller reads the gate again and waits until it is
         // durable.
-        Box::pin(self.replica.rows().copy(at, gate_key, &gate)).await.map(drop)
+        Box::pin(self.replica.rows().copy(context, gate_key, &gate))
+            .await
+            .map(drop)
     }
 
     fn scan_key(
@@ -155,13 +173,13 @@ impl VersionReplica<'_> {
         gate: Gate,
         request: &RowRequest<Row>,
     ) -> Result<Option<Versioned<Reply<Row>>>, CellsError> {
-        let inner = version_request(request).filter(|_| !gate.refuses_unversioned::<_, NodeRules>(request));
-        let Some(inner) = inner else {
+        let row_request = version_request(request).filter(|_| !gate.refuses_unversioned::<_, NodeRules>(request));
+        let Some(row_request) = row_request else {
             let (value, written_at) = (Reply::Gated, Position::default());
             return Ok(Some(Versioned { value, written_at }));
         };
-        let whole = Request::Row(row, inner.clone());
-        let served = match self.serve_key_row(Some(writer), epoch, key, gate, (row, &inner), &whole) {
+        let key_request = Request::Row(row, row_request.clone());
+        let served = match self.serve_key_row(Some(writer), epoch, key, gate, (row, &row_request), &key_request) {
             Err(error) if error.is_corrupt() && proposed(request).is_some() => return Ok(None),
             served => served?,
         };
@@ -172,31 +190,31 @@ impl VersionReplica<'_> {
         Ok(Some(Versioned { value, written_at }))
     }
 
-    /// The transaction of `request`, which is `inner` for `row`. Only a read may come without a writer.
+    /// The transaction of `request`, which is `row_request` for `row`. Only a read may come without a writer.
     fn serve_key_row(
         &self,
         mut writer: Option<&mut Writer<'_>>,
         epoch: PartitionEpoch,
         key: &VersionedKey,
         gate: Gate,
-        (row, inner): (RowId, &VersionRequest),
+        (row, row_request): (RowId, &VersionRequest),
         request: &Request<Object>,
     ) -> Result<Versioned<Response<Object>>, CellsError> {
         if let (Some(writer), RowId::Version(id)) = (&mut writer, row)
-            && let Some(discarded) = self.discard_version(writer, epoch, (key, id), gate, inner)?
+            && let Some(discarded) = self.discard_version(writer, epoch, (key, id), gate, row_request)?
         {
             return Ok(discarded);
         }
-        let needs_body = matches!(inner, RowRequest::Read(Fetch::Full) | RowRequest::Prepare { .. });
+        let needs_body = matches!(row_request, RowRequest::Read(Fetch::Full) | RowRequest::Prepare { .. });
         let needs_only_head =
-            || promises_without_body::<_, NodeRules>(inner, self.replica.is_sole_replica(epoch.partition));
+            || promises_without_body::<_, NodeRules>(row_request, self.replica.is_sole_replica(epoch.partition));
         let mut loaded = match LoadedKey::load(&self.replica.cells, epoch, key, needs_body.then_some(row)) {
             Err(error) if error.is_corrupt() && needs_only_head() => {
                 LoadedKey::load(&self.replica.cells, epoch, key, None)?
             }
             loaded => loaded?,
         };
-        let carried = proposed(inner).map(|new| new.content.live());
+        let carried = proposed(row_request).map(|new| new.content.live());
         let version = match row {
             RowId::Version(id) => Some(id),
             RowId::Current => {
@@ -228,14 +246,14 @@ impl VersionReplica<'_> {
             .map_or(Stamp::ZERO, |null| null.promised)
             .max(loaded.rows.current.promised);
         let now_us = self.replica.now_us().max(promised.time);
-        let value = match rejection::<_, NodeRules>((cell, floor), gate, now_us, self.replica.skew_us(), inner) {
+        let value = match rejection::<_, NodeRules>((cell, floor), gate, now_us, self.replica.skew_us(), row_request) {
             Some(reply) => self.rejected(row, reply),
             None => {
                 let saved = loaded.save([row].into_iter().chain(version.map(RowId::Version)));
                 let served = loaded.rows.serve::<NodeRules>(floor, clock_ms, request);
                 if !served.transaction.is_empty() {
                     let changes = loaded.changes(&served.transaction, saved);
-                    written_at = self.store_key(writer, epoch, key, &mut loaded, changes, inner)?;
+                    written_at = self.store_key(writer, epoch, key, &mut loaded, changes, row_request)?;
                 }
                 served.response
             }
@@ -255,7 +273,7 @@ impl VersionReplica<'_> {
     ) -> Result<Position, CellsError> {
         let disagrees = !loaded.agrees()?;
         let mark = (disagrees != loaded.is_marked).then_some(Mark { key, disagrees });
-        let room = match request {
+        let space_class = match request {
             RowRequest::Write(_) | RowRequest::Accept(_) if changes.iter().any(reserve::adds_version) => {
                 SpaceClass::New
             }
@@ -266,10 +284,10 @@ impl VersionReplica<'_> {
         let recorder = self.replica.recorder();
         let traced = changes
             .iter()
-            .filter(|change| recorder.is_some_and(|recorder| recorder.wants(&change.key)));
+            .filter(|change| recorder.is_some_and(|recorder| recorder.is_traced(&change.key)));
         let traced: Vec<Vec<u8>> = traced.map(|change| change.key.clone()).collect();
-        let position = writer.replace_all(epoch, changes, mark, room)?;
-        self.replica.note_stamp(newest.unwrap_or_default());
+        let position = writer.replace_all(epoch, changes, mark, space_class)?;
+        self.replica.record_stamp(newest.unwrap_or_default());
         // Traces do not contain the steps of this protocol, so to a replay the rows change as they do in a sync.
         for (recorder, key) in recorder.into_iter().cycle().zip(traced) {
             let PartitionEpoch { partition, entered } = epoch;

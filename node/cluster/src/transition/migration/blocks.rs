@@ -1,4 +1,8 @@
-//! Drives [`trellis_spec::block::Pulling`] for one partition of blocks.
+//! Drives [`trellis_spec::block::Pulling`], which copies one partition of blocks to this node from its *sources*, the
+//! other replicas.
+//!
+//! A *reference* is the record, stored with a block, that an object version uses the block. A version is *dead* if no
+//! row refers to it and none ever can. A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,9 +47,9 @@ struct PendingReference {
 
 impl<S: Scope> PartitionSync<'_, S> {
     /// Pulls the references, and fetches the missing blocks.
-    pub(super) async fn blocks(&self) -> Result<S::Outcome, Interrupted> {
+    pub(super) async fn sync_blocks(&self) -> Result<S::Outcome, Interrupted> {
         let (mut pulling, Listing { by_block, reporters }) = self.pull_references().await?;
-        let (mut missing, mut lost, mut first) = (BTreeSet::new(), LostBlocks::default(), None);
+        let (mut missing, mut lost, mut first_unavailable) = (BTreeSet::new(), LostBlocks::default(), None);
         let mut fetches = futures_util::stream::iter(by_block.into_values())
             .map(|references| self.adopt_all(references, &reporters))
             .buffer_unordered(CONCURRENT_BLOCKS);
@@ -55,14 +59,14 @@ impl<S: Scope> PartitionSync<'_, S> {
                 if unavailable.unreachable.is_empty() && unavailable.failing.is_empty() {
                     lost.add(&unavailable.reference);
                 }
-                first = first.or(Some(unavailable));
+                first_unavailable = first_unavailable.or(Some(unavailable));
             }
             self.check_view()?;
         }
         let is_synced = pulling.on(&missing);
-        if let Some(unavailable) = first {
-            let why = unavailable.explain(self.coordinator, S::PURPOSE, missing.len()).await;
-            return Err(Interrupted::BlockMissing { why, lost });
+        if let Some(unavailable) = first_unavailable {
+            let explanation = unavailable.explain(self.coordinator, S::PURPOSE, missing.len()).await;
+            return Err(Interrupted::BlockMissing { explanation, lost });
         }
         if !is_synced {
             return Err(Interrupted::Unreached);
@@ -76,7 +80,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         let recorder = self.coordinator.replica.recorder();
         let mut pulling = recorded::pulling(recorder, &self.place, self.sources.pulled_sets());
         let mut listing = Listing::default();
-        let pulls = self.sources.pulled().into_iter();
+        let pulls = self.sources.pull_nodes().into_iter();
         let mut pulls: FuturesUnordered<_> = pulls.map(|node| self.pull_all_of(node)).collect();
         while !pulling.is_complete() {
             let (node, pulled) = pulls.next().await.ok_or(Interrupted::Unreached)?;
@@ -85,13 +89,13 @@ impl<S: Scope> PartitionSync<'_, S> {
                 continue;
             };
             for PulledReference { reference, data } in &pulled {
-                let of_block = listing.by_block.entry(reference.block).or_default();
-                let known = of_block.entry(reference.version).or_insert_with(|| PendingReference {
+                let by_version = listing.by_block.entry(reference.block).or_default();
+                let pending = by_version.entry(reference.version).or_insert_with(|| PendingReference {
                     reference: reference.clone(),
                     holders: Vec::new(),
                 });
                 if *data == Data::Verified {
-                    known.holders.push(node);
+                    pending.holders.push(node);
                 }
             }
             listing.reporters.push(node);
@@ -102,7 +106,7 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     /// Pulls all references of one source; `None` if it does not reply.
     async fn pull_all_of(&self, node: NodeId) -> (NodeId, Option<Vec<PulledReference>>) {
-        let (mut all, mut after) = (Vec::new(), None);
+        let (mut references, mut after) = (Vec::new(), None);
         loop {
             let call = Call::PullReferences {
                 extent: self.scope.extent(),
@@ -110,14 +114,12 @@ impl<S: Scope> PartitionSync<'_, S> {
                 limit: PAGE_REFERENCES,
             };
             match self.request(node, call).await {
-                Some(CallReply::References { found, next }) => {
-                    self.coordinator
-                        .pace_background(node, encode(&found).len() as u64)
-                        .await;
-                    all.extend(found);
+                Some(CallReply::References { found: page, next }) => {
+                    self.coordinator.pace_background(node, encode(&page).len() as u64).await;
+                    references.extend(page);
                     match next.filter(|next| after.as_ref().is_none_or(|after| after < next)) {
                         Some(next) => after = Some(next),
-                        None => return (node, Some(all)),
+                        None => return (node, Some(references)),
                     }
                 }
                 Some(_) | None => return (node, None),
@@ -125,7 +127,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         }
     }
 
-    /// Adopts the references of one block in turn, so that only the first fetches its data.
+    /// Adopts the references of one block one after another, so that only the first fetches its data.
     async fn adopt_all(
         &self,
         references: BTreeMap<VersionId, PendingReference>,
@@ -154,7 +156,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             return Ok(None);
         }
         // Data from an earlier layout may be deleted before the reference is stored, and is then fetched.
-        if is_here && block_store.keep(partition, reference.clone(), None).await? == CallReply::Stored {
+        if is_here && block_store.store(partition, reference.clone(), None).await? == CallReply::Stored {
             return Ok(None);
         }
         // Avoids fetching data that cannot be stored.
@@ -164,19 +166,19 @@ impl<S: Scope> PartitionSync<'_, S> {
         }
         // The hash makes any source safe, so those outside the first majority are used too, unless they are known to be
         // unreachable. Sources that reported no data come last, in case the holders' copies are corrupt.
-        let mut others = self.sources.pulled();
+        let mut others = self.sources.pull_nodes();
         others.retain(|node| *node != self.coordinator.me() && !holders.contains(node));
         let mut unreachable = self
             .coordinator
             .replica
             .repairs()
             .contact
-            .away(|node| others.contains(&node));
+            .unreachable(|node| others.contains(&node));
         others.retain(|node| !unreachable.contains(node));
         let (coordinator, has_holders, mut failing) = (self.coordinator, !holders.is_empty(), Vec::new());
         let is_likely = |node| holders.contains(&node) || !reporters.contains(&node);
-        let former = self.former_owners();
-        let sources = coordinator.rank_sources([holders.as_slice(), &others, &former].concat(), is_likely);
+        let former_owners = self.former_owners();
+        let sources = coordinator.rank_sources([holders.as_slice(), &others, &former_owners].concat(), is_likely);
         let expected_bytes = coordinator.scheduler.expected_block_bytes();
         let mut fetch = coordinator
             .fetch_in_background(sources, expected_bytes, |node| {
@@ -185,18 +187,18 @@ impl<S: Scope> PartitionSync<'_, S> {
             .await;
         while let Some((holder, (reply, data))) = fetch.next_reply().await {
             if reply != CallReply::Block {
-                failing.extend((reply != CallReply::NoBlock && !former.contains(&holder)).then_some(holder));
+                failing.extend((reply != CallReply::NoBlock && !former_owners.contains(&holder)).then_some(holder));
                 continue;
             }
             let bytes = data.len();
-            let kept = block_store
-                .keep(partition, reference.clone(), Some(Block::received(name, data)))
+            let result = block_store
+                .store(partition, reference.clone(), Some(Block::received(name, data)))
                 .await;
-            match kept {
+            match result {
                 Ok(CallReply::Stored) => {
                     drop(fetch);
                     coordinator.scheduler.record_block_bytes(bytes as u64);
-                    self.copied(Amount::block(bytes as u64)).await;
+                    self.record_copy_and_wait(Amount::block(bytes as u64)).await;
                     return Ok(None);
                 }
                 Ok(CallReply::Full) => return Err(Interrupted::Full),
@@ -208,7 +210,12 @@ impl<S: Scope> PartitionSync<'_, S> {
                 Err(error) => tracing::warn!(%error, ?holder, "cannot store a block fetched from a peer"),
             }
         }
-        unreachable.extend(fetch.silent_sources().into_iter().filter(|node| !former.contains(node)));
+        unreachable.extend(
+            fetch
+                .silent_sources()
+                .into_iter()
+                .filter(|node| !former_owners.contains(node)),
+        );
         drop(fetch);
         // The holders may have deleted the data since they reported their references.
         if is_dead(self.coordinator, &reference).await {
@@ -217,7 +224,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         // A reference without data is valid. Data that no node of a majority has was never acknowledged, unless a disk
         // lost it. In that case the row refers to it, and an unreachable node may still have it. A repair must detect
         // every such loss.
-        block_store.keep(partition, reference.clone(), None).await?;
+        block_store.store(partition, reference.clone(), None).await?;
         let may_others_have_it = !unreachable.is_empty() || !failing.is_empty();
         let is_missing = has_holders
             || match S::PURPOSE {
@@ -245,9 +252,9 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     async fn request(&self, node: NodeId, call: Call) -> Option<CallReply> {
         let envelope = self.place.envelope(call);
-        let called = self.coordinator.call(node, Lane::Bulk, envelope, Payload::Nothing);
-        let called = (self.coordinator.calls).transfer(node, Lane::Bulk, self.step_timeout(), called);
-        Some(called.await?.0)
+        let pending_reply = self.coordinator.call(node, Lane::Bulk, envelope, Payload::Nothing);
+        let pending_reply = (self.coordinator.calls).transfer(node, Lane::Bulk, self.step_timeout(), pending_reply);
+        Some(pending_reply.await?.0)
     }
 
     fn block_store(&self) -> BlockStore {

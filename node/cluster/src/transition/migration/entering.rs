@@ -2,6 +2,9 @@
 //! and purge watermarks.
 //!
 //! These are pulled for all partitions at once, ahead of the much slower syncs of the rows.
+//!
+//! A *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has versioning. A
+//! *fence* is the row that records a shard's key range and the version of its shard map (`docs/design/sharding.md`).
 
 use std::time::Duration;
 
@@ -29,19 +32,19 @@ impl<S: Scope> PartitionSync<'_, S> {
     /// Runs [`Sync::entering`] until the partition is open, unless it already is. `timeout` limits the time
     /// without progress.
     pub(super) async fn open(&self, timeout: Duration) -> Result<(), Interrupted> {
-        let (replica, at) = (&self.coordinator.replica, self.place.sync_context());
-        if replica.rows().has_opened(at)? {
+        let (replica, context) = (&self.coordinator.replica, self.place.sync_context());
+        if replica.rows().has_opened(context)? {
             return Ok(());
         }
         let sync = Sync::entering(self.sources.clone(), gate_and_fence_keys());
         let mut protocol = recorded::sync(replica.recorder(), sync, Extent::Everything);
-        let (mut calls, mut limit) = (FuturesUnordered::new(), FIRST_PAGE_ROWS);
+        let (mut calls, mut page_rows) = (FuturesUnordered::new(), FIRST_PAGE_ROWS);
         let mut step = protocol.on(SyncInput::Start);
         loop {
             step = match step {
                 SyncStep::Pull { round, from } => {
-                    (calls, _) = self.pull_from_all(round, Extent::Everything, from.as_ref(), limit, timeout);
-                    limit = limit.saturating_mul(PAGE_GROWTH).min(self.page_limit());
+                    (calls, _) = self.pull_from_all(round, Extent::Everything, from.as_ref(), page_rows, timeout);
+                    page_rows = page_rows.saturating_mul(PAGE_GROWTH).min(self.page_limit());
                     SyncStep::Wait
                 }
                 SyncStep::Wait => {
@@ -52,7 +55,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                     self.store_gates(&gates).await?;
                     protocol.on(SyncInput::Copied(Vec::new()))
                 }
-                SyncStep::Raise(floor) => return Ok(replica.rows().raise_floor(at, floor).await?),
+                SyncStep::Raise(floor) => return Ok(replica.rows().raise_floor(context, floor).await?),
                 SyncStep::Ask(..) | SyncStep::Again { .. } | SyncStep::Gated(_) | SyncStep::Done(_) => {
                     return Err(Interrupted::Unreached);
                 }
@@ -63,9 +66,9 @@ impl<S: Scope> PartitionSync<'_, S> {
     /// Stores gates and fences durably. Clients are waiting, so the bandwidth limit of syncs does not apply.
     async fn store_gates(&self, gates: &[(RowKey, Accepted<Row>)]) -> Result<(), Interrupted> {
         for (key, gate) in gates {
-            match self.take(key, gate).await? {
-                CopyOutcome::Held => {}
-                CopyOutcome::Taken => self.count(Amount::row(key, gate)),
+            match self.store_locally(key, gate).await? {
+                CopyOutcome::AlreadyStored => {}
+                CopyOutcome::Stored => self.record_copy(Amount::row(key, gate)),
                 CopyOutcome::NeedsBody | CopyOutcome::Promised(_) => return Err(Interrupted::Unreached),
             }
         }
@@ -78,15 +81,15 @@ impl Migrator {
     /// returns.
     pub(super) async fn keep_open(&self) {
         let mut changes = self.coordinator.layouts().changes();
-        let pause = Duration::from_millis(self.coordinator.limits.sync_pause_ms);
+        let retry_delay = Duration::from_millis(self.coordinator.limits.sync_pause_ms);
         loop {
             changes.mark_unchanged();
-            let left = self.open_all().await;
+            let failures = self.open_all().await;
             let changed = changes.changed();
-            if left == 0 {
+            if failures == 0 {
                 changed.await;
             } else {
-                let _ = self.coordinator.env.timeout(pause, changed).await;
+                let _ = self.coordinator.env.timeout(retry_delay, changed).await;
             }
         }
     }
@@ -103,9 +106,9 @@ impl Migrator {
 
     async fn open(&self, partition: Partition) -> bool {
         // A partition whose sources do not reply must not delay the others for long.
-        let limit = Duration::from_millis(self.coordinator.limits.request_deadline_ms);
-        let opened = match self.syncing(partition, Everything) {
-            Ok(sync) => sync.open(limit).await,
+        let timeout = Duration::from_millis(self.coordinator.limits.request_deadline_ms);
+        let opened = match self.prepare_sync(partition, Everything) {
+            Ok(sync) => sync.open(timeout).await,
             Err(interrupted) => Err(interrupted),
         };
         if let Err(interrupted) = &opened {
@@ -116,9 +119,9 @@ impl Migrator {
 
     /// The partitions of rows that an active layout assigns to this node, and that have no purge watermark yet.
     fn entering(&self) -> Vec<Partition> {
-        let known = self.coordinator.layouts().now();
-        let (me, knowledge) = (known.peer.me, &known.peer.knowledge);
-        let all = knowledge
+        let snapshot = self.coordinator.layouts().now();
+        let (me, knowledge) = (snapshot.peer.me, &snapshot.peer.knowledge);
+        let partitions = knowledge
             .newest()
             .into_iter()
             .flat_map(|newest| newest.row_partitions());
@@ -127,6 +130,6 @@ impl Migrator {
             let mut active = knowledge.since(view.lo);
             active.any(|layout| layout.holds(me, *partition)) && self.coordinator.replica.is_entering(*partition)
         };
-        all.filter(is_entering).collect()
+        partitions.filter(is_entering).collect()
     }
 }

@@ -1,4 +1,7 @@
 //! Drives the [sync of K2V items](trellis_spec::causal::sync), for a layout transition and for anti-entropy.
+//!
+//! The *sources* are the replicas that this node copies from. A *view* is the range of layout versions that are active
+//! for a partition. A *place* is a partition with its replicas in the active layouts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,18 +21,18 @@ use crate::wire::encode;
 impl<S: Scope> PartitionSync<'_, S> {
     /// Imports the items of a quorum of the sources. They are read one after another, so each item is transferred once.
     pub(super) async fn take_over_items(&self) -> Result<(), Interrupted> {
-        let (replica, at) = (&self.coordinator.replica, self.place.sync_context());
+        let (replica, context) = (&self.coordinator.replica, self.place.sync_context());
         let sets = self.sources.pulled_sets();
         if sets.verdict(|_| Vote::Open) == Verdict::Reached {
             return Ok(());
         }
-        let id = replica.items().start_item_sync(at, sets.clone())?;
+        let id = replica.items().start_item_sync(context, sets.clone())?;
         let mut sources = self.source_states(sets.members());
         while let Some((node, state)) = sources.next().await {
             self.check_view()?;
             let Some(state) = state else { continue };
             match self.import_items(id, node, state).await {
-                Ok(true) => return Ok(replica.items().items_durable(at).await?),
+                Ok(true) => return Ok(replica.items().items_durable(context).await?),
                 Ok(false) | Err(Interrupted::Unreached) => self.check_view()?,
                 Err(interrupted) => return Err(interrupted),
             }
@@ -40,11 +43,11 @@ impl<S: Scope> PartitionSync<'_, S> {
     /// Imports the items of each replica that has a write which this one is missing. Fails unless a quorum was
     /// compared.
     pub(super) async fn repair_items(&self) -> Result<(), Interrupted> {
-        let (coordinator, at) = (self.coordinator, self.place.sync_context());
+        let (coordinator, context) = (self.coordinator, self.place.sync_context());
         let (replica, mut sources) = (&coordinator.replica, self.other_replicas().await?);
-        let needs_sync = replica.items().set_items_need_sync(at, false)?;
+        let needs_sync = replica.items().set_items_need_sync(context, false)?;
         let is_needed =
-            |state: &SourceState| needs_sync || !matches!(replica.items().has_writes_of(at, state), Ok(true));
+            |state: &SourceState| needs_sync || !matches!(replica.items().has_writes_of(context, state), Ok(true));
         sources.retain(|_, state| is_needed(state));
         if sources.is_empty() {
             return Ok(());
@@ -54,20 +57,23 @@ impl<S: Scope> PartitionSync<'_, S> {
         for (node, state) in sources.into_iter().filter(|(_, state)| is_needed(state)) {
             let id = replica
                 .items()
-                .start_item_sync(at, ReplicaSets::new(vec![vec![node]]))?;
+                .start_item_sync(context, ReplicaSets::new(vec![vec![node]]))?;
             let imported = self.import_items(id, node, state).await;
             if !matches!(imported, Ok(true)) {
-                replica.items().set_items_need_sync(at, needs_sync)?;
+                replica.items().set_items_need_sync(context, needs_sync)?;
                 return imported.and(Err(Interrupted::Unreached));
             }
         }
-        Ok(replica.items().items_durable(at).await?)
+        Ok(replica.items().items_durable(context).await?)
     }
 
     /// The states of the other replicas: those of a quorum, and any that follow soon after.
     async fn other_replicas(&self) -> Result<BTreeMap<NodeId, SourceState>, Interrupted> {
         let (coordinator, sets) = (self.coordinator, &self.place.sets);
-        let (me, absent) = (coordinator.me(), coordinator.replica.repairs().contact.away(|_| true));
+        let (me, absent) = (
+            coordinator.me(),
+            coordinator.replica.repairs().contact.unreachable(|_| true),
+        );
         let mut others = sets.members();
         others.retain(|node| *node != me && !absent.contains(node));
         let (mut pending, mut states) = (self.source_states(others), BTreeMap::new());
@@ -116,26 +122,26 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     /// Imports one source, and returns whether that completed the sync.
     async fn import_items(&self, id: u64, node: NodeId, state: SourceState) -> Result<bool, Interrupted> {
-        let (replica, at) = (&self.coordinator.replica, self.place.sync_context());
-        let mut step = replica.items().import_summary(at, (id, node), state)?;
+        let (replica, context) = (&self.coordinator.replica, self.place.sync_context());
+        let mut step = replica.items().import_summary(context, (id, node), state)?;
         loop {
             step = match step {
                 SyncStep::Done => return Ok(true),
                 SyncStep::Wait => return Ok(false),
                 SyncStep::Send(id, Pull::Summary) => {
                     let state = self.source_state(node).await.ok_or(Interrupted::Unreached)?;
-                    replica.items().import_summary(at, (id, node), state)?
+                    replica.items().import_summary(context, (id, node), state)?
                 }
                 SyncStep::Send(id, Pull::Page(from)) => {
-                    let snapshot = replica.items().snapshot_items(at, from.unwrap_or_default())?;
+                    let snapshot = replica.items().snapshot_items(context, from.unwrap_or_default())?;
                     let reply = self.request_items(node, ItemCall::Pull(snapshot.request())).await;
                     let Some(ItemReply::Pulled(pulled)) = reply else {
                         return Err(Interrupted::Unreached);
                     };
                     let bytes = encode(&pulled).len() as u64;
                     replica.cells().ready().await?;
-                    let (step, amount) = replica.items().import_page(at, (id, node), &snapshot, pulled)?;
-                    self.copied(amount).await;
+                    let (step, amount) = replica.items().import_page(context, (id, node), &snapshot, pulled)?;
+                    self.record_copy_and_wait(amount).await;
                     self.coordinator.pace_background(node, bytes).await;
                     step
                 }
@@ -145,10 +151,10 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     async fn request_items(&self, node: NodeId, call: ItemCall) -> Option<ItemReply> {
         let calls = &self.coordinator.calls;
-        let called = calls.call_items(node, &self.place, &call, None);
+        let pending_reply = calls.call_items(node, &self.place, &call, None);
         tokio::select! {
             biased;
-            received = calls.transfer(node, Lane::Bulk, self.step_timeout(), called) => received?.reply,
+            received = calls.transfer(node, Lane::Bulk, self.step_timeout(), pending_reply) => received?.reply,
             // The page could not be imported, so it is not worth transferring.
             () = self.until_view_changes() => None,
         }

@@ -1,4 +1,6 @@
 //! Deletes the data of partitions that this node has left, including data from before it re-entered a partition.
+//!
+//! A partition's *epoch* is the layout in which this node last became its replica.
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::layout::{LayoutVersion, Partition};
@@ -15,16 +17,16 @@ const BATCH_ROWS: usize = 100;
 impl Migrator {
     /// Deletes the rows and block references that this node no longer needs to keep.
     pub async fn leave(&self) -> Result<(), Interrupted> {
-        let known = self.coordinator.layouts().now();
-        self.clear_obsolete_epochs(&known).await?;
-        let newest = known.peer.knowledge.newest();
+        let snapshot = self.coordinator.layouts().now();
+        self.clear_obsolete_epochs(&snapshot).await?;
+        let newest = snapshot.peer.knowledge.newest();
         for partition in newest.into_iter().flat_map(|newest| newest.block_partitions()) {
             let layouts = self.coordinator.layouts().clone();
             // A newer layout may assign the partition to this node again at any time.
-            let now = layouts.now();
+            let current = layouts.now();
             let block_store = self.coordinator.replica.block_store();
-            if may_leave(&now, partition) && block_store.has_any(partition)? {
-                self.record_cleared(&now, partition, None);
+            if may_leave(&current, partition) && block_store.has_any(partition)? {
+                self.record_cleared(&current, partition, None);
                 let may_leave = move || may_leave(&layouts.now(), partition);
                 block_store.leave(partition, may_leave).await?;
             }
@@ -32,58 +34,58 @@ impl Migrator {
         Ok(())
     }
 
-    async fn clear_obsolete_epochs(&self, known: &LayoutSnapshot) -> Result<(), Interrupted> {
+    async fn clear_obsolete_epochs(&self, snapshot: &LayoutSnapshot) -> Result<(), Interrupted> {
         let cells = self.coordinator.replica.cells();
         let mut from = PartitionEpoch {
             partition: Partition(0),
             entered: LayoutVersion(0),
         };
         while let Some(epoch) = cells.next_epoch(from)? {
-            if is_obsolete(known, epoch) {
+            if is_obsolete(snapshot, epoch) {
                 tracing::info!(
                     ?epoch,
                     "removing the rows of a partition that is no longer assigned to this node"
                 );
-                self.record_cleared(known, epoch.partition, Some(epoch.entered));
+                self.record_cleared(snapshot, epoch.partition, Some(epoch.entered));
                 while cells.lock(epoch.partition).clear(epoch, BATCH_ROWS)? > 0 {
                     cells.ready().await?;
                 }
             }
-            from = after(epoch);
+            from = following_epoch(epoch);
         }
         Ok(())
     }
 
-    fn record_cleared(&self, known: &LayoutSnapshot, partition: Partition, entered: Option<LayoutVersion>) {
+    fn record_cleared(&self, snapshot: &LayoutSnapshot, partition: Partition, entered: Option<LayoutVersion>) {
         if let Some(recorder) = self.coordinator.replica.recorder() {
             recorder.record(&Record::Cleared(ClearedStep {
                 partition,
                 entered,
-                known_at: known.written_at.0,
+                known_at: snapshot.written_at.0,
             }));
         }
     }
 }
 
 /// Whether the rows of a partition's epoch may be deleted.
-fn is_obsolete(known: &LayoutSnapshot, epoch: PartitionEpoch) -> bool {
-    let Peer { me, knowledge } = &known.peer;
-    known
-        .heard()
+fn is_obsolete(snapshot: &LayoutSnapshot, epoch: PartitionEpoch) -> bool {
+    let Peer { me, knowledge } = &snapshot.peer;
+    snapshot
+        .announcements()
         .is_obsolete::<NodeRules>(knowledge, *me, epoch.partition, epoch.entered)
 }
 
 /// Whether the block references of a partition may be dropped.
-fn may_leave(known: &LayoutSnapshot, partition: Partition) -> bool {
-    let Peer { me, knowledge } = &known.peer;
-    known
-        .heard()
+fn may_leave(snapshot: &LayoutSnapshot, partition: Partition) -> bool {
+    let Peer { me, knowledge } = &snapshot.peer;
+    snapshot
+        .announcements()
         .droppable::<NodeRules>(knowledge, *me, partition)
         .is_some()
 }
 
 /// The first epoch that can follow this one.
-fn after(epoch: PartitionEpoch) -> PartitionEpoch {
+fn following_epoch(epoch: PartitionEpoch) -> PartitionEpoch {
     PartitionEpoch {
         partition: epoch.partition,
         entered: epoch.entered.next(),

@@ -1,5 +1,5 @@
-//! Migrates data during a layout transition: syncs the partitions that are new to this node, and finally deletes those
-//! it has left.
+//! Migrates data during a layout transition: *syncs* the partitions that are new to this node by copying them from
+//! their previous owners, and finally deletes those it has left. `docs/design/layouts.md` defines the terms.
 //!
 //! The only persistent state is in [`Layouts`](crate::layouts::Layouts): a partition is due until this node is synced
 //! for the newest layout that assigns it. A sync that is interrupted by a view change or by unreachable nodes restarts,
@@ -43,8 +43,8 @@ use crate::common::keyspace::CellsError;
 use crate::comparison::{compare_now, compare_to_sync};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Spread};
+use crate::inventory::copy_counter::CopyCounter;
 use crate::inventory::lost::LostBlocks;
-use crate::inventory::moves::CopyCounter;
 use crate::inventory::workers::{Worker, Workers};
 use crate::layouts::{LayoutSnapshot, LayoutsError};
 use crate::peers::logs::locked;
@@ -59,14 +59,14 @@ const SINCE_FORMER_OWNERS: u16 = 16;
 #[derive(Debug, thiserror::Error)]
 pub enum Interrupted {
     #[error("a newer layout arrived or an older one was retired; the sync will restart")]
-    ViewRose,
+    ViewChanged,
     #[error("too few nodes respond")]
     Unreached,
     /// No reachable node has a block that was, or may have been, acknowledged.
-    #[error("{why}")]
+    #[error("{explanation}")]
     BlockMissing {
         /// An explanation for the operator.
-        why: String,
+        explanation: String,
         /// The blocks that no node has, reachable or not.
         lost: LostBlocks,
     },
@@ -89,7 +89,7 @@ impl Interrupted {
     fn is_view_change(&self) -> bool {
         matches!(
             self,
-            Interrupted::ViewRose | Interrupted::Refused(ReplicaError::StaleView(Refusal::Stale(_)))
+            Interrupted::ViewChanged | Interrupted::Refused(ReplicaError::StaleView(Refusal::Stale(_)))
         )
     }
 
@@ -99,8 +99,8 @@ impl Interrupted {
             Interrupted::Full => true,
             Interrupted::Cells(error) => error.is_full(),
             Interrupted::BlockStore(error) => error.is_full(),
-            Interrupted::Refused(refused) => refused.is_full(),
-            Interrupted::ViewRose | Interrupted::Unreached | Interrupted::BlockMissing { .. } => false,
+            Interrupted::Refused(error) => error.is_full(),
+            Interrupted::ViewChanged | Interrupted::Unreached | Interrupted::BlockMissing { .. } => false,
             Interrupted::Gated | Interrupted::Layouts(_) => false,
         }
     }
@@ -150,7 +150,7 @@ impl Migrator {
     }
 
     /// A migrator that shares this one's bandwidth limit, and reports its progress as another worker.
-    pub fn of(&self, worker: Worker, counter: Arc<CopyCounter>) -> Self {
+    pub fn for_worker(&self, worker: Worker, counter: Arc<CopyCounter>) -> Self {
         Migrator {
             coordinator: self.coordinator.clone(),
             gatekeeper: self.gatekeeper.clone(),
@@ -164,7 +164,7 @@ impl Migrator {
     /// Syncs these leaves of a partition from its own replicas.
     pub async fn repair(&self, partition: Partition, leaves: LeafSet) -> Result<(), Interrupted> {
         let _lock = self.lock(partition).await;
-        let sync = self.syncing(partition, SuspectLeaves(leaves))?;
+        let sync = self.prepare_sync(partition, SuspectLeaves(leaves))?;
         sync.measure().await;
         sync.run().await
     }
@@ -173,7 +173,7 @@ impl Migrator {
     #[boxed]
     pub(crate) async fn repair_items(&self, partition: Partition) -> Result<(), Interrupted> {
         let _lock = self.lock(partition).await;
-        self.syncing(partition, SuspectLeaves(LeafSet::default()))?
+        self.prepare_sync(partition, SuspectLeaves(LeafSet::default()))?
             .repair_items()
             .await
     }
@@ -188,17 +188,17 @@ impl Migrator {
     async fn keep_synced(&self) {
         let mut changes = self.coordinator.layouts().changes();
         let limits = &self.coordinator.limits;
-        let (pause, idle) = (
+        let (delay, idle) = (
             Duration::from_millis(limits.sync_pause_ms),
             Duration::from_millis(limits.repair_pause_ms),
         );
         loop {
             changes.mark_unchanged();
-            let left = self.work().await;
+            let remaining = self.work().await;
             let changed = changes.changed();
             // An idle run removes data that arrived after its partition was deleted.
-            let pause = if left == 0 { idle } else { pause };
-            let _ = self.coordinator.env.timeout(pause, changed).await;
+            let delay = if remaining == 0 { idle } else { delay };
+            let _ = self.coordinator.env.timeout(delay, changed).await;
         }
     }
 
@@ -214,13 +214,13 @@ impl Migrator {
             // No partition has been compared under the new layout, including those that earlier runs synced.
             compare_now(&self.coordinator.replica);
         }
-        let mut left = due.len() - synced;
-        self.end(&due, left);
+        let mut remaining = due.len() - synced;
+        self.end(&due, remaining);
         if let Err(error) = self.leave().await {
             tracing::warn!(%error, "cannot yet remove the data of partitions that this node has left");
-            left += 1;
+            remaining += 1;
         }
-        left
+        remaining
     }
 
     /// Reports the start of a run, unless there is no work.
@@ -231,14 +231,15 @@ impl Migrator {
         }
     }
 
-    fn end(&self, due: &[Partition], left: usize) {
+    fn end(&self, due: &[Partition], remaining: usize) {
         let (workers, env) = (self.workers(), &self.coordinator.env);
-        match (due.len(), left) {
+        match (due.len(), remaining) {
             (0, _) => workers.unpause(self.worker),
             (_, 0) => workers.end(env, self.worker),
-            (_, left) => {
-                let why = format!("{left} partitions could not be synced and will be retried; see the last error");
-                workers.pause(env, self.worker, why);
+            (_, remaining) => {
+                let explanation =
+                    format!("{remaining} partitions could not be synced and will be retried; see the last error");
+                workers.pause(env, self.worker, explanation);
             }
         }
     }
@@ -250,16 +251,16 @@ impl Migrator {
     /// Syncs one partition, and returns whether it succeeded.
     pub async fn sync(&self, partition: Partition) -> bool {
         self.workers().enter(&self.coordinator.env, self.worker, partition);
-        let done = match self.take_over(partition).await {
+        let result = match self.take_over(partition).await {
             Ok(announcement) => self
                 .coordinator
                 .layouts()
-                .hear_synced(&[announcement])
+                .record_announcements(&[announcement])
                 .map_err(Interrupted::from),
             Err(interrupted) => Err(interrupted),
         };
         self.workers().leave(self.worker, partition);
-        match done {
+        match result {
             Ok(()) => {
                 self.workers().step(self.worker);
                 true
@@ -277,23 +278,23 @@ impl Migrator {
     async fn take_over(&self, partition: Partition) -> Result<Announcement, Interrupted> {
         let _lock = self.lock(partition).await;
         loop {
-            let taken = self.try_to_take_over(partition).await;
+            let result = self.try_to_take_over(partition).await;
             let is_due = || is_due(&self.coordinator.layouts().now(), partition);
-            if !taken.as_ref().is_err_and(Interrupted::is_view_change) || !is_due() {
-                return taken;
+            if !result.as_ref().is_err_and(Interrupted::is_view_change) || !is_due() {
+                return result;
             }
         }
     }
 
     #[boxed]
     async fn try_to_take_over(&self, partition: Partition) -> Result<Announcement, Interrupted> {
-        let sync = self.syncing(partition, Everything)?;
+        let sync = self.prepare_sync(partition, Everything)?;
         // Fails early, so that partitions which can be synced do not have to wait.
         if sync.has_no_quorum() {
             return Err(Interrupted::Unreached);
         }
         sync.measure().await;
-        if !self.coordinator.replica.is_of_blocks(partition) {
+        if !self.coordinator.replica.is_block_partition(partition) {
             sync.take_over_items().await?;
         }
         let Some(compared) = sync.compare().await? else {
@@ -301,7 +302,11 @@ impl Migrator {
         };
         match compared.on_raised() {
             Some(synced) => Ok(synced.announcement()),
-            None => sync.of(RemainingLeaves(*compared.left())).run().await,
+            None => {
+                sync.with_scope(RemainingLeaves(*compared.remaining_leaves()))
+                    .run()
+                    .await
+            }
         }
     }
 
@@ -311,12 +316,12 @@ impl Migrator {
     }
 
     /// Prepares a sync under the current view.
-    fn syncing<S: Scope>(&self, partition: Partition, scope: S) -> Result<PartitionSync<'_, S>, Interrupted> {
-        let known = self.coordinator.layouts().now();
-        let sources = Sources::of::<NodeRules>(&known.peer.knowledge, known.peer.me, partition, Health::Whole);
+    fn prepare_sync<S: Scope>(&self, partition: Partition, scope: S) -> Result<PartitionSync<'_, S>, Interrupted> {
+        let snapshot = self.coordinator.layouts().now();
+        let sources = Sources::of::<NodeRules>(&snapshot.peer.knowledge, snapshot.peer.me, partition, Health::Whole);
         let place = self.coordinator.place_of(partition, Spread::Majorities);
         if place.view != sources.view() {
-            return Err(Interrupted::ViewRose);
+            return Err(Interrupted::ViewChanged);
         }
         Ok(PartitionSync {
             coordinator: &self.coordinator,
@@ -333,7 +338,7 @@ impl Migrator {
 
 impl<'a, S: Scope> PartitionSync<'a, S> {
     /// The same sync, under the same view, with another scope.
-    fn of<T>(self, scope: T) -> PartitionSync<'a, T> {
+    fn with_scope<T>(self, scope: T) -> PartitionSync<'a, T> {
         PartitionSync {
             coordinator: self.coordinator,
             gatekeeper: self.gatekeeper,
@@ -348,7 +353,7 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
 
     /// Whether so many sources failed their latest request that some replica set has no majority left.
     fn has_no_quorum(&self) -> bool {
-        let absent = self.coordinator.replica.repairs().contact.away(|_| true);
+        let absent = self.coordinator.replica.repairs().contact.unreachable(|_| true);
         let vote = |node| match absent.contains(&node) {
             true => Vote::No,
             false => Vote::Open,
@@ -359,26 +364,26 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
     /// Runs the sync to completion.
     async fn run(&self) -> Result<S::Outcome, Interrupted> {
         let (replica, partition) = (&self.coordinator.replica, self.place.partition);
-        if replica.is_of_blocks(partition) {
-            return self.blocks().await;
+        if replica.is_block_partition(partition) {
+            return self.sync_blocks().await;
         }
         // No tombstone may be purged while older pulled values can still be copied.
-        let _inflow = replica.active_pulls.begin(partition);
-        self.rows().await
+        let _pull_guard = replica.active_pulls.begin(partition);
+        self.sync_rows().await
     }
 
     /// Compares digests with the sources, and adopts their purge watermarks. Returns the leaves to pull, or `None` if
     /// the comparison fails or this node has no data yet.
     async fn compare(&self) -> Result<Option<DigestComparison>, Interrupted> {
         let (coordinator, place) = (self.coordinator, &self.place);
-        let held = coordinator.replica.repairs().copies.held(place.partition);
-        if held.is_none_or(|held| held.amount == Amount::default()) {
+        let size = coordinator.replica.repairs().copies.size_of(place.partition);
+        if size.is_none_or(|size| size.amount == Amount::default()) {
             return Ok(None);
         }
         let compared = compare_to_sync(coordinator, place, &self.sources).await;
         self.check_view()?;
         if let Some(compared) = &compared
-            && !coordinator.replica.is_of_blocks(place.partition)
+            && !coordinator.replica.is_block_partition(place.partition)
         {
             self.raise(compared.floor()).await?;
         }
@@ -387,8 +392,8 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
 
     /// Fails if this node's view has changed since the sync started.
     fn check_view(&self) -> Result<(), Interrupted> {
-        match self.coordinator.moved(&self.place) {
-            Some(_) => Err(Interrupted::ViewRose),
+        match self.coordinator.changed_place(&self.place) {
+            Some(_) => Err(Interrupted::ViewChanged),
             None => Ok(()),
         }
     }
@@ -405,12 +410,12 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
     /// retires as soon as a majority is synced, but its owners keep their data until this node is synced too. They
     /// are optional sources of blocks and inline bodies.
     fn former_owners(&self) -> Vec<NodeId> {
-        let (coordinator, pulled) = (self.coordinator, self.sources.pulled());
-        let known = coordinator.layouts().now();
-        if !is_due(&known, self.place.partition) {
+        let (coordinator, pulled) = (self.coordinator, self.sources.pull_nodes());
+        let snapshot = coordinator.layouts().now();
+        if !is_due(&snapshot, self.place.partition) {
             return Vec::new();
         }
-        let mut layouts = known.peer.knowledge.newest_first();
+        let mut layouts = snapshot.peer.knowledge.newest_first();
         let retired = layouts.find(|layout| layout.version < self.place.view.lo);
         let mut owners = retired.map_or_else(Vec::new, |layout| layout.replicas(self.place.partition));
         owners.retain(|node| {
@@ -425,8 +430,8 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
     /// Counts the local data of the partition, from which the status estimates how much is missing.
     async fn measure(&self) {
         let (replica, place) = (&self.coordinator.replica, &self.place);
-        let held = replica.repairs().copies.held(place.partition);
-        if held.is_none_or(|held| held.layout != place.view.hi) {
+        let size = replica.repairs().copies.size_of(place.partition);
+        if size.is_none_or(|size| size.layout != place.view.hi) {
             // Any error also fails the sync, which reports it.
             _ = replica
                 .digests()
@@ -436,7 +441,7 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
     }
 
     /// Adds a copy to the progress reports.
-    fn count(&self, amount: Amount) {
+    fn record_copy(&self, amount: Amount) {
         let (repairs, partition) = (self.coordinator.replica.repairs(), self.place.partition);
         self.counter.add(amount);
         repairs.workers.copied(self.worker, partition, amount);
@@ -444,8 +449,8 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
     }
 
     /// Counts a copy, and waits until the bandwidth limit allows the next one.
-    async fn copied(&self, amount: Amount) {
-        self.count(amount);
+    async fn record_copy_and_wait(&self, amount: Amount) {
+        self.record_copy(amount);
         let slot = self.rate_limiter.reserve(self.coordinator, amount);
         while let Some(wait) = self.rate_limiter.wait(self.coordinator, slot) {
             // The next step will be rejected, which restarts the sync.
@@ -463,20 +468,20 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
 }
 
 /// The partitions that this node has to sync for the newest layout.
-fn due(known: &LayoutSnapshot) -> Vec<Partition> {
-    let all = known
+fn due(snapshot: &LayoutSnapshot) -> Vec<Partition> {
+    let partitions = snapshot
         .peer
         .knowledge
         .newest()
         .into_iter()
         .flat_map(|newest| newest.partitions());
-    all.filter(|partition| is_due(known, *partition)).collect()
+    partitions.filter(|partition| is_due(snapshot, *partition)).collect()
 }
 
-fn is_due(known: &LayoutSnapshot, partition: Partition) -> bool {
-    let me = known.peer.me;
-    known.peer.knowledge.newest().is_some_and(|newest| {
+fn is_due(snapshot: &LayoutSnapshot, partition: Partition) -> bool {
+    let me = snapshot.peer.me;
+    snapshot.peer.knowledge.newest().is_some_and(|newest| {
         let is_first = newest.version == LayoutVersion(1);
-        !is_first && newest.holds(me, partition) && known.synced(partition, me) < newest.version
+        !is_first && newest.holds(me, partition) && snapshot.synced(partition, me) < newest.version
     })
 }

@@ -37,8 +37,8 @@ impl RateLimiter {
         if !coordinator.throttle.is_busy() {
             return now;
         }
-        let per_s = coordinator.limits.sync_busy_bytes_per_s.max(1);
-        let cost = Duration::from_nanos(1_000_000_000_u64.saturating_mul(copied.bytes) / per_s);
+        let bytes_per_s = coordinator.limits.sync_busy_bytes_per_s.max(1);
+        let cost = Duration::from_nanos(1_000_000_000_u64.saturating_mul(copied.bytes) / bytes_per_s);
         let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
         next.reserve(copied, cost, now)
     }

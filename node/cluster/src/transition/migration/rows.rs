@@ -1,6 +1,13 @@
 //! Drives [`trellis_spec::layout::Sync`] for one partition of rows.
 //!
 //! Sources send only metadata. An inline body is fetched separately, and only if this node is missing the row.
+//!
+//! The *sources* are the replicas that this node copies from. To *settle* a row is to have a quorum accept its newest
+//! value again under a new ballot. A *gate* is the row that rejects writes while a bucket is being deleted, and records
+//! whether it has versioning.
+//!
+//! A *place* is a partition with its replicas in the active layouts. A *stamp* is a unique version number that is
+//! derived from a clock, and also serves as a Paxos ballot.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -23,7 +30,7 @@ use crate::common::amount::Amount;
 use crate::coordinator::Contention;
 use crate::coordinator::fetching::SizedReply;
 use crate::coordinator::quorum::recorded::{self, RecordedSync};
-use crate::coordinator::quorum::retry::Tries;
+use crate::coordinator::quorum::retry::Retries;
 use crate::replica::Payload;
 use crate::replica::rows::pull::CopyOutcome;
 use crate::wire::encode;
@@ -39,12 +46,12 @@ const CONCURRENT_BODIES: usize = 8;
 
 impl<S: Scope> PartitionSync<'_, S> {
     /// Pulls, settles and copies the rows, page by page.
-    pub(super) async fn rows(&self) -> Result<S::Outcome, Interrupted> {
+    pub(super) async fn sync_rows(&self) -> Result<S::Outcome, Interrupted> {
         let (recorder, extent) = (self.coordinator.replica.recorder(), self.scope.extent());
         let mut protocol = recorded::sync(recorder, Sync::new(self.sources.clone()), extent);
         let (mut calls, mut pages) = (Calls::new(), PageSizes::default());
-        let mut tries = Tries::new(self.coordinator.env.clock.monotonic());
-        let (mut stamp, mut settled) = (Stamp::ZERO, None);
+        let mut retries = Retries::new(self.coordinator.env.clock.monotonic());
+        let (mut stamp, mut previous_key) = (Stamp::ZERO, None);
         let mut shards = Shards::default();
         let mut step = protocol.on(SyncInput::Start);
         loop {
@@ -81,12 +88,12 @@ impl<S: Scope> PartitionSync<'_, S> {
                         step = protocol.on(SyncInput::Rerouted);
                         continue;
                     }
-                    if settling == settled {
-                        self.coordinator.pause(&mut tries, Contention::Expected).await;
+                    if settling == previous_key {
+                        self.coordinator.back_off(&mut retries, Contention::Expected).await;
                     } else {
                         // This is a different row, with no known contention.
-                        tries = Tries::new(self.coordinator.env.clock.monotonic());
-                        settled = settling;
+                        retries = Retries::new(self.coordinator.env.clock.monotonic());
+                        previous_key = settling;
                     }
                     stamp = self.coordinator.stamp(above.max(stamp));
                     protocol.on(SyncInput::Again(stamp))
@@ -168,8 +175,8 @@ impl<S: Scope> PartitionSync<'_, S> {
     /// Durably raises this node's purge watermark. That opens the partition, so the gates and fences are stored first.
     pub(crate) async fn raise(&self, floor: Stamp) -> Result<(), Interrupted> {
         Box::pin(self.open(self.step_timeout())).await?;
-        let at = self.place.sync_context();
-        Ok(self.coordinator.replica.rows().raise_floor(at, floor).await?)
+        let context = self.place.sync_context();
+        Ok(self.coordinator.replica.rows().raise_floor(context, floor).await?)
     }
 
     pub(super) fn page_limit(&self) -> u32 {
@@ -186,39 +193,42 @@ impl<S: Scope> PartitionSync<'_, S> {
         limit: u32,
         timeout: Duration,
     ) -> (Calls, PageSizes) {
-        let (me, sources) = (self.coordinator.me(), self.sources.pulled());
-        let ended = PageSizes::default();
+        let (me, sources) = (self.coordinator.me(), self.sources.pull_nodes());
+        let page_sizes = PageSizes::default();
         let pull = |&node: &NodeId| -> Boxed<'static, SourceReply> {
-            let (from, ended) = (from.cloned(), ended.clone());
-            let called = self.call(round, node, Lane::Bulk, Call::Pull { extent, from, limit }, timeout);
+            let (from, page_sizes) = (from.cloned(), page_sizes.clone());
+            let pending_reply = self.call(round, node, Lane::Bulk, Call::Pull { extent, from, limit }, timeout);
             if node != me || self.sources.is_only_source() {
                 return Box::pin(async move {
-                    let reply = called.await;
+                    let reply = pending_reply.await;
                     let bytes = encode(&reply.2).len() as u64;
-                    ended.lock().unwrap_or_else(PoisonError::into_inner).push((node, bytes));
+                    page_sizes
+                        .lock()
+                        .unwrap_or_else(PoisonError::into_inner)
+                        .push((node, bytes));
                     reply
                 });
             }
             // A missing row is copied directly if the other replicas agree on it. This node's own reply would force the
             // row to be settled, so it is delayed, and matters only if too few others reply.
             let is_pending = move |other: NodeId| {
-                let ended = ended.lock().unwrap_or_else(PoisonError::into_inner);
-                ended.iter().all(|(node, _)| *node != other)
+                let page_sizes = page_sizes.lock().unwrap_or_else(PoisonError::into_inner);
+                page_sizes.iter().all(|(node, _)| *node != other)
             };
             let timer = self.coordinator.straggler_timer(&self.place);
             let delay = (self.coordinator.calls).extend_while_transferring(timer, sources.clone(), is_pending);
             Box::pin(async move {
                 delay.await;
-                called.await
+                pending_reply.await
             })
         };
         let calls = sources.iter().map(pull).collect();
-        (calls, ended)
+        (calls, page_sizes)
     }
 
     fn settle_at_all(&self, key: &RowKey, round_request: &RoundRequest<Row>) -> Vec<Boxed<'static, SourceReply>> {
         let nodes = match round_request.audience {
-            Audience::All => self.sources.settled(),
+            Audience::All => self.sources.settle_nodes(),
             Audience::One(node) => vec![node],
         };
         let settle = |node: NodeId| {
@@ -241,7 +251,7 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     /// Stores settled rows locally. Returns those that a promise rejects, which must be settled above that promise.
     async fn copy_all(&self, rows: Vec<(RowKey, Accepted<Row>)>) -> Result<Vec<(RowKey, Stamp)>, Interrupted> {
-        let copies = rows.into_iter().map(|(key, held)| self.copy(key, held));
+        let copies = rows.into_iter().map(|(key, accepted)| self.copy(key, accepted));
         let mut copied = futures_util::stream::iter(copies).buffer_unordered(CONCURRENT_BODIES);
         let mut blocked = Vec::new();
         while let Some(rejected) = copied.next().await {
@@ -252,52 +262,56 @@ impl<S: Scope> PartitionSync<'_, S> {
         Ok(blocked)
     }
 
-    async fn copy(&self, key: RowKey, held: Accepted<Row>) -> Result<Option<(RowKey, Stamp)>, Interrupted> {
-        match self.take(&key, &held).await? {
-            CopyOutcome::Held => Ok(None),
-            CopyOutcome::Taken => {
-                self.copied(Amount::row(&key, &held)).await;
+    async fn copy(&self, key: RowKey, accepted: Accepted<Row>) -> Result<Option<(RowKey, Stamp)>, Interrupted> {
+        match self.store_locally(&key, &accepted).await? {
+            CopyOutcome::AlreadyStored => Ok(None),
+            CopyOutcome::Stored => {
+                self.record_copy_and_wait(Amount::row(&key, &accepted)).await;
                 Ok(None)
             }
             CopyOutcome::Promised(above) => Ok(Some((key, above))),
-            CopyOutcome::NeedsBody => match self.fetch_body(&key, &held).await {
-                Some(with_body) => match self.take(&key, &with_body).await? {
-                    CopyOutcome::Held | CopyOutcome::NeedsBody => Ok(None),
-                    CopyOutcome::Taken => {
-                        self.copied(Amount::row(&key, &with_body)).await;
+            CopyOutcome::NeedsBody => match self.fetch_body(&key, &accepted).await {
+                Some(with_body) => match self.store_locally(&key, &with_body).await? {
+                    CopyOutcome::AlreadyStored | CopyOutcome::NeedsBody => Ok(None),
+                    CopyOutcome::Stored => {
+                        self.record_copy_and_wait(Amount::row(&key, &with_body)).await;
                         Ok(None)
                     }
                     CopyOutcome::Promised(above) => Ok(Some((key, above))),
                 },
                 // The value has been replaced since it was pulled, so the row is settled like any row in flight.
-                None => Ok(Some((key, held.ballot))),
+                None => Ok(Some((key, accepted.ballot))),
             },
         }
     }
 
-    pub(super) async fn take(&self, key: &RowKey, held: &Accepted<Row>) -> Result<CopyOutcome, Interrupted> {
+    pub(super) async fn store_locally(
+        &self,
+        key: &RowKey,
+        accepted: &Accepted<Row>,
+    ) -> Result<CopyOutcome, Interrupted> {
         let rows = self.coordinator.replica.rows();
-        Ok(rows.copy(self.place.sync_context(), key, held).await?)
+        Ok(rows.copy(self.place.sync_context(), key, accepted).await?)
     }
 
     /// Fetches the same value with its inline body from any node that still has it.
-    async fn fetch_body(&self, key: &RowKey, held: &Accepted<Row>) -> Option<Accepted<Row>> {
+    async fn fetch_body(&self, key: &RowKey, accepted: &Accepted<Row>) -> Option<Accepted<Row>> {
         let coordinator = self.coordinator;
-        let mut others = self.sources.pulled();
+        let mut others = self.sources.pull_nodes();
         others.retain(|node| *node != coordinator.me());
         others.extend(self.former_owners());
         let sources = coordinator.rank_sources(others, |_| true);
-        let bytes = held.content.live().map_or(0, Row::inline_bytes);
+        let bytes = accepted.content.live().map_or(0, Row::inline_bytes);
         let mut fetch = coordinator
             .fetch_in_background(sources, bytes, |node| Box::pin(self.request_body(node, key)))
             .await;
-        while let Some((_, found)) = fetch.next_reply().await {
-            if let Some(found) = found
-                && found.ballot == held.ballot
-                && found.op == held.op
-                && found.content.is_whole()
+        while let Some((_, fetched)) = fetch.next_reply().await {
+            if let Some(fetched) = fetched
+                && fetched.ballot == accepted.ballot
+                && fetched.op == accepted.op
+                && fetched.content.is_whole()
             {
-                return Some(found);
+                return Some(fetched);
             }
         }
         None
@@ -305,13 +319,13 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     async fn request_body(&self, node: NodeId, key: &RowKey) -> SizedReply<Option<Accepted<Row>>> {
         let (coordinator, place, timeout) = (self.coordinator, &self.place, self.step_timeout());
-        let found = match self.sources.pulled().contains(&node) {
+        let fetched = match self.sources.pull_nodes().contains(&node) {
             true => coordinator.fetch_stored(place, node, key, timeout).await,
             false => coordinator.fetch_unfenced(place, node, key, timeout).await,
         };
-        let row = found.as_ref().and_then(|found| found.content.live());
+        let row = fetched.as_ref().and_then(|fetched| fetched.content.live());
         let bytes = row.map_or(0, Row::inline_bytes);
-        (found, bytes)
+        (fetched, bytes)
     }
 
     /// Whether the bucket still exists whose gate prevents this row from being settled.

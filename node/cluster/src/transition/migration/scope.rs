@@ -1,4 +1,7 @@
 //! The scope of a sync: the part of a partition that it covers, and whether it produces an announcement.
+//!
+//! An *announcement* states that this node has synced an entire partition for a layout. A *leaf* is one hash range of a
+//! partition's digest tree (`docs/design/anti-entropy.md`).
 
 use trellis_spec::digest::leaves::{Extent, LeafSet};
 use trellis_spec::layout::Announcement;

@@ -2,6 +2,10 @@
 //!
 //! The replicas of one partition cannot settle such a row among themselves, because another shard may serve it. The row
 //! is settled like a client's request instead, and the chosen value is then copied here.
+//!
+//! To *settle* a row is to have a quorum accept its newest value again under a new ballot. A *fence* is the row that
+//! records a shard's key range and the version of its shard map (`docs/design/sharding.md`). A *place* is a partition
+//! with its replicas in the active layouts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +15,7 @@ use trellis_spec::layout::GatedRow;
 use trellis_spec::peer::CallReply;
 use trellis_spec::register::SettleOutcome;
 use trellis_spec::row::{BucketId, RowKey};
-use trellis_spec::shard::{ShardId, ShardMap, position, relocate, shard_of_row};
+use trellis_spec::shard::{ShardId, ShardMap, object_key_of, relocate, shard_of_row};
 use trellis_spec::stamp::Stamp;
 
 use super::{Interrupted, PartitionSync, Scope};
@@ -48,17 +52,17 @@ impl<S: Scope> PartitionSync<'_, S> {
     pub(super) async fn settle_sharded(
         &self,
         shards: &mut Shards,
-        stored: &RowKey,
+        stored_key: &RowKey,
         mut above: Stamp,
     ) -> Result<bool, Interrupted> {
         let coordinator = self.coordinator;
-        let Some(shard) = shard_of_row(stored) else {
+        let Some(shard) = shard_of_row(stored_key) else {
             return Ok(false);
         };
         if !coordinator.allows_settle(self.place.partition) {
             return Err(Interrupted::Unreached);
         }
-        let local = || Some(coordinator.local_fence(self.place.partition, stored)?.bucket);
+        let local = || Some(coordinator.local_fence(self.place.partition, stored_key)?.bucket);
         let Some(bucket) = shards.buckets.get(&shard).copied().or_else(local) else {
             return Ok(false);
         };
@@ -71,7 +75,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             None => (coordinator.read_shard_map(bucket).await).map_err(|_| Interrupted::Unreached)?,
         };
         shards.maps.insert(bucket, map.clone());
-        let (object, mut row) = (position(stored), stored.clone());
+        let (object, mut row) = (object_key_of(stored_key), stored_key.clone());
         if map.repair_route::<NodeRules>(shard, &object).is_none() {
             return Ok(true);
         }
@@ -86,8 +90,8 @@ impl<S: Scope> PartitionSync<'_, S> {
                     GatedRow::BucketThere => return Err(Interrupted::Gated),
                 },
             };
-            match self.take(stored, &chosen).await? {
-                CopyOutcome::Held | CopyOutcome::Taken => break,
+            match self.store_locally(stored_key, &chosen).await? {
+                CopyOutcome::AlreadyStored | CopyOutcome::Stored => break,
                 CopyOutcome::Promised(promise) => above = promise,
                 CopyOutcome::NeedsBody => return Err(Interrupted::Unreached),
             }

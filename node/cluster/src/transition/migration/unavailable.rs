@@ -24,7 +24,7 @@ impl UnavailableBlock {
     /// Explains what the sync is waiting for. `missing` is the total number of unavailable blocks.
     pub(super) async fn explain(&self, coordinator: &Coordinator, purpose: Purpose, missing: usize) -> String {
         let object = match describe_owner(coordinator, &self.reference.owner).await {
-            Some(object) => object.words(KEY_CHARS),
+            Some(object) => object.describe(KEY_CHARS),
             None => "an object that cannot be identified now".to_owned(),
         };
         let more = match missing {
@@ -64,9 +64,9 @@ impl UnavailableBlock {
 
 /// The abbreviated IDs of the nodes, separated by commas.
 fn names(coordinator: &Coordinator, nodes: &[NodeId]) -> String {
-    let known = coordinator.layouts().now();
+    let snapshot = coordinator.layouts().now();
     let name = |node: &NodeId| {
-        let mut layouts = known.peer.knowledge.newest_first();
+        let mut layouts = snapshot.peer.knowledge.newest_first();
         let member = layouts.find_map(|layout| layout.member(*node));
         member.map_or_else(|| "a node".to_owned(), |member| format!("{:.16}", PeerId(member.key)))
     };

@@ -9,7 +9,8 @@ use trellis_storage::{Change as RowChange, Rows};
 
 use super::*;
 
-/// A webhook that rejects keys that start with `bad` until it is fixed, and never responds to keys that start with `hang`.
+/// A webhook that rejects keys that start with `bad` until it is fixed, and never responds to keys that start with
+/// `hang`.
 struct Receiver {
     config: WebhookConfig,
     /// The bucket and key of each accepted event, as `bucket/key`.
@@ -45,10 +46,10 @@ impl Receiver {
                 Ok::<_, Infallible>(response)
             }
         });
-        start(async move {
+        spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let serving = http1::Builder::new().serve_connection(TokioIo::new(stream), service.clone());
-                start(async move { drop(serving.await) });
+                spawn(async move { drop(serving.await) });
             }
         });
         Receiver {
@@ -78,10 +79,10 @@ async fn change_in(queue: &Arc<Queue>, bucket: &str, key: &str, time: u64) {
         rule: "rule".to_owned(),
     };
     queue
-        .expect(change, vec![recipient])
+        .record_intent(change, vec![recipient])
         .await
         .unwrap()
-        .made(Stamp::new(time, 1));
+        .report_committed(Stamp::new(time, 1));
 }
 
 fn queued(queue: &Queue) -> Vec<(String, u64)> {
@@ -98,7 +99,7 @@ async fn rejected_events_do_not_block_other_buckets_and_are_not_lost() {
         change_in(&queue, "stuck", &format!("bad {time}"), time).await;
     }
     change_in(&queue, "healthy", "first", STUCK).await;
-    send(&[Some(queue.clone())]);
+    start_senders(&[Some(queue.clone())]);
     assert_eq!(receiver.next().await, "healthy/first");
     // More failures than one attempt has lanes, so the first attempt has been recorded.
     receiver.wait_for_failures(9).await;
@@ -125,7 +126,7 @@ async fn requests_without_a_response_do_not_block_other_buckets() {
     for time in 0..100 {
         change_in(&queue, "stuck", &format!("hang {time}"), time).await;
     }
-    send(&[Some(queue.clone())]);
+    start_senders(&[Some(queue.clone())]);
     receiver.wait_for_failures(8).await;
     change_in(&queue, "healthy", "key", 100).await;
     assert_eq!(receiver.next().await, "healthy/key");
@@ -141,7 +142,7 @@ async fn bucket_that_waits_for_another_node_does_not_block_other_buckets() {
         change_in(&second, "stuck", "bad", time).await;
     }
     change_in(&second, "healthy", "key", 1_000).await;
-    send(&[Some(first.clone()), Some(second.clone())]);
+    start_senders(&[Some(first.clone()), Some(second.clone())]);
     assert_eq!(receiver.next().await, "healthy/key");
     receiver.wait_for_failures(1).await;
 
@@ -154,7 +155,7 @@ async fn bucket_that_waits_for_another_node_does_not_block_other_buckets() {
 }
 
 #[tokio::test]
-async fn full_bucket_leaves_room_for_others_within_twice_the_limit() {
+async fn full_bucket_leaves_capacity_for_others_within_twice_the_limit() {
     let queue = open(&MemoryDisk::new(), &Receiver::start(8).await.config);
     for bucket in ["a", "b", "c", "d", "e", "f"] {
         for time in 0..10 {
@@ -177,10 +178,10 @@ async fn dropped_events_stay_dropped_after_a_restart() {
     let events = queue.events(NAME, "a").unwrap();
     assert_eq!((events.len(), events[0].key.as_str()), (2, "bad"));
     let id = Some(events[0].id.as_str());
-    let of_other_bucket = queue.drop_events(NAME, "b", id).await;
-    assert!(matches!(of_other_bucket, Err(QueueError::NoSuchEvent(_))));
-    let of_other_webhook = queue.drop_events("typo", "a", id).await;
-    assert!(matches!(of_other_webhook, Err(QueueError::NoSuchWebhook(_))));
+    let wrong_bucket = queue.drop_events(NAME, "b", id).await;
+    assert!(matches!(wrong_bucket, Err(QueueError::NoSuchEvent(_))));
+    let wrong_webhook = queue.drop_events("typo", "a", id).await;
+    assert!(matches!(wrong_webhook, Err(QueueError::NoSuchWebhook(_))));
     assert_eq!(queue.drop_events(NAME, "a", id).await.unwrap().dropped, 1);
     assert_eq!(queue.drop_events(NAME, "b", None).await.unwrap().dropped, 2);
     assert_eq!(queue.status()[0].dropped, 3);
@@ -188,21 +189,21 @@ async fn dropped_events_stay_dropped_after_a_restart() {
 
     let queue = open(&disk, &receiver.config);
     assert_eq!(queued(&queue), [("a".to_owned(), 1)]);
-    send(&[Some(queue)]);
+    start_senders(&[Some(queue)]);
     assert_eq!(receiver.next().await, "a/good");
 }
 
 #[tokio::test]
 async fn events_queued_by_earlier_versions_are_delivered() {
     let (mut receiver, disk) = (Receiver::start(1_000).await, MemoryDisk::new());
-    let row = |place: &[u64], key: &str| {
-        let place = place.iter().flat_map(|part| part.to_be_bytes());
+    let row = |position: &[u64], key: &str| {
+        let position = position.iter().flat_map(|part| part.to_be_bytes());
         let value = format!(
             r#"{{"event":{{"happened":"ObjectCreated:Put","time_ms":1,"bucket":"old","owner":"o","key":"{key}","size":1,
             "etag":"e","sequencer":"{:032X}","cause":{{}}}},"rule":"rule"}}"#,
             5_u128 << 64
         );
-        let key: Vec<u8> = b"ewaudit\0".iter().copied().chain(place).collect();
+        let key: Vec<u8> = b"ewaudit\0".iter().copied().chain(position).collect();
         (Bytes::from(key), RowChange::Put(value.into()))
     };
     let queue = open(&disk, &receiver.config);
@@ -211,7 +212,7 @@ async fn events_queued_by_earlier_versions_are_delivered() {
     rows.durable(written.unwrap()).await.unwrap();
     drop(queue);
 
-    send(&[Some(open(&disk, &receiver.config))]);
+    start_senders(&[Some(open(&disk, &receiver.config))]);
     let mut delivered = [receiver.next().await, receiver.next().await];
     delivered.sort();
     assert_eq!(delivered, ["old/with stamp", "old/without stamp"]);

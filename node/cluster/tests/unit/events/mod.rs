@@ -31,7 +31,7 @@ const NAME: &str = "audit";
 /// A request's `Authorization` header and its body.
 type Received = (String, Value);
 
-fn start(task: impl Future<Output = ()> + Send + 'static) {
+fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     Env::real().spawner.spawn("test", Box::pin(task));
 }
 
@@ -69,12 +69,12 @@ impl Progress for IgnoreProgress {
 }
 
 /// Starts a sender for each node that has a queue.
-fn send(queues: &[Option<Arc<Queue>>]) {
+fn start_senders(queues: &[Option<Arc<Queue>>]) {
     for (me, queue) in queues.iter().enumerate() {
         if let Some(queue) = queue {
             let queues = queues.to_vec();
             let nodes = Arc::new(LocalNodes { me, queues });
-            start(Sender::new(queue.clone(), "us-east-1".to_owned(), nodes, Arc::new(IgnoreProgress)).run());
+            spawn(Sender::new(queue.clone(), "us-east-1".to_owned(), nodes, Arc::new(IgnoreProgress)).run());
         }
     }
 }
@@ -90,7 +90,9 @@ async fn serve(listener: TcpListener, rejections: usize, received: UnboundedSend
                 let authorization = request.headers()[AUTHORIZATION].to_str().unwrap().to_owned();
                 let body = request.into_body().collect().await.unwrap().to_bytes();
                 let is_rejected = rejections
-                    .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
+                    .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| {
+                        remaining.checked_sub(1)
+                    })
                     .is_ok();
                 if !is_rejected {
                     received
@@ -105,12 +107,12 @@ async fn serve(listener: TcpListener, rejections: usize, received: UnboundedSend
             }
         });
         let serving = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
-        start(async move { drop(serving.await) });
+        spawn(async move { drop(serving.await) });
     }
 }
 
-fn webhook(url: String, home: &std::path::Path, queue_max: u64) -> WebhookConfig {
-    let file = home.join("token");
+fn webhook(url: String, temp_dir: &std::path::Path, queue_max: u64) -> WebhookConfig {
+    let file = temp_dir.join("token");
     trellis_env::secret_file::write(&file, b"secret\n").unwrap();
     WebhookConfig {
         name: NAME.to_owned(),
@@ -156,8 +158,8 @@ async fn record_change(queue: &Arc<Queue>, key: &str, time: u64) {
         target: NAME.to_owned(),
         rule: "rule".to_owned(),
     };
-    let guard = queue.expect(change(key), vec![recipient]).await.unwrap();
-    guard.made(Stamp::new(time, 1));
+    let guard = queue.record_intent(change(key), vec![recipient]).await.unwrap();
+    guard.report_committed(Stamp::new(time, 1));
 }
 
 async fn next(received: &mut UnboundedReceiver<Received>) -> (String, String) {
@@ -171,10 +173,10 @@ async fn next(received: &mut UnboundedReceiver<Received>) -> (String, String) {
 #[tokio::test]
 async fn unavailable_webhook_later_receives_all_events_in_order() {
     const EVENTS: u64 = 60;
-    let (home, disk) = (tempfile::tempdir().unwrap(), MemoryDisk::new());
+    let (temp_dir, disk) = (tempfile::tempdir().unwrap(), MemoryDisk::new());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/events", listener.local_addr().unwrap());
-    let webhook = webhook(url, home.path(), 1_000);
+    let webhook = webhook(url, temp_dir.path(), 1_000);
     // No sender runs before the restart.
     let queue = open(&disk, &webhook);
     for time in 0..EVENTS {
@@ -188,18 +190,18 @@ async fn unavailable_webhook_later_receives_all_events_in_order() {
 
     let queue = open(&disk, &webhook);
     // For the last change, only the intent may have reached the disk.
-    for (number, expected) in queue.take_unsettled() {
-        queue.settle(number, expected, Some(Stamp::new(EVENTS - 1, 1)));
+    for (number, intent) in queue.take_unresolved() {
+        queue.resolve(number, intent, Some(Stamp::new(EVENTS - 1, 1)));
     }
     assert_eq!(queue.status()[0].waiting, EVENTS, "the events survive a restart");
     let (sender, mut received) = unbounded_channel();
-    start(serve(listener, 3, sender));
-    send(&[Some(queue.clone())]);
+    spawn(serve(listener, 3, sender));
+    start_senders(&[Some(queue.clone())]);
     let (mut last, mut count) = (BTreeMap::new(), 0);
     while count < EVENTS {
         let (key, sequencer) = next(&mut received).await;
-        let before = last.insert(key, sequencer.clone());
-        assert!(before.is_none_or(|before| before < sequencer));
+        let previous = last.insert(key, sequencer.clone());
+        assert!(previous.is_none_or(|previous| previous < sequencer));
         count += 1;
     }
     record_change(&queue, "one more", EVENTS).await;
@@ -209,30 +211,33 @@ async fn unavailable_webhook_later_receives_all_events_in_order() {
 #[tokio::test]
 async fn changes_of_a_key_are_delivered_in_order_across_nodes() {
     const EVENTS: u64 = 90;
-    let home = tempfile::tempdir().unwrap();
+    let temp_dir = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/events", listener.local_addr().unwrap());
-    let webhook = webhook(url, home.path(), 1_000);
+    let webhook = webhook(url, temp_dir.path(), 1_000);
     let queues = [(); 3].map(|()| Some(open(&MemoryDisk::new(), &webhook)));
-    let queue = |at: u64| queues[at as usize].as_ref().unwrap();
+    let queue = |index: u64| queues[index as usize].as_ref().unwrap();
     let recipient = || Recipient {
         target: NAME.to_owned(),
         rule: "rule".to_owned(),
     };
     // The outcome of the first change is still unknown, while all later changes have been made.
-    let first = queue(0).expect(change("key 0"), vec![recipient()]).await.unwrap();
+    let first = queue(0)
+        .record_intent(change("key 0"), vec![recipient()])
+        .await
+        .unwrap();
     for time in 1..EVENTS {
         record_change(queue(time * 7 % 3), &format!("key {}", time % 5), time).await;
     }
     let (sender, mut received) = unbounded_channel();
-    start(serve(listener, 3, sender));
-    send(&queues);
+    spawn(serve(listener, 3, sender));
+    start_senders(&queues);
     let mut last = BTreeMap::new();
     let mut check_order = |(key, sequencer): (String, String)| {
-        let before = last.insert(key.clone(), sequencer.clone());
+        let previous = last.insert(key.clone(), sequencer.clone());
         assert!(
-            before.as_ref() < Some(&sequencer),
-            "{key}: {before:?}, then {sequencer}"
+            previous.as_ref() < Some(&sequencer),
+            "{key}: {previous:?}, then {sequencer}"
         );
         key
     };
@@ -244,7 +249,7 @@ async fn changes_of_a_key_are_delivered_in_order_across_nodes() {
             "an older change may still come"
         );
     }
-    first.made(Stamp::new(0, 1));
+    first.report_committed(Stamp::new(0, 1));
     for _ in others..EVENTS {
         assert_eq!(check_order(next(&mut received).await), "key+0");
     }
@@ -252,8 +257,8 @@ async fn changes_of_a_key_are_delivered_in_order_across_nodes() {
 
 #[tokio::test]
 async fn full_queue_discards_and_counts_new_events() {
-    let (home, disk) = (tempfile::tempdir().unwrap(), MemoryDisk::new());
-    let queue = open(&disk, &webhook("http://127.0.0.1:1/".to_owned(), home.path(), 2));
+    let (temp_dir, disk) = (tempfile::tempdir().unwrap(), MemoryDisk::new());
+    let queue = open(&disk, &webhook("http://127.0.0.1:1/".to_owned(), temp_dir.path(), 2));
     for time in 0..5 {
         record_change(&queue, "key", time).await;
     }
@@ -262,9 +267,9 @@ async fn full_queue_discards_and_counts_new_events() {
 }
 
 #[tokio::test]
-async fn change_without_an_outcome_stays_unsettled_across_a_restart() {
-    let (home, disk) = (tempfile::tempdir().unwrap(), MemoryDisk::new());
-    let webhook = webhook("http://127.0.0.1:1/".to_owned(), home.path(), 10);
+async fn change_without_an_outcome_stays_unresolved_across_a_restart() {
+    let (temp_dir, disk) = (tempfile::tempdir().unwrap(), MemoryDisk::new());
+    let webhook = webhook("http://127.0.0.1:1/".to_owned(), temp_dir.path(), 10);
     let recipient = || {
         vec![Recipient {
             target: NAME.to_owned(),
@@ -272,15 +277,19 @@ async fn change_without_an_outcome_stays_unsettled_across_a_restart() {
         }]
     };
     let queue = open(&disk, &webhook);
-    drop(queue.expect(change("abandoned"), recipient()).await.unwrap());
-    queue.expect(change("refused"), recipient()).await.unwrap().not_made();
-    let in_progress = queue.expect(change("in progress"), recipient()).await.unwrap();
+    drop(queue.record_intent(change("abandoned"), recipient()).await.unwrap());
+    queue
+        .record_intent(change("refused"), recipient())
+        .await
+        .unwrap()
+        .report_aborted();
+    let in_progress = queue.record_intent(change("in progress"), recipient()).await.unwrap();
     let keys = |queue: &Queue| -> Vec<String> {
-        let unsettled = queue.take_unsettled().into_iter();
-        unsettled.map(|(_, expected)| expected.change.event.key).collect()
+        let unresolved = queue.take_unresolved().into_iter();
+        unresolved.map(|(_, intent)| intent.change.event.key).collect()
     };
     assert_eq!(keys(&queue), ["abandoned"]);
-    let next = open(&disk, &webhook);
-    assert_eq!(keys(&next), ["abandoned", "in progress"]);
+    let reopened = open(&disk, &webhook);
+    assert_eq!(keys(&reopened), ["abandoned", "in progress"]);
     drop(in_progress);
 }

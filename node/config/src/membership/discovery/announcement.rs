@@ -1,9 +1,10 @@
-//! The message with which a node replies to a discovery query.
+//! The message with which a node replies to a [discovery](super) query.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+
 use trellis_cluster::folder::NodeName;
 use trellis_env::Boxed;
 use trellis_link::{Host, PeerId};
@@ -82,7 +83,7 @@ impl Host for Announcer {
     }
 
     fn announcement(&self) -> Option<Bytes> {
-        let (contact, initial_layout) = (self.membership.mine(), self.invitations.initial_layout()?);
+        let (contact, initial_layout) = (self.membership.own_contact(), self.invitations.initial_layout()?);
         let announcement = Announcement {
             id: contact.name,
             addresses: contact.addresses,

@@ -1,8 +1,10 @@
 //! Decides what a new node does with one round of replies.
+//!
+//! The [parent module](super) describes discovery and the rules that make it safe.
 
 use super::announcement::{Announcement, Offer, State};
 use crate::membership::Hint;
-use crate::{InitialLayout, LayoutNode, kept_layout};
+use crate::{InitialLayout, LayoutNode, stored_layout};
 
 /// A peer's announcement, or the reason why there is none.
 pub(super) type Reply = Result<Announcement, String>;
@@ -17,7 +19,7 @@ pub(super) enum Decision {
     Wait(String),
 }
 
-/// `replies` are in the order of `peers`, and include `own` if the node is one of the peers.
+/// Decides the next step. `replies` are in the order of `peers`, and include `own` if the node is one of the peers.
 pub(super) fn decide(own: &Announcement, peers: &[String], replies: &[Reply]) -> Decision {
     let mut members = Vec::new();
     let mut nodes = Vec::new();
@@ -74,7 +76,7 @@ fn classify(own: &Announcement, address: &String, reply: &Reply) -> Result<Peer,
     }
     match (&peer.state, &own.state) {
         (State::Member { initial_layout }, _) => {
-            let layout = kept_layout::parse(initial_layout).ok_or("its initial layout is invalid")?;
+            let layout = stored_layout::parse(initial_layout).ok_or("its initial layout is invalid")?;
             let hint = Hint {
                 name: peer.id,
                 address: address.clone(),
@@ -82,7 +84,7 @@ fn classify(own: &Announcement, address: &String, reply: &Reply) -> Result<Peer,
             Ok(Peer::Member(hint, layout))
         }
         (State::Joining, _) => Err("it only joins an existing cluster".to_owned()),
-        (State::New(theirs), State::New(ours)) if theirs.plan != ours.plan => Err(
+        (State::New(peer_offer), State::New(own_offer)) if peer_offer.plan != own_offer.plan => Err(
             "it was started with different peers, replication factor, zone redundancy or partitions; restart the \
              node that has outdated settings"
                 .to_owned(),
@@ -100,7 +102,7 @@ fn classify(own: &Announcement, address: &String, reply: &Reply) -> Result<Peer,
 fn adopt(members: Vec<(Hint, InitialLayout)>) -> Decision {
     let (first, layout) = members[0].clone();
     let identity = |layout: &InitialLayout| layout.layout().ok().map(|layout| layout.hash());
-    // Equal tables need no assignment to be computed.
+    // Compare the tables first, because computing a layout is slow.
     let differs = |other: &InitialLayout| *other != layout && identity(other) != identity(&layout);
     if let Some((other, _)) = members.iter().find(|(_, other)| differs(other)) {
         return Decision::Wait(format!(

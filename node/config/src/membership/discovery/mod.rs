@@ -1,7 +1,7 @@
 //! Forms or finds a cluster, given only the cluster secret and the addresses of its nodes.
 //!
-//! A new node queries every address until `decide` has a result, and meanwhile announces that it is new. If any peer
-//! is a member of a cluster, the node adopts that cluster's initial layout. Only the node at the first address creates a
+//! A new node queries every address until `decide` has a result, and meanwhile announces that it is new. If any peer is
+//! a member of a cluster, the node adopts that cluster's initial layout. Only the node at the first address creates a
 //! layout, and only if *every* peer is new. An unreachable peer may be a member, so it always blocks the creation.
 //!
 //! A node persists a layout before it announces it, and never announces that it is new afterwards. A node that has lost
@@ -23,8 +23,6 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::net::TcpListener;
 
-pub use announcement::{Announcer, Offer, Plan};
-
 use trellis_cluster::folder::NodeFolder;
 use trellis_env::secret_file::{self, SecretFileError};
 use trellis_env::{Env, boxed};
@@ -32,13 +30,14 @@ use trellis_link::discovery::Endpoint;
 use trellis_link::{ClusterSecret, HandshakeError, PeerId};
 
 use super::Hint;
-use crate::{ConfigError, InitialLayout, kept_layout};
+use crate::{ConfigError, InitialLayout, stored_layout};
 use announcement::{Announcement, State};
+pub use announcement::{Announcer, Offer, Plan};
 use decide::{Decision, Reply, decide};
 
 /// The timeout of one query, including the DNS lookup.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause between two rounds of queries.
+/// The interval between two rounds of queries.
 const QUERY_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of incoming queries that are served concurrently.
 const CALLERS_MAX: usize = 256;
@@ -92,7 +91,7 @@ impl Discovery<'_> {
         // Both run in one task, so no announcement is sent once a layout has been chosen.
         let (layout, members) = tokio::select! {
             never = self.announce(&endpoint, listener, &own, &callers) => match never {},
-            found = self.search(&endpoint, &own, &callers) => found?,
+            result = self.search(&endpoint, &own, &callers) => result?,
         };
         self.persist(&layout, members)?;
         Ok(layout)
@@ -145,7 +144,7 @@ impl Discovery<'_> {
             match decide(own, peers, &replies) {
                 Decision::Create(layout) => {
                     let valid = layout.check_capacities().and_then(|()| layout.layout());
-                    valid.map_err(|bad| DiscoveryError::Layout(bad.into_error(Path::new("--peers"))))?;
+                    valid.map_err(|invalid| DiscoveryError::Layout(invalid.into_error(Path::new("--peers"))))?;
                     tracing::info!(nodes = layout.nodes.len(), "creating a new cluster");
                     return Ok((layout, Vec::new()));
                 }
@@ -188,6 +187,6 @@ impl Discovery<'_> {
         }
         let data = self.folder.folder.path();
         secret_file::write_public(&data.join(MARKER_FILE), "This node was set up by `trellis discover`.\n")?;
-        kept_layout::keep(data, layout)
+        stored_layout::save(data, layout)
     }
 }

@@ -1,9 +1,10 @@
+//! Tests of how a new node decides to create a cluster, join one or wait.
 use trellis_cluster::folder::NodeName;
 use trellis_link::PeerId;
 
 use super::announcement::{Announcement, Offer, Plan, State};
 use super::decide::{Decision, Reply, decide};
-use crate::{InitialLayout, Redundancy, kept_layout};
+use crate::{InitialLayout, Redundancy, stored_layout};
 
 fn peers() -> Vec<String> {
     (0..3).map(|index| format!("node-{index}:3901")).collect()
@@ -39,11 +40,11 @@ fn with_state(index: u8, state: State) -> Announcement {
 }
 
 fn member(index: u8, layout: &InitialLayout) -> Announcement {
-    let initial_layout = kept_layout::text(layout);
+    let initial_layout = stored_layout::to_toml(layout);
     with_state(index, State::Member { initial_layout })
 }
 
-fn created(disk: u8) -> InitialLayout {
+fn created_layout(disk: u8) -> InitialLayout {
     let replies = [0, 1, 2].map(|index| Ok(new_node(index, disk)));
     let Decision::Create(layout) = decide(&new_node(0, disk), &peers(), &replies) else {
         panic!("three new nodes do not form a cluster");
@@ -52,7 +53,7 @@ fn created(disk: u8) -> InitialLayout {
 }
 
 /// The reason why the first node waits, given the replies of the other two.
-fn reason(second: Reply, third: Reply) -> String {
+fn wait_reason(second: Reply, third: Reply) -> String {
     let own = new_node(0, 1);
     let Decision::Wait(reason) = decide(&own, &peers(), &[Ok(own.clone()), second, third]) else {
         panic!("the node does not wait");
@@ -62,7 +63,7 @@ fn reason(second: Reply, third: Reply) -> String {
 
 #[test]
 fn new_cluster_contains_every_peer() {
-    let layout = created(0);
+    let layout = created_layout(0);
     let addresses: Vec<String> = layout.nodes.iter().map(|node| node.address.clone()).collect();
     assert_eq!(addresses, peers());
     assert_eq!(layout.nodes[2].id, new_node(2, 0).id);
@@ -73,7 +74,7 @@ fn new_cluster_contains_every_peer() {
 fn only_first_node_creates_and_only_if_all_peers_are_new() {
     const NEW: usize = 0;
     const MEMBER: usize = 1;
-    let layout = created(0);
+    let layout = created_layout(0);
     let reply = |index, kind: usize| {
         let kinds = [
             Ok(new_node(index, 1)),
@@ -108,8 +109,8 @@ fn join_only_node_never_creates_a_cluster() {
 
 #[test]
 fn reply_from_another_address_is_ignored() {
-    for stranger in [new_node(1, 1), member(7, &created(0))] {
-        let reason = reason(Ok(new_node(1, 1)), Ok(stranger));
+    for unexpected_peer in [new_node(1, 1), member(7, &created_layout(0))] {
+        let reason = wait_reason(Ok(new_node(1, 1)), Ok(unexpected_peer));
         assert!(
             reason.contains("node-2:3901: the node that replied advertises"),
             "{reason}"
@@ -123,19 +124,23 @@ fn different_plans_block_creation() {
     if let State::New(offer) = &mut outdated.state {
         offer.plan.peers.remove(0);
     }
-    assert!(reason(Ok(new_node(1, 1)), Ok(outdated)).contains("different peers"));
+    assert!(wait_reason(Ok(new_node(1, 1)), Ok(outdated)).contains("different peers"));
 }
 
 #[test]
 fn members_of_two_clusters_are_not_joined() {
-    let reason = reason(Ok(member(1, &created(0))), Ok(member(2, &created(2))));
+    let reason = wait_reason(Ok(member(1, &created_layout(0))), Ok(member(2, &created_layout(2))));
     assert!(reason.contains("different clusters"), "{reason}");
 }
 
 #[test]
 fn members_may_differ_in_the_addresses_of_their_layout() {
-    let (own, mut moved) = (new_node(0, 1), created(0));
+    let (own, mut moved) = (new_node(0, 1), created_layout(0));
     moved.nodes[1].address = "elsewhere:3901".to_owned();
-    let replies = [Ok(own.clone()), Ok(member(1, &created(0))), Ok(member(2, &moved))];
+    let replies = [
+        Ok(own.clone()),
+        Ok(member(1, &created_layout(0))),
+        Ok(member(2, &moved)),
+    ];
     assert!(matches!(decide(&own, &peers(), &replies), Decision::Adopt { members, .. } if members.len() == 2));
 }

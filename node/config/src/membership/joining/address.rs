@@ -11,7 +11,7 @@ const IPV6_ADDRESSES: &str = "/proc/net/if_inet6";
 /// link-local.
 pub fn own_address() -> Option<Ipv4Addr> {
     let routes = std::fs::read_to_string(ROUTES).unwrap_or_default();
-    likeliest(&routes, &std::fs::read_to_string(ADDRESSES).ok()?)
+    most_likely_address(&routes, &std::fs::read_to_string(ADDRESSES).ok()?)
 }
 
 /// Whether this machine has an IPv6 address that is neither loopback nor link-local.
@@ -19,29 +19,29 @@ pub fn has_ipv6_address() -> bool {
     lists_global_scope(&std::fs::read_to_string(IPV6_ADDRESSES).unwrap_or_default())
 }
 
-/// Field 3 of each line in `/proc/net/if_inet6` is the scope.
-fn lists_global_scope(listed: &str) -> bool {
-    listed.lines().any(|line| line.split_whitespace().nth(3) == Some("00"))
+/// Whether `/proc/net/if_inet6` lists an address of global scope. Field 3 of each line is the scope.
+fn lists_global_scope(table: &str) -> bool {
+    table.lines().any(|line| line.split_whitespace().nth(3) == Some("00"))
 }
 
-fn likeliest(routes: &str, listed: &str) -> Option<Ipv4Addr> {
-    let own = addresses(listed);
+fn most_likely_address(routes: &str, table: &str) -> Option<Ipv4Addr> {
+    let local = addresses(table);
     let routes: Vec<Route<'_>> = routes.lines().skip(1).filter_map(route).collect();
     let default = routes.iter().find(|route| route.mask == 0);
     let is_on_default_interface = |address: &&Ipv4Addr| {
         let mut routes = routes.iter().filter(|route| route.mask != 0);
         routes.any(|route| {
             let is_default_interface = default.is_some_and(|default| default.interface == route.interface);
-            is_default_interface && u32::from(**address) & route.mask == route.to
+            is_default_interface && u32::from(**address) & route.mask == route.destination
         })
     };
-    own.iter().find(is_on_default_interface).or(own.first()).copied()
+    local.iter().find(is_on_default_interface).or(local.first()).copied()
 }
 
 /// A destination network, and the interface through which it is reached.
 struct Route<'l> {
     interface: &'l str,
-    to: u32,
+    destination: u32,
     mask: u32,
 }
 
@@ -52,19 +52,20 @@ fn route(line: &str) -> Option<Route<'_>> {
     let number = |at: usize| Some(u32::from_str_radix(fields.get(at)?, 16).ok()?.swap_bytes());
     Some(Route {
         interface: fields.first()?,
-        to: number(1)?,
+        destination: number(1)?,
         mask: number(7)?,
     })
 }
 
 /// Extracts the local addresses from `/proc/net/fib_trie`, in which each address is followed by a line with its type.
-fn addresses(listed: &str) -> Vec<Ipv4Addr> {
-    let lines = listed.lines().zip(listed.lines().skip(1));
-    let own = lines.filter_map(|(address, kind)| {
+fn addresses(table: &str) -> Vec<Ipv4Addr> {
+    let lines = table.lines().zip(table.lines().skip(1));
+    let local = lines.filter_map(|(address, kind)| {
         let address: Ipv4Addr = address.trim().strip_prefix("|-- ")?.parse().ok()?;
         kind.trim().starts_with("/32 host LOCAL").then_some(address)
     });
-    own.filter(|address| !address.is_loopback() && !address.is_link_local())
+    local
+        .filter(|address| !address.is_loopback() && !address.is_link_local())
         .collect()
 }
 
@@ -72,7 +73,7 @@ fn addresses(listed: &str) -> Vec<Ipv4Addr> {
 mod tests {
     use super::*;
 
-    const LISTED: &str = "\
+    const FIB_TRIE: &str = "\
 Main:
   +-- 0.0.0.0/0 3 0 5
      |-- 0.0.0.0
@@ -106,8 +107,14 @@ eth0\t00000000\t0101A8C0\t0003\t0\t0\t0\t00000000\t0\t0\t0
 docker0\t000011AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0
 eth0\t0001A8C0\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0
 ";
-        assert_eq!(likeliest(routes, LISTED), Some(Ipv4Addr::new(192, 168, 1, 5)));
-        assert_eq!(likeliest("", LISTED), Some(Ipv4Addr::new(172, 17, 0, 1)));
-        assert_eq!(likeliest("", "Local:\n |-- 127.0.0.1\n /32 host LOCAL\n"), None);
+        assert_eq!(
+            most_likely_address(routes, FIB_TRIE),
+            Some(Ipv4Addr::new(192, 168, 1, 5))
+        );
+        assert_eq!(most_likely_address("", FIB_TRIE), Some(Ipv4Addr::new(172, 17, 0, 1)));
+        assert_eq!(
+            most_likely_address("", "Local:\n |-- 127.0.0.1\n /32 host LOCAL\n"),
+            None
+        );
     }
 }

@@ -54,8 +54,9 @@ impl FromStr for Invitation {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::{any, prop_assert_eq, proptest};
+
+    use super::*;
 
     proptest! {
         #[test]

@@ -1,11 +1,14 @@
 //! The invitations that a node has issued. They are stored in a file that only the node can read, and that contains
 //! digests instead of their secrets.
+//!
+//! The [parent module](super) describes invitations.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+
 use trellis_cluster::Layouts;
 use trellis_cluster::folder::NodeName;
 use trellis_env::secret_file::{self, SecretFileError};
@@ -15,7 +18,7 @@ use trellis_s3api::object::hex;
 use trellis_spec::row::BlockName;
 
 use super::{Invitation, JoinReply, JoinRequest, Newcomer, Welcome};
-use crate::kept_layout;
+use crate::stored_layout;
 
 const FILE: &str = "invitations.json";
 /// The maximum number of concurrently valid invitations. A further one revokes the oldest.
@@ -72,7 +75,7 @@ impl Invitations {
     }
 
     /// Issues an invitation to dial `address`, which admits `machines` machines within `valid_s` seconds.
-    pub fn give(&self, address: String, machines: u32, valid_s: u64) -> Result<Invitation, SecretFileError> {
+    pub fn issue(&self, address: String, machines: u32, valid_s: u64) -> Result<Invitation, SecretFileError> {
         let secret = self.env.random_id();
         let now_ms = self.now_ms();
         let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
@@ -93,9 +96,14 @@ impl Invitations {
         })
     }
 
+    #[doc(hidden)]
+    pub fn give(&self, address: String, machines: u32, valid_s: u64) -> Result<Invitation, SecretFileError> {
+        self.issue(address, machines, valid_s)
+    }
+
     /// The cluster's initial layout, as a configuration file has it. It is unavailable while a node first starts.
     pub fn initial_layout(&self) -> Option<String> {
-        kept_layout::text_of(&self.data)
+        stored_layout::read_text(&self.data)
     }
 
     fn admit(&self, guest: PeerId, request: &[u8]) -> Result<Welcome, String> {
@@ -112,24 +120,24 @@ impl Invitations {
             .ok_or_else(|| "the inviting node is still starting; retry in a moment".to_owned())?;
         let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
         // The comparison is of digests, so its timing reveals nothing about the secret.
-        let known = issued.iter_mut().find(|issued| issued.digest == digest);
-        let known = known.filter(|issued| issued.until_ms > now_ms);
-        let known = known.ok_or_else(|| {
+        let invitation = issued.iter_mut().find(|issued| issued.digest == digest);
+        let invitation = invitation.filter(|issued| issued.until_ms > now_ms);
+        let invitation = invitation.ok_or_else(|| {
             "the invitation is invalid or has expired: `trellis invite` on a node of the cluster prints a new one"
                 .to_owned()
         })?;
         // A machine that was interrupted may retry without being counted twice.
-        let is_new = known.newcomers.iter().all(|before| before.id != newcomer.id);
-        if is_new && known.left == 0 {
+        let is_new = invitation.newcomers.iter().all(|earlier| earlier.id != newcomer.id);
+        if is_new && invitation.left == 0 {
             return Err(
                 "the invitation has already admitted its maximum number of machines: `trellis invite` prints a new one"
                     .to_owned(),
             );
         }
-        known.left -= u32::from(is_new);
-        known.newcomers.retain(|before| before.id != newcomer.id);
-        known.newcomers.push(newcomer.clone());
-        let (newcomers, left) = (known.newcomers.clone(), known.left);
+        invitation.left -= u32::from(is_new);
+        invitation.newcomers.retain(|earlier| earlier.id != newcomer.id);
+        invitation.newcomers.push(newcomer.clone());
+        let (newcomers, left) = (invitation.newcomers.clone(), invitation.left);
         self.write(&issued).map_err(|error| {
             tracing::warn!(%error, "failed to record the use of an invitation");
             "the inviting node failed to record the new node; see its log for the cause".to_owned()
@@ -160,7 +168,7 @@ impl Host for Invitations {
     fn receive(&self, guest: PeerId, request: Bytes) -> Boxed<'_, (Bytes, Option<String>)> {
         let (reply, rejection) = match self.admit(guest, &request) {
             Ok(welcome) => (JoinReply::Welcome(welcome), None),
-            Err(why) => (JoinReply::Refused(why.clone()), Some(why)),
+            Err(reason) => (JoinReply::Refused(reason.clone()), Some(reason)),
         };
         let reply = serde_json::to_vec(&reply).expect("a reply has only strings as keys");
         Box::pin(std::future::ready((reply.into(), rejection)))

@@ -12,13 +12,13 @@ mod setup;
 
 use serde::{Deserialize, Serialize};
 
+use trellis_cluster::folder::NodeName;
+
 pub use address::{has_ipv6_address, own_address};
 pub use invitation::{Invitation, NotAnInvitation};
 pub use invitations::Invitations;
 pub use setup::{CREDENTIALS_FILE, Installation, SetupError, create_cluster, create_node, open_or_create_node};
 pub use setup::{OtherListeners, SetupOptions, create_cluster_with, create_node_with};
-
-use trellis_cluster::folder::NodeName;
 
 /// The request of a machine that wants to join.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

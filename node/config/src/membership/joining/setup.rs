@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::stat;
+
 use trellis_cluster::folder::{FolderError, NodeFolder, check_may_generate_secret, has_run};
 use trellis_env::Env;
 use trellis_env::advice::advice;
@@ -14,7 +15,7 @@ use trellis_link::ClusterSecret;
 use trellis_s3api::object::unhex;
 
 use super::{Newcomer, Welcome};
-use crate::kept_layout::{quoted, text, text_of};
+use crate::stored_layout::{quoted, read_text, to_toml};
 use crate::variables::{ACCESS_KEY_ID, Variables};
 use crate::{
     AdminListen, ConfigError, ConfigFile, GenerateError, InitialLayout, LayoutNode, Redundancy, SECRET_VARIABLE,
@@ -50,7 +51,7 @@ pub struct OtherListeners {
     pub k2v: Option<SocketAddr>,
 }
 
-/// Further inputs for the files of a new node.
+/// Additional inputs for the files of a new node.
 #[derive(Default)]
 pub struct SetupOptions {
     pub listeners: OtherListeners,
@@ -120,7 +121,7 @@ impl Installation {
 
     /// Transfers a secret that root has written to the owner of the data directory, who runs the node.
     fn transfer_ownership(&self, secret: &Path) -> Result<(), SetupError> {
-        let file = File::open(secret).map_err(secret_file::failed(secret))?;
+        let file = File::open(secret).map_err(secret_file::io_error(secret))?;
         inherit_owner(file, || stat(&self.data));
         Ok(())
     }
@@ -135,8 +136,8 @@ impl Installation {
         }
     }
 
-    /// Validates the variables against the configuration of a one-node cluster, before an invitation is used or a file is
-    /// written. Returns the cluster secret if a variable provides it.
+    /// Validates the variables against the configuration of a one-node cluster, before an invitation is used or a file
+    /// is written. Returns the cluster secret if a variable provides it.
     pub fn check_variables(
         &self,
         options: &SetupOptions,
@@ -158,7 +159,7 @@ impl Installation {
         options: &SetupOptions,
         command: &str,
         region: &str,
-        first_key: bool,
+        has_first_key: bool,
         initial_layout: &str,
     ) -> String {
         let secret = match options.variables.is_set(SECRET_VARIABLE) {
@@ -166,7 +167,7 @@ impl Installation {
             false => format!("cluster_secret_file = {}", quoted(SECRET_FILE)),
         };
         let path = |path: &Path| quoted(&path.to_string_lossy());
-        let first_key = match first_key {
+        let first_key_line = match has_first_key {
             true => format!("first_access_key_file = {}\n", quoted(CREDENTIALS_FILE)),
             false => String::new(),
         };
@@ -176,7 +177,7 @@ impl Installation {
             "# Written by `{command}`; deploy/trellis.example.toml explains every key.
 data_dir = {data}
 {secret}
-{first_key}
+{first_key_line}
 [s3]
 listen = \"{s3}\"
 region = {region}
@@ -210,10 +211,10 @@ impl OtherListeners {
 }
 
 fn create_parent_directory(config: &Path) -> Result<(), SetupError> {
-    let folder = config.parent().filter(|folder| !folder.as_os_str().is_empty());
-    let folder = folder.unwrap_or(Path::new("."));
-    create_dirs(folder).map_err(|source| SetupError::Folder {
-        folder: folder.to_owned(),
+    let dir = config.parent().filter(|dir| !dir.as_os_str().is_empty());
+    let dir = dir.unwrap_or(Path::new("."));
+    create_dirs(dir).map_err(|source| SetupError::Folder {
+        folder: dir.to_owned(),
         source,
     })
 }
@@ -237,7 +238,8 @@ pub fn create_cluster(
 
 /// Like [`create_cluster`], with these options and this number of partitions.
 ///
-/// If the node has run before, only its configuration is written again: it keeps its layout and keys, and needs its secret.
+/// If the node has run before, only its configuration is written again: it keeps its layout and keys, and needs its
+/// secret.
 pub fn create_cluster_with(
     env: &Env,
     installation: &Installation,
@@ -263,8 +265,8 @@ pub fn create_cluster_with(
         credentials::write(&credentials, &random_key(env), &installation.endpoint(), region)?;
         installation.transfer_ownership(&credentials)?;
     }
-    let kept = text_of(&installation.data).filter(|_| !is_new);
-    let layout = kept.unwrap_or_else(|| one_node_layout(node, address, partitions));
+    let stored = read_text(&installation.data).filter(|_| !is_new);
+    let layout = stored.unwrap_or_else(|| one_node_layout(node, address, partitions));
     let text = installation.config_text(options, "trellis up", region, generates_key, &layout);
     Ok(secret_file::write_public(&installation.config, &text)?)
 }
@@ -282,7 +284,7 @@ fn one_node_layout(node: &Newcomer, address: &str, partitions: u32) -> String {
             address: address.to_owned(),
         }],
     };
-    let layout = text(&layout);
+    let layout = to_toml(&layout);
     layout
         .lines()
         .filter(|line| !line.starts_with('#'))

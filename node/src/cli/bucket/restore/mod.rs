@@ -13,12 +13,12 @@ use trellis_store::{RestoreExpiry, RestorePage, RestoreRequest};
 
 use self::summary::Summary;
 use self::time::{RestoreTime, timestamp};
-use super::path_part;
+use super::path_segment;
 use crate::cli::CliResult;
 use crate::cli::running::Signals;
 use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::terminal::confirm::confirmed;
-use crate::cli::terminal::output::{Exit, counted, note, print, print_line, quoted, span};
+use crate::cli::terminal::output::{Exit, counted, format_duration, note, print, print_line, quoted};
 use crate::cli::terminal::progress::{Progress, Step};
 
 /// The exit code that shells use for a command that Ctrl-C ended.
@@ -71,11 +71,11 @@ struct Job<'a> {
     to_ms: u64,
 }
 
-/// A job reads all keys twice.
+/// One of the two passes of a restore over all keys: the preview, and then the writes.
 #[derive(Debug, Clone, Copy)]
 enum Pass {
     Preview,
-    /// With the number of changes that the preview found.
+    /// The pass that makes the changes, with the number of them that the preview found.
     Write(u64),
 }
 
@@ -99,7 +99,7 @@ impl Restore {
             let now_ms = Env::real().clock.wall_us() / 1000;
             let job = Job {
                 options: &self,
-                bucket: path_part(bucket)?,
+                bucket: path_segment(bucket)?,
                 prefix,
                 to_ms: self.to.resolve(now_ms)?,
             };
@@ -122,8 +122,8 @@ impl Job<'_> {
             }
             return self.check_failures(&preview, "examined");
         }
-        let question = format!("\nChange {}?", counted(changes, "object", "objects"));
-        if !self.options.yes && !confirmed(&question)? {
+        let prompt = format!("\nChange {}?", counted(changes, "object", "objects"));
+        if !self.options.yes && !confirmed(&prompt)? {
             let command = self.command();
             return Err(
                 format!("the restore was not confirmed; to run it without a prompt:\n  {command} --yes").into(),
@@ -135,18 +135,24 @@ impl Job<'_> {
     async fn write(&self, node: &mut Client, preview: &Summary) -> CliResult {
         let changes = preview.totals.changes();
         let (mut signals, mut summary) = (Signals::listen()?, Summary::default());
-        let ended = signals
-            .or_start(self.pass(node, Pass::Write(changes), &mut summary))
+        let result = signals
+            .run_until_signal(self.pass(node, Pass::Write(changes), &mut summary))
             .await;
         self.print_json(&summary)?;
-        let is_new = |expiry: &&RestoreExpiry| preview.totals.expiring.iter().all(|known| known.rule != expiry.rule);
+        let is_new = |expiry: &&RestoreExpiry| {
+            preview
+                .totals
+                .expiring
+                .iter()
+                .all(|previewed| previewed.rule != expiry.rule)
+        };
         self.warn_of_expiry(summary.totals.expiring.iter().filter(is_new));
         let next_step = format!(
             "after at least {} of {changes} changes; to continue, run:\n  {}",
             summary.totals.changes(),
             self.command()
         );
-        match ended {
+        match result {
             None => {
                 note(format!("The restore was interrupted {next_step}"));
                 Err(Exit(INTERRUPTED).into())
@@ -181,14 +187,14 @@ impl Job<'_> {
             if request.cursor.is_none() {
                 return Ok(());
             }
-            let (done, of, what) = match pass {
+            let (done, total, unit) = match pass {
                 Pass::Preview => (summary.examined(), 0, "objects examined"),
                 Pass::Write(changes) => (summary.totals.changes() + summary.failed, changes, "changes"),
             };
             progress.show(&Step {
                 done,
-                of,
-                what,
+                total,
+                unit,
                 ..Step::default()
             });
         }
@@ -199,7 +205,7 @@ impl Job<'_> {
             "" => format!("bucket {}", self.bucket),
             prefix => format!("prefix {prefix:?} in bucket {}", self.bucket),
         };
-        let (to, age) = (timestamp(self.to_ms), span((now_ms - self.to_ms) / 1000));
+        let (to, age) = (timestamp(self.to_ms), format_duration((now_ms - self.to_ms) / 1000));
         self.show(&format!("Restore of {scope} to {to} ({age} ago):\n"));
         let totals = &preview.totals;
         if preview.examined() == 0 {
@@ -215,7 +221,8 @@ impl Job<'_> {
         }
     }
 
-    /// The client that caused the damage may also have added a lifecycle rule. Its ID is escaped because clients choose it.
+    /// Warns about lifecycle rules that will expire restored objects: the client that caused the damage may also have
+    /// added such a rule. The rule's ID is escaped because clients choose it.
     fn warn_of_expiry<'e>(&self, rules: impl Iterator<Item = &'e RestoreExpiry>) {
         let warning = |expiry: &RestoreExpiry| {
             let (objects, first) = (counted(expiry.objects, "object", "objects"), timestamp(expiry.first_ms));

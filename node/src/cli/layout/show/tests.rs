@@ -1,9 +1,11 @@
+//! Tests of the formatted history and of the capacity warnings.
+
 use trellis_config::Redundancy;
 use trellis_spec::layout::assign::ZoneRedundancy;
 
 use super::*;
 
-/// A settled layout with one node, which has synced `shares_synced` of its 6 shares.
+/// A layout with no older one active, and one node that has synced `shares_synced` of its 6 row and block partitions.
 fn layout(shares_synced: usize, is_connected: bool) -> LayoutReport {
     let role = RoleReport {
         id: "0123456789abcdef0123".to_owned(),
@@ -46,43 +48,43 @@ fn history_reports_no_migration_only_if_all_nodes_have_synced() {
         text(6, false).ends_with("No migration is in progress."),
         "the node is offline, but in sync"
     );
-    let waits = text(2, false);
-    assert!(!waits.contains("No migration"), "{waits}");
-    let words = "Waiting for 0123456789abcdef, which is unreachable and still has to sync 2 partitions. Keep removed \
+    let waiting = text(2, false);
+    assert!(!waiting.contains("No migration"), "{waiting}");
+    let expected = "Waiting for 0123456789abcdef, which is unreachable and still has to sync 2 partitions. Keep removed \
         nodes running.";
-    assert!(waits.contains(words), "{waits}");
+    assert!(waiting.contains(expected), "{waiting}");
 }
 
 #[test]
 fn preview_reports_undersized_nodes_and_uncounted_partitions() {
-    let known = CapacityCheck {
+    let counted = CapacityCheck {
         too_small: Vec::new(),
         lacking_bytes_now: 0,
         uncounted: 0,
         is_known: true,
     };
-    assert_eq!(room(&known), "");
+    assert_eq!(capacity_warnings(&counted), "");
     let id = format!("{}-{}", "ab".repeat(32), "cd".repeat(16));
-    let small = CapacityShortfall {
+    let shortfall = CapacityShortfall {
         id: id.parse().unwrap(),
         lacking_bytes: 3 << 29,
     };
-    let guessed = room(&CapacityCheck {
-        too_small: vec![small],
+    let estimated = capacity_warnings(&CapacityCheck {
+        too_small: vec![shortfall],
         uncounted: 7,
-        ..known.clone()
+        ..counted.clone()
     });
-    for words in [
+    for expected in [
         "TOO SMALL",
         "abababababababab by 1.5 GiB",
         "NOT COUNTED YET: 4 partitions",
     ] {
-        assert!(guessed.contains(words), "no {words:?} in: {guessed}");
+        assert!(estimated.contains(expected), "no {expected:?} in: {estimated}");
     }
-    let unknown = room(&CapacityCheck {
+    let unknown = capacity_warnings(&CapacityCheck {
         uncounted: 7,
         is_known: false,
-        ..known
+        ..counted
     });
     assert!(unknown.contains("is not known"), "{unknown}");
 }

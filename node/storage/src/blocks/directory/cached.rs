@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use super::chunks::{CHUNK_BYTES, SUM_BYTES, sums};
+use super::chunks::{CHECKSUM_BYTES, CHUNK_BYTES, checksums};
 use super::{BlockDir, BlockName, Form};
 use crate::files::FileHandle;
 
@@ -20,7 +20,7 @@ const FREE_BUFFERS_MAX: usize = 32;
 #[derive(Clone)]
 pub struct CachedBlock {
     file: Arc<dyn FileHandle>,
-    sums: Arc<[u8]>,
+    checksums: Arc<[u8]>,
     length: usize,
     buffers: Arc<Buffers>,
 }
@@ -44,13 +44,13 @@ impl BlockDir {
         }
         let file = self.files.open_cached(&self.path(name, Form::Raw))?;
         // If both ends of the range are cached, the rest usually is too.
-        let has = |at: usize| file.read_cached(at as u64, &mut [0]);
-        let is_cached = has(within.start) && (within.len() < CHUNK_BYTES || has(within.end - 1));
-        let sums = is_cached.then(|| file.sums().ok().flatten()).flatten()?;
+        let is_byte_cached = |at: usize| file.read_cached(at as u64, &mut [0]);
+        let is_cached = is_byte_cached(within.start) && (within.len() < CHUNK_BYTES || is_byte_cached(within.end - 1));
+        let checksums = is_cached.then(|| file.checksums().ok().flatten()).flatten()?;
         self.record_read(name);
         Some(CachedBlock {
             file,
-            sums: sums.into(),
+            checksums: checksums.into(),
             length,
             buffers: self.buffers.clone(),
         })
@@ -68,13 +68,13 @@ impl CachedBlock {
         if within.end > self.length {
             return None;
         }
-        let first = within.start / CHUNK_BYTES;
-        let from = first * CHUNK_BYTES;
+        let first_chunk = within.start / CHUNK_BYTES;
+        let from = first_chunk * CHUNK_BYTES;
         let to = within.end.next_multiple_of(CHUNK_BYTES).min(self.length);
-        let known = self.sums.get(first * SUM_BYTES..)?;
+        let stored_checksums = self.checksums.get(first_chunk * CHECKSUM_BYTES..)?;
         let mut buffer = self.buffers.take(to.checked_sub(from)?);
         let data = &mut buffer.bytes[..buffer.length];
-        let is_valid = self.file.read_cached(from as u64, data) && known.starts_with(&sums(data));
+        let is_valid = self.file.read_cached(from as u64, data) && stored_checksums.starts_with(&checksums(data));
         is_valid.then(|| Bytes::from_owner(buffer).slice(within.start - from..within.end - from))
     }
 }
@@ -127,24 +127,24 @@ mod tests {
         let files = Arc::new(RootedFiles::open(home.path()).unwrap());
         let dir = BlockDir::open(files, home.path(), 0, Packing::Uncompressed).unwrap();
         let data: Bytes = (0_u32..).flat_map(u32::to_le_bytes).take(300_000).collect();
-        let block = Block::named(data.clone());
+        let block = Block::from_data(data.clone());
         dir.put(&block).unwrap();
         let cached = |within: Range<usize>| dir.cached(block.name(), data.len(), &within);
         assert!(cached(0..0).is_none() && cached(0..300_001).is_none());
         // Some kernels and file systems do not support cache-only reads.
-        let Some(whole) = cached(0..300_000) else { return };
+        let Some(cached_block) = cached(0..300_000) else { return };
         for within in [0..1, 0..300_000, 65_535..65_537, 131_072..196_608, 299_999..300_000] {
-            assert_eq!(whole.read(within.clone()), Some(data.slice(within)));
+            assert_eq!(cached_block.read(within.clone()), Some(data.slice(within)));
         }
-        assert_eq!(whole.read(0..300_001), None);
-        let kept = whole.read(200_000..200_010);
+        assert_eq!(cached_block.read(0..300_001), None);
+        let earlier_read = cached_block.read(200_000..200_010);
         let mut corrupt = data.to_vec();
         corrupt[200_000] ^= 1;
         fs::write(dir.path(block.name(), Form::Raw), &corrupt).unwrap();
-        assert_eq!(whole.read(199_000..201_000), None);
-        assert_eq!(whole.read(0..100_000), Some(data.slice(0..100_000)));
+        assert_eq!(cached_block.read(199_000..201_000), None);
+        assert_eq!(cached_block.read(0..100_000), Some(data.slice(0..100_000)));
         assert_eq!(
-            kept,
+            earlier_read,
             Some(data.slice(200_000..200_010)),
             "a buffer is not reused while it is referenced"
         );

@@ -14,10 +14,10 @@ use crate::files::OpenFor;
 
 /// The smallest unit that is read and verified.
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
-pub(super) const SUM_BYTES: usize = 4;
+pub(super) const CHECKSUM_BYTES: usize = 4;
 
 /// The little-endian CRC-32 of each chunk. The checksums of a 1 MiB block fit into a 256-byte inode.
-pub(super) fn sums(data: &[u8]) -> Vec<u8> {
+pub(super) fn checksums(data: &[u8]) -> Vec<u8> {
     let chunks = data.chunks(CHUNK_BYTES);
     chunks.flat_map(|chunk| crc32fast::hash(chunk).to_le_bytes()).collect()
 }
@@ -27,7 +27,7 @@ impl BlockDir {
     pub(crate) fn read_within(&self, name: BlockName, within: Range<usize>) -> Result<Option<Bytes>, BlocksError> {
         if !self.unsynced().contains(&name) {
             for form in Form::ALL {
-                match self.read_checked(name, form, &within) {
+                match self.read_verified_range(name, form, &within) {
                     Ok(Some(data)) => {
                         self.record_read(name);
                         return Ok(Some(data));
@@ -43,24 +43,29 @@ impl BlockDir {
     }
 
     /// Reads a range. Returns `None` unless the chunk checksums confirm it.
-    fn read_checked(&self, name: BlockName, form: Form, within: &Range<usize>) -> io::Result<Option<Bytes>> {
+    fn read_verified_range(&self, name: BlockName, form: Form, within: &Range<usize>) -> io::Result<Option<Bytes>> {
         let file = self.files.open(&self.path(name, form), OpenFor::Read)?;
-        let Some(sums) = file.sums()? else { return Ok(None) };
-        let first = within.start / CHUNK_BYTES;
-        let wanted = within.end.min(BLOCK_MAX_BYTES).saturating_sub(first * CHUNK_BYTES);
-        let aligned = wanted.next_multiple_of(CHUNK_BYTES);
-        let from = first * CHUNK_BYTES;
+        let Some(checksums) = file.checksums()? else {
+            return Ok(None);
+        };
+        let first_chunk = within.start / CHUNK_BYTES;
+        let needed_bytes = within
+            .end
+            .min(BLOCK_MAX_BYTES)
+            .saturating_sub(first_chunk * CHUNK_BYTES);
+        let aligned_bytes = needed_bytes.next_multiple_of(CHUNK_BYTES);
+        let from = first_chunk * CHUNK_BYTES;
         let data = match form {
-            Form::Raw => Some(Bytes::from(file.read_at(from as u64, aligned)?)),
+            Form::Raw => Some(Bytes::from(file.read_at(from as u64, aligned_bytes)?)),
             Form::Zstd => form.unpack(file.read_at(0, BLOCK_MAX_BYTES)?).map(|data| {
                 let data = Bytes::from(data);
-                data.slice(clamped(&(from..from + aligned), data.len()))
+                data.slice(clamped(&(from..from + aligned_bytes), data.len()))
             }),
         };
         let Some(data) = data else { return Ok(None) };
-        let known = sums.get(first * SUM_BYTES..).unwrap_or_default();
-        let found = self::sums(&data);
-        let is_valid = known.starts_with(&found) && (data.len() >= wanted || known.len() == found.len());
+        let stored = checksums.get(first_chunk * CHECKSUM_BYTES..).unwrap_or_default();
+        let computed = self::checksums(&data);
+        let is_valid = stored.starts_with(&computed) && (data.len() >= needed_bytes || stored.len() == computed.len());
         let within = within.start - from..within.end.saturating_sub(from);
         Ok(is_valid.then(|| data.slice(clamped(&within, data.len()))))
     }
@@ -70,7 +75,7 @@ impl BlockDir {
     fn restore_checksums(&self, name: BlockName, data: &[u8]) {
         for form in Form::ALL {
             if let Ok(file) = self.files.open(&self.path(name, form), OpenFor::Write) {
-                let _ = file.set_checksums(&sums(data));
+                let _ = file.set_checksums(&checksums(data));
             }
         }
     }
@@ -109,14 +114,14 @@ mod tests {
             from in 0_usize..310_000,
             length in 0_usize..310_000,
             is_packed: bool,
-            has_sums: bool,
+            has_checksums: bool,
         ) {
             let home = tempfile::tempdir().unwrap();
             let packing = if is_packed { Packing::Zstd { level: 1 } } else { Packing::Uncompressed };
             let (dir, data) = (open(&home, packing), numbers(bytes));
-            let block = Block::named(data.clone());
+            let block = Block::from_data(data.clone());
             dir.put(&block).unwrap();
-            if !has_sums {
+            if !has_checksums {
                 for form in Form::ALL {
                     if let Ok(file) = RealFiles.open(&dir.path(block.name(), form), OpenFor::Write) {
                         file.set_checksums(&[]).unwrap();
@@ -124,9 +129,9 @@ mod tests {
                 }
             }
             let within = from..from + length;
-            let wanted = data.slice(clamped(&within, bytes));
+            let expected = data.slice(clamped(&within, bytes));
             for _ in ["as it was stored", "with restored checksums"] {
-                prop_assert_eq!(dir.read_within(block.name(), within.clone()).unwrap(), Some(wanted.clone()));
+                prop_assert_eq!(dir.read_within(block.name(), within.clone()).unwrap(), Some(expected.clone()));
             }
         }
     }
@@ -135,17 +140,17 @@ mod tests {
     fn range_read_fails_only_if_its_chunks_are_corrupt() {
         let home = tempfile::tempdir().unwrap();
         let (dir, data) = (open(&home, Packing::Uncompressed), numbers(1 << 20));
-        let block = Block::named(data.clone());
+        let block = Block::from_data(data.clone());
         dir.put(&block).unwrap();
         let path = dir.path(block.name(), Form::Raw);
         let mut corrupt = data.to_vec();
         corrupt[200_000] ^= 1;
         let file = RealFiles.open(&path, OpenFor::Write).unwrap();
         file.write_at(0, &corrupt).unwrap();
-        let part = |within: Range<usize>| dir.read_within(block.name(), within);
-        assert_eq!(part(0..4096), Ok(Some(data.slice(0..4096))));
-        assert!(matches!(part(199_000..201_000), Err(BlocksError::Damaged { .. })));
+        let read_range = |within: Range<usize>| dir.read_within(block.name(), within);
+        assert_eq!(read_range(0..4096), Ok(Some(data.slice(0..4096))));
+        assert!(matches!(read_range(199_000..201_000), Err(BlocksError::Damaged { .. })));
         assert!(!fs::exists(path).unwrap());
-        assert_eq!(part(0..4096), Ok(None));
+        assert_eq!(read_range(0..4096), Ok(None));
     }
 }

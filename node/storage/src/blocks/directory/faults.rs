@@ -13,14 +13,14 @@ use crate::files::{Inodes, is_full, touch_dir};
 
 impl BlockDir {
     /// Why writes are rejected, if they are.
-    pub(crate) fn closed(&self) -> Option<String> {
+    pub(crate) fn closed_reason(&self) -> Option<String> {
         let is_read_only = self.is_read_only.load(Ordering::Relaxed);
         let read_only = || is_read_only.then(|| self.describe(&StorageFault::ReadOnly));
         self.closed.get().cloned().or_else(read_only)
     }
 
     /// Suspends or resumes writes if the file system was remounted. Returns whether writes have resumed.
-    pub(crate) fn follow_mount(&self) -> bool {
+    pub(crate) fn refresh_mount_state(&self) -> bool {
         if self.closed.get().is_some() {
             return false;
         }
@@ -28,7 +28,7 @@ impl BlockDir {
             self.enter_read_only();
             return false;
         }
-        if !self.is_read_only.load(Ordering::Relaxed) || self.catch_up().is_err() {
+        if !self.is_read_only.load(Ordering::Relaxed) || self.finish_opening().is_err() {
             return false;
         }
         self.is_read_only.store(false, Ordering::Relaxed);
@@ -38,7 +38,7 @@ impl BlockDir {
 
     /// Does the work that opening a read-only directory had to skip. It starts with a write, because a file system can
     /// reject writes without being marked as read-only.
-    fn catch_up(&self) -> Result<(), BlocksError> {
+    fn finish_opening(&self) -> Result<(), BlocksError> {
         let incoming = self.dir.join(INCOMING_DIR);
         let clean = || -> io::Result<()> {
             match touch_dir(self.files.as_ref(), &self.dir.join(SCRATCH_FILE)) {
@@ -50,9 +50,9 @@ impl BlockDir {
             let names = self.files.list(&incoming)?;
             names
                 .iter()
-                .try_for_each(|name| self.remove_if_there(&incoming.join(name)))
+                .try_for_each(|name| self.remove_if_exists(&incoming.join(name)))
         };
-        clean().map_err(|error| self.failed(error))?;
+        clean().map_err(|error| self.handle_write_error(error))?;
         self.sync(&self.dir)?;
         self.sync(&incoming)
     }
@@ -64,7 +64,8 @@ impl BlockDir {
     }
 
     pub(super) fn check_open(&self) -> Result<(), BlocksError> {
-        self.closed().map_or(Ok(()), |why| Err(BlocksError::Closed(why)))
+        self.closed_reason()
+            .map_or(Ok(()), |reason| Err(BlocksError::Closed(reason)))
     }
 
     pub(super) fn is_out_of_inodes(&self) -> bool {
@@ -72,7 +73,7 @@ impl BlockDir {
     }
 
     /// Applies the consequences of a failed write, and returns the error for the caller.
-    pub(super) fn failed(&self, error: io::Error) -> BlocksError {
+    pub(super) fn handle_write_error(&self, error: io::Error) -> BlocksError {
         if let Some(fault) = StorageFault::temporary(&error) {
             if fault == StorageFault::ReadOnly {
                 self.enter_read_only();
@@ -80,22 +81,22 @@ impl BlockDir {
             return BlocksError::Closed(self.describe(&fault));
         }
         if is_full(&error) {
-            return self.full();
+            return self.full_error();
         }
         // A file was removed externally, which is no fault of the disk.
         if error.kind() == io::ErrorKind::NotFound {
-            self.is_ready_outdated.store(true, Ordering::Relaxed);
-            return unreadable(error);
+            self.is_durable_dirs_stale.store(true, Ordering::Relaxed);
+            return read_error(error);
         }
-        let why = self.closed.get_or_init(|| {
-            let why = self.describe(&error);
-            tracing::error!(%why, "the block store is closed for writing");
-            why
+        let reason = self.closed.get_or_init(|| {
+            let reason = self.describe(&error);
+            tracing::error!(why = %reason, "the block store is closed for writing");
+            reason
         });
-        BlocksError::Closed(why.clone())
+        BlocksError::Closed(reason.clone())
     }
 
-    pub(super) fn full(&self) -> BlocksError {
+    pub(super) fn full_error(&self) -> BlocksError {
         BlocksError::Full {
             folder: self.dir.clone(),
             min_free_bytes: self.min_free_bytes,
@@ -108,7 +109,7 @@ impl BlockDir {
 }
 
 /// The error for a failed read.
-pub(super) fn unreadable(error: io::Error) -> BlocksError {
+pub(super) fn read_error(error: io::Error) -> BlocksError {
     let fault = StorageFault::temporary(&error);
     BlocksError::Unreadable(fault.map_or_else(|| error.to_string(), |fault| fault.to_string()))
 }

@@ -21,7 +21,7 @@ pub(super) struct RecentBlocks(Mutex<VecDeque<BlockName>>);
 
 impl RecentBlocks {
     /// Records a new file, and returns whether it should bypass the page cache.
-    pub(super) fn bypasses(&self, name: BlockName, bytes: usize) -> bool {
+    pub(super) fn record_write(&self, name: BlockName, bytes: usize) -> bool {
         if bytes < FILE_MIN_BYTES {
             return false;
         }
@@ -51,10 +51,10 @@ mod tests {
     fn large_blocks_bypass_the_page_cache_while_new_ones_are_not_read() {
         let recent = RecentBlocks::default();
         let name = |number: usize| BlockName::of(&number.to_le_bytes());
-        let bypasses = |number| recent.bypasses(name(number), FILE_MIN_BYTES);
+        let bypasses = |number| recent.record_write(name(number), FILE_MIN_BYTES);
         assert!(!(0..UNREAD_MAX).any(bypasses));
         assert!(bypasses(UNREAD_MAX));
-        assert!(!recent.bypasses(name(UNREAD_MAX + 1), FILE_MIN_BYTES - 1));
+        assert!(!recent.record_write(name(UNREAD_MAX + 1), FILE_MIN_BYTES - 1));
         recent.record_read(name(0));
         assert!(
             bypasses(UNREAD_MAX + 2),

@@ -8,7 +8,7 @@ use trellis_cluster::{Reason, Worker, assess_redundancy};
 use trellis_link::SINCE_BANDWIDTH;
 use trellis_spec::row::Blob;
 
-use super::slow_fetches::{MIB, SECOND, SLOW_BYTES_PER_S, distinct_body, least_time};
+use super::slow_fetches::{MIB, SECOND, SLOW_BYTES_PER_S, distinct_body, min_transfer_time};
 use super::{Cluster, INLINE_MAX_BYTES, Simulation};
 
 /// The bytes by which a sender may be ahead of its limit: one block, and some rows.
@@ -37,44 +37,51 @@ impl Cluster {
         cluster
     }
 
-    fn configure_limit(&self, at: usize) {
-        self.nodes[at].coordinator.replica.bandwidth.configure(SLOW_BYTES_PER_S);
+    fn configure_limit(&self, node: usize) {
+        self.nodes[node]
+            .coordinator
+            .replica
+            .bandwidth
+            .configure(SLOW_BYTES_PER_S);
     }
 
-    async fn set_limits(&self, at: usize, limits: &BandwidthLimits) {
-        let (store, (kind, name)) = (&self.nodes[at].store, LIMITS_ENTRY);
-        let before = store.entry(kind, name).await.unwrap().map(|entry| entry.made_by);
+    async fn set_limits(&self, node: usize, limits: &BandwidthLimits) {
+        let (store, (kind, name)) = (&self.nodes[node].store, LIMITS_ENTRY);
+        let expected_op = store.entry(kind, name).await.unwrap().map(|entry| entry.made_by);
         let text = Blob::from(&serde_json::to_vec(limits).unwrap()[..]);
-        assert!(store.change_entry(kind, name, before, Some(text)).await.unwrap());
+        assert!(store.change_entry(kind, name, expected_op, Some(text)).await.unwrap());
     }
 
     fn total_sent_by(&self, from: usize) -> u64 {
-        let sent = |to| self.world.network.sent_bytes(self.link_id(from), self.link_id(to));
+        let sent = |to| self.world.network.sent_bytes(self.peer_id(from), self.peer_id(to));
         (0..self.nodes.len()).filter(|to| *to != from).map(sent).sum()
     }
 
     fn has_migrated(&self) -> bool {
         self.nodes.iter().all(|node| {
-            let known = node.coordinator.layouts().now();
+            let layouts = node.coordinator.layouts().now();
             let report = node
                 .coordinator
                 .replica
                 .repairs()
-                .evidence(&node.coordinator.env, &known);
-            known.newest().0 > 1 && report.unsynced.is_empty()
+                .replica_report(&node.coordinator.env, &layouts);
+            layouts.newest().0 > 1 && report.unsynced.is_empty()
         })
     }
 
     /// Waits until `is_done`, and returns the time that took. Asserts that these senders keep to the slow rate.
     async fn run_limited(&self, simulation: &Simulation, senders: &[usize], is_done: impl Fn() -> bool) -> Duration {
         let started = simulation.now();
-        let before: Vec<u64> = senders.iter().map(|from| self.total_sent_by(*from)).collect();
+        let sent_before: Vec<u64> = senders.iter().map(|from| self.total_sent_by(*from)).collect();
         while !is_done() {
             simulation.sleep(SECOND).await;
             let elapsed = simulation.now() - started;
             assert!(elapsed < 300 * SECOND, "the transfer does not finish");
-            for (from, before) in senders.iter().zip(&before) {
-                let (sent, allowed) = (self.total_sent_by(*from) - before, elapsed.as_secs() * SLOW_BYTES_PER_S);
+            for (from, sent_before) in senders.iter().zip(&sent_before) {
+                let (sent, allowed) = (
+                    self.total_sent_by(*from) - sent_before,
+                    elapsed.as_secs() * SLOW_BYTES_PER_S,
+                );
                 assert!(
                     sent < allowed * 105 / 100 + BURST_BYTES,
                     "{from} sent {sent} in {elapsed:?}"
@@ -90,13 +97,13 @@ fn sender_keeps_to_its_limit_and_reaches_it_when_several_nodes_fetch() {
     for (objects, bytes) in [(1, 8 * MIB), (100, INLINE_MAX_BYTES + 1), (100, INLINE_MAX_BYTES)] {
         Simulation::run(1, move |simulation| async move {
             let cluster = Cluster::with_one_sender(&simulation, objects, bytes).await;
-            (0..3).for_each(|at| cluster.configure_limit(at));
-            cluster.change(0, &[1, 2, 3]).await;
-            let took = cluster
+            (0..3).for_each(|node| cluster.configure_limit(node));
+            cluster.elect_owners(0, &[1, 2, 3]).await;
+            let elapsed = cluster
                 .run_limited(&simulation, &[0, 1, 2], || cluster.has_migrated())
                 .await;
-            let least = least_time(2 * usize::from(objects) * bytes, 1);
-            assert!(took < least * 5 / 4, "{took:?} for objects of {bytes} bytes");
+            let min_time = min_transfer_time(2 * usize::from(objects) * bytes, 1);
+            assert!(elapsed < min_time * 5 / 4, "{elapsed:?} for objects of {bytes} bytes");
         });
     }
 }
@@ -104,35 +111,35 @@ fn sender_keeps_to_its_limit_and_reaches_it_when_several_nodes_fetch() {
 #[test]
 fn repair_under_a_limit_uses_all_senders_and_reports_its_remaining_time() {
     Simulation::run(2, |simulation| async move {
-        let mut cluster = Cluster::three(&simulation).await;
+        let mut cluster = Cluster::three_nodes(&simulation).await;
         cluster.set_limits(0, &default_limit(Some(SLOW_BYTES_PER_S))).await;
         cluster.nodes[2].process.crash();
         cluster.put(0, "large", &distinct_body(1, 48 * MIB)).await.unwrap();
         simulation.sleep(15 * SECOND).await;
         cluster.restart(2, cluster.nodes[2].durable.rows.clone());
-        let (started, repairing) = (simulation.now(), &cluster.nodes[2].coordinator);
-        let has_blocks = |blocks| repairing.replica.repairs().repaired.now().blocks >= blocks;
+        let (started, coordinator) = (simulation.now(), &cluster.nodes[2].coordinator);
+        let has_blocks = |blocks| coordinator.replica.repairs().repaired.total().blocks >= blocks;
         cluster.run_limited(&simulation, &[0, 1], || has_blocks(20)).await;
 
         let redundancy = assess_redundancy(&cluster.nodes[0].coordinator).await;
-        let is_copying = |why| matches!(why, Reason::Missed | Reason::Comparing);
-        let lack = redundancy.lacks.iter().find(|lack| is_copying(lack.why)).unwrap();
-        let left_s = cluster
+        let is_copying = |reason| matches!(reason, Reason::Missed | Reason::Comparing);
+        let deficit = redundancy.lacks.iter().find(|deficit| is_copying(deficit.why)).unwrap();
+        let remaining_s = cluster
             .run_limited(&simulation, &[0, 1], || has_blocks(48))
             .await
             .as_secs();
         assert!(
-            lack.left_s.unwrap().abs_diff(left_s) < left_s / 3,
-            "{left_s} s: {:?}",
+            deficit.left_s.unwrap().abs_diff(remaining_s) < remaining_s / 3,
+            "{remaining_s} s: {:?}",
             redundancy.lacks
         );
-        let took = simulation.now() - started;
-        assert!(took < least_time(48 * MIB, 2) * 5 / 4, "{took:?}");
-        let report = repairing
+        let elapsed = simulation.now() - started;
+        assert!(elapsed < min_transfer_time(48 * MIB, 2) * 5 / 4, "{elapsed:?}");
+        let report = coordinator
             .replica
             .repairs()
             .workers
-            .of(&repairing.env, Worker::Comparison);
+            .of(&coordinator.env, Worker::Comparison);
         assert_eq!(report.unwrap().last_error, None);
     });
 }
@@ -140,7 +147,7 @@ fn repair_under_a_limit_uses_all_senders_and_reports_its_remaining_time() {
 #[test]
 fn rows_are_repaired_while_blocks_wait_for_the_limit() {
     Simulation::run(6, |simulation| async move {
-        let mut cluster = Cluster::three(&simulation).await;
+        let mut cluster = Cluster::three_nodes(&simulation).await;
         cluster.set_limits(0, &default_limit(Some(10_000))).await;
         cluster.nodes[2].process.crash();
         cluster.put(0, "large", &distinct_body(1, 32 * MIB)).await.unwrap();
@@ -148,14 +155,14 @@ fn rows_are_repaired_while_blocks_wait_for_the_limit() {
         cluster.restart(2, cluster.nodes[2].durable.rows.clone());
         simulation.sleep(30 * SECOND).await;
 
-        cluster.world.network.cut(cluster.link_id(0), cluster.link_id(2));
+        cluster.world.network.cut(cluster.peer_id(0), cluster.peer_id(2));
         cluster.put(0, "missed", &distinct_body(2, 100)).await.unwrap();
-        assert_eq!(cluster.objects(2).len(), 1);
+        assert_eq!(cluster.object_rows(2).len(), 1);
         simulation.sleep(5 * SECOND).await;
         cluster.world.network.heal();
         simulation.sleep(30 * SECOND).await;
-        assert_eq!(cluster.objects(2).len(), 2);
-        let repaired = cluster.nodes[2].coordinator.replica.repairs().repaired.now();
+        assert_eq!(cluster.object_rows(2).len(), 2);
+        let repaired = cluster.nodes[2].coordinator.replica.repairs().repaired.total();
         assert!(repaired.blocks < 32, "{repaired:?}");
     });
 }
@@ -166,7 +173,7 @@ fn very_low_limit_delays_no_client_and_can_be_lifted_during_a_transfer() {
         let cluster = Cluster::with_one_sender(&simulation, 1, 8 * MIB).await;
         cluster.configure_limit(0);
         cluster.set_limits(0, &default_limit(Some(10_000))).await;
-        cluster.change(0, &[1, 2, 3]).await;
+        cluster.elect_owners(0, &[1, 2, 3]).await;
         simulation.sleep(60 * SECOND).await;
         assert!(cluster.total_sent_by(0) < BURST_BYTES, "{}", cluster.total_sent_by(0));
 
@@ -177,8 +184,8 @@ fn very_low_limit_delays_no_client_and_can_be_lifted_during_a_transfer() {
 
         assert!(!cluster.has_migrated());
         cluster.set_limits(0, &default_limit(None)).await;
-        let took = cluster.run_limited(&simulation, &[], || cluster.has_migrated()).await;
-        assert!(took < 8 * SECOND, "{took:?}");
+        let elapsed = cluster.run_limited(&simulation, &[], || cluster.has_migrated()).await;
+        assert!(elapsed < 8 * SECOND, "{elapsed:?}");
     });
 }
 
@@ -189,12 +196,14 @@ fn traffic_within_a_zone_is_not_limited_and_its_nodes_share_the_limit() {
         cluster.set_limits(0, &default_limit(Some(SLOW_BYTES_PER_S))).await;
         let zone = cluster.world.members[0].zone.clone();
         cluster.world.members[1].zone = zone;
-        cluster.change(0, &[2]).await;
-        let took = cluster.run_limited(&simulation, &[], || cluster.has_migrated()).await;
-        assert!(took < 5 * SECOND, "{took:?}");
+        cluster.elect_owners(0, &[2]).await;
+        let elapsed = cluster.run_limited(&simulation, &[], || cluster.has_migrated()).await;
+        assert!(elapsed < 5 * SECOND, "{elapsed:?}");
         let coordinator = &cluster.nodes[2].coordinator;
-        for (at, share) in [(0, SLOW_BYTES_PER_S / 2), (2, SLOW_BYTES_PER_S)] {
-            let limit = coordinator.background_limit(cluster.nodes[at].member.id, SECOND).await;
+        for (node, share) in [(0, SLOW_BYTES_PER_S / 2), (2, SLOW_BYTES_PER_S)] {
+            let limit = coordinator
+                .background_limit(cluster.nodes[node].member.id, SECOND)
+                .await;
             assert_eq!(limit, NodeLimit::Share(Some(share)));
         }
     });
@@ -207,9 +216,9 @@ fn receiver_applies_the_limit_for_a_sender_of_an_earlier_release() {
         cluster
             .world
             .network
-            .set_version(cluster.link_id(0), SINCE_BANDWIDTH - 1);
+            .set_version(cluster.peer_id(0), SINCE_BANDWIDTH - 1);
         cluster.configure_limit(1);
-        cluster.change(0, &[2]).await;
+        cluster.elect_owners(0, &[2]).await;
         cluster.run_limited(&simulation, &[0], || cluster.has_migrated()).await;
     });
 }

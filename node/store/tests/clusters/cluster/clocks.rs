@@ -1,4 +1,7 @@
 //! Clock skew of several years deletes nothing early, and makes no key unwritable.
+//!
+//! A *future ballot* is a Paxos ballot that a node took from a clock that was far ahead. Nodes delete data only at a
+//! [date](trellis_spec::date) that they trust.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,7 +33,7 @@ const YEAR_US: i64 = 365 * 24 * 3_600_000_000;
 /// The length of a day for lifecycle rules, which run 24 times per day.
 const DAY: Duration = Duration::from_secs(240);
 /// Longer than a deadline, the clock skew, a grace period and several rounds of each worker.
-const LONG: Duration = Duration::from_secs(60);
+const COLLECTION_TIME: Duration = Duration::from_secs(60);
 const SMALL: Bytes = Bytes::from_static(b"small");
 
 fn large(seed: u8) -> Bytes {
@@ -48,39 +51,39 @@ async fn start(simulation: &Simulation, nodes: u8) -> Cluster {
         collect_grace_ms: 5_000,
         ..Limits::default()
     };
-    let cluster = Cluster::start_with(simulation, nodes, nodes.into(), nodes.min(3), limits).await;
-    (0..nodes.into()).for_each(|at| cluster.start_deleting(at));
+    let cluster = Cluster::start_with_replicas(simulation, nodes, nodes.into(), nodes.min(3), limits).await;
+    (0..nodes.into()).for_each(|node| cluster.start_deleting_workers(node));
     simulation.sleep(SETTLE_TIME).await;
     cluster
 }
 
 impl Cluster {
-    fn start_deleting(&self, at: usize) {
-        let node = &self.nodes[at];
+    fn start_deleting_workers(&self, node_index: usize) {
+        let node = &self.nodes[node_index];
         let store = ClusterStore::new(node.coordinator.clone(), SecretWrapping::new(&[7; 32]));
         let store = store.with_lifecycle_day(DAY.as_secs() * 1000);
         let spawner = node.process.env().spawner;
         spawner.spawn("collector", Box::pin(Collector::new(node.coordinator.clone()).run()));
-        spawner.spawn("uploads", Box::pin(store.clone().watch_uploads()));
-        spawner.spawn("lifecycle", Box::pin(store.carry_out_lifecycles()));
+        spawner.spawn("uploads", Box::pin(store.clone().run_upload_expiry()));
+        spawner.spawn("lifecycle", Box::pin(store.run_lifecycle_worker()));
     }
 
     /// Restarts a node with a clock that was moved by `by_us`.
-    fn restart_with_clock(&mut self, at: usize, by_us: i64) {
-        self.nodes[at].process.crash();
-        self.nodes[at].process.jump_clock(by_us);
-        self.restart(at, self.nodes[at].durable.rows.clone());
-        self.start_deleting(at);
+    fn restart_with_clock(&mut self, node: usize, by_us: i64) {
+        self.nodes[node].process.crash();
+        self.nodes[node].process.jump_clock(by_us);
+        self.restart(node, self.nodes[node].durable.rows.clone());
+        self.start_deleting_workers(node);
     }
 
-    fn clock_trust(&self, at: usize) -> Trust {
-        self.nodes[at].coordinator.replica.dates().trust
+    fn clock_trust(&self, node: usize) -> Trust {
+        self.nodes[node].coordinator.replica.dates().trust
     }
 
     async fn configure(&self, setting: Setting, document: Option<String>) {
         let (origin, change) = (origin(), SettingsChange::from([(setting, document)]));
-        let changed = self.nodes[0].store.change_settings(&origin, &self.bucket, change);
-        changed.await.unwrap();
+        let request = self.nodes[0].store.change_settings(&origin, &self.bucket, change);
+        request.await.unwrap();
     }
 
     async fn expire_after_days(&self, days: u32) {
@@ -108,7 +111,7 @@ impl Cluster {
             .change_lock(&origin, &self.bucket, &key, None, change)
             .await
             .unwrap();
-        let version = VersionId::of(&node.store.head_object(&self.bucket, &key).await.unwrap().metadata);
+        let version = VersionId::from_metadata(&node.store.head_object(&self.bucket, &key).await.unwrap().metadata);
         assert!(version.is_some());
         DeleteObject {
             version,
@@ -116,8 +119,8 @@ impl Cluster {
         }
     }
 
-    async fn delete_through(&self, at: usize, name: &str, request: DeleteObject) -> Result<(), StoreError> {
-        let store = &self.nodes[at].store;
+    async fn delete_through(&self, node: usize, name: &str, request: DeleteObject) -> Result<(), StoreError> {
+        let store = &self.nodes[node].store;
         store
             .delete(&origin(), &self.bucket, &key(name), request)
             .await
@@ -125,9 +128,9 @@ impl Cluster {
     }
 
     async fn initiate_upload(&self, name: &str) -> UploadId {
-        let (store, new) = (&self.nodes[0].store, NewUpload::default());
+        let (store, new_upload) = (&self.nodes[0].store, NewUpload::default());
         store
-            .create_upload(&origin(), &self.bucket, &key(name), new)
+            .create_upload(&origin(), &self.bucket, &key(name), new_upload)
             .await
             .unwrap()
     }
@@ -147,7 +150,7 @@ impl Cluster {
             ..Completion::default()
         };
         let condition = WriteCondition::none();
-        let completed = store.complete_upload(
+        let request = store.complete_upload(
             &origin,
             &self.bucket,
             &target.key,
@@ -155,13 +158,13 @@ impl Cluster {
             completion,
             condition,
         );
-        completed.await.unwrap();
+        request.await.unwrap();
     }
 
     /// Overwrites a key in every way that has a deadline. It ends with the content `large(9)`.
     async fn overwrite_in_every_way(&self, name: &str) {
-        for at in 0..self.nodes.len() {
-            self.put(at, name, &large(at as u8)).await.unwrap();
+        for node in 0..self.nodes.len() {
+            self.put(node, name, &large(node as u8)).await.unwrap();
         }
         let exists = WriteCondition {
             if_match: Some(EtagSet::Any),
@@ -195,9 +198,9 @@ impl Cluster {
 
     /// Overwrites a key while all clocks are years ahead. This leaves a row with a future ballot, as earlier releases
     /// did.
-    async fn block_key(&mut self, simulation: &Simulation, name: &str) {
+    async fn leave_future_ballot(&mut self, simulation: &Simulation, name: &str) {
         for by_us in [5 * YEAR_US, -5 * YEAR_US] {
-            (0..self.nodes.len()).for_each(|at| self.restart_with_clock(at, by_us));
+            (0..self.nodes.len()).for_each(|node| self.restart_with_clock(node, by_us));
             simulation.sleep(SETTLE_TIME).await;
             if by_us > 0 {
                 self.put(0, name, &large(100)).await.unwrap();
@@ -210,66 +213,72 @@ impl Cluster {
 #[test]
 fn clock_ahead_with_an_offline_node_deletes_nothing_and_issues_no_future_ballot() {
     Simulation::run(1, |simulation| async move {
-        let mut three = start(&simulation, 3).await;
-        three.expire_after_days(365).await;
-        three.put(0, "record", &SMALL).await.unwrap();
-        let upload = three.initiate_upload("upload").await;
-        three.nodes[1].process.crash();
-        three.restart_with_clock(2, 5 * YEAR_US);
+        let mut cluster = start(&simulation, 3).await;
+        cluster.expire_after_days(365).await;
+        cluster.put(0, "record", &SMALL).await.unwrap();
+        let upload = cluster.initiate_upload("upload").await;
+        cluster.nodes[1].process.crash();
+        cluster.restart_with_clock(2, 5 * YEAR_US);
         simulation.sleep(SETTLE_TIME).await;
         for seed in [1, 2] {
-            three.put(0, "state", &large(seed)).await.unwrap();
+            cluster.put(0, "state", &large(seed)).await.unwrap();
         }
-        simulation.sleep(LONG).await;
+        simulation.sleep(COLLECTION_TIME).await;
         assert_eq!(
-            [0, 2].map(|at| three.clock_trust(at)),
+            [0, 2].map(|node_index| cluster.clock_trust(node_index)),
             [Trust::Retained, Trust::Disputed]
         );
-        assert!(three.put(2, "state", &large(3)).await.is_err());
-        assert_eq!(three.get(2, "record").await, Ok(SMALL));
+        assert!(cluster.put(2, "state", &large(3)).await.is_err());
+        assert_eq!(cluster.get(2, "record").await, Ok(SMALL));
 
-        for node in [&three.nodes[0], &three.nodes[2]] {
-            assert!(node.coordinator.replica.greatest_us() <= three.nodes[0].coordinator.latest_us());
+        for node in [&cluster.nodes[0], &cluster.nodes[2]] {
+            assert!(node.coordinator.replica.greatest_us() <= cluster.nodes[0].coordinator.latest_us());
         }
-        three.restart_with_clock(1, 0);
-        three.nodes[2].process.jump_clock(-5 * YEAR_US);
-        simulation.sleep(LONG).await;
-        assert_eq!(three.get(1, "record").await, Ok(SMALL));
-        three.finish_upload("upload", upload, &SMALL).await;
-        assert_eq!(three.stored_blocks(), BTreeSet::from([BlockName::of(&large(2))]));
+        cluster.restart_with_clock(1, 0);
+        cluster.nodes[2].process.jump_clock(-5 * YEAR_US);
+        simulation.sleep(COLLECTION_TIME).await;
+        assert_eq!(cluster.get(1, "record").await, Ok(SMALL));
+        cluster.finish_upload("upload", upload, &SMALL).await;
+        assert_eq!(cluster.stored_blocks(), BTreeSet::from([BlockName::of(&large(2))]));
     });
 }
 
 #[test]
 fn clock_behind_with_an_offline_node_backdates_no_object() {
     Simulation::run(2, |simulation| async move {
-        let mut three = start(&simulation, 3).await;
-        three.nodes[1].process.crash();
-        three.restart_with_clock(2, -3 * YEAR_US);
+        let mut cluster = start(&simulation, 3).await;
+        cluster.nodes[1].process.crash();
+        cluster.restart_with_clock(2, -3 * YEAR_US);
         let skewed = StoreError::Unavailable("this node's clock is skewed".to_owned());
-        assert_eq!(three.put(2, "object", &SMALL).await, Err(skewed));
-        assert_eq!(three.get(2, "object").await, Err(StoreError::NoSuchKey));
+        assert_eq!(cluster.put(2, "object", &SMALL).await, Err(skewed));
+        assert_eq!(cluster.get(2, "object").await, Err(StoreError::NoSuchKey));
     });
 }
 
 #[test]
 fn two_skewed_clocks_of_five_expire_no_lock() {
     Simulation::run(3, |simulation| async move {
-        let five = start(&simulation, 5).await;
-        let request = five.put_locked("locked").await;
+        let cluster = start(&simulation, 5).await;
+        let request = cluster.put_locked("locked").await;
         for (first, second) in (0..5).flat_map(|first| (0..first).map(move |second| (first, second))) {
-            let jump = |by_us| [first, second].map(|at: usize| five.nodes[at].process.jump_clock(by_us));
+            let jump =
+                |by_us| [first, second].map(|node_index: usize| cluster.nodes[node_index].process.jump_clock(by_us));
             jump(YEAR_US);
             simulation.sleep(SETTLE_TIME).await;
-            for at in 0..5 {
-                assert!(five.delete_through(at, "locked", request.clone()).await.is_err());
+            for node_index in 0..5 {
+                assert!(
+                    cluster
+                        .delete_through(node_index, "locked", request.clone())
+                        .await
+                        .is_err()
+                );
             }
             jump(-YEAR_US);
             simulation.sleep(SETTLE_TIME).await;
         }
-        five.nodes.iter().for_each(|node| node.process.jump_clock(YEAR_US));
+        cluster.nodes.iter().for_each(|node| node.process.jump_clock(YEAR_US));
         simulation.sleep(SETTLE_TIME).await;
-        five.delete_through(0, "locked", request).await.unwrap();
+        cluster.delete_through(0, "locked", request).await.unwrap();
     });
 }
 
@@ -278,9 +287,9 @@ fn key_with_a_future_ballot_is_writable_and_its_garbage_is_collected() {
     for nodes in [1, 3] {
         Simulation::run(4, |simulation| async move {
             let mut cluster = start(&simulation, nodes).await;
-            cluster.block_key(&simulation, "blocked").await;
+            cluster.leave_future_ballot(&simulation, "blocked").await;
             cluster.overwrite_in_every_way("blocked").await;
-            simulation.sleep(3 * LONG).await;
+            simulation.sleep(3 * COLLECTION_TIME).await;
             assert_eq!(cluster.stored_blocks(), BTreeSet::from([BlockName::of(&large(9))]));
             cluster.delete(0, "blocked").await.unwrap();
             cluster.put(0, "blocked", &large(10)).await.unwrap();
@@ -292,24 +301,27 @@ fn key_with_a_future_ballot_is_writable_and_its_garbage_is_collected() {
 fn versioned_key_with_a_future_ballot_is_writable() {
     for is_versioned_first in [true, false] {
         Simulation::run(5, |simulation| async move {
-            let mut three = start(&simulation, 3).await;
+            let mut cluster = start(&simulation, 3).await;
             if is_versioned_first {
-                three
+                cluster
                     .configure(Setting::Versioning, Versioning::Enabled.document())
                     .await;
             }
-            three.block_key(&simulation, "blocked").await;
-            three
+            cluster.leave_future_ballot(&simulation, "blocked").await;
+            cluster
                 .configure(Setting::Versioning, Versioning::Enabled.document())
                 .await;
-            three.overwrite_in_every_way("blocked").await;
-            let current = three.nodes[0].store.head_object(&three.bucket, &key("blocked")).await;
+            cluster.overwrite_in_every_way("blocked").await;
+            let current = cluster.nodes[0]
+                .store
+                .head_object(&cluster.bucket, &key("blocked"))
+                .await;
             let request = DeleteObject {
-                version: VersionId::of(&current.unwrap().metadata),
+                version: VersionId::from_metadata(&current.unwrap().metadata),
                 ..DeleteObject::default()
             };
-            three.delete_through(1, "blocked", request).await.unwrap();
-            assert_eq!(three.get(2, "blocked").await, Ok(large(8)));
+            cluster.delete_through(1, "blocked", request).await.unwrap();
+            assert_eq!(cluster.get(2, "blocked").await, Ok(large(8)));
         });
     }
 }
@@ -317,38 +329,43 @@ fn versioned_key_with_a_future_ballot_is_writable() {
 #[test]
 fn default_retention_does_not_start_at_a_ballot_from_the_future() {
     Simulation::run(12, |simulation| async move {
-        let mut one = start(&simulation, 1).await;
+        let mut cluster = start(&simulation, 1).await;
         let (mode, period) = (Mode::Compliance, Period::Days(1));
         let default_retention = Some(DefaultRetention { mode, period });
         let lock = ObjectLock { default_retention }.document();
-        one.configure(Setting::Versioning, Versioning::Enabled.document()).await;
-        one.configure(Setting::ObjectLock, Some(lock)).await;
-        one.restart_with_clock(0, 5 * YEAR_US);
-        one.put(0, "object", &SMALL).await.unwrap();
-        one.restart_with_clock(0, -5 * YEAR_US);
-        one.put(0, "object", &SMALL).await.unwrap();
-        let current = one.nodes[0].store.head_object(&one.bucket, &key("object")).await;
+        cluster
+            .configure(Setting::Versioning, Versioning::Enabled.document())
+            .await;
+        cluster.configure(Setting::ObjectLock, Some(lock)).await;
+        cluster.restart_with_clock(0, 5 * YEAR_US);
+        cluster.put(0, "object", &SMALL).await.unwrap();
+        cluster.restart_with_clock(0, -5 * YEAR_US);
+        cluster.put(0, "object", &SMALL).await.unwrap();
+        let current = cluster.nodes[0]
+            .store
+            .head_object(&cluster.bucket, &key("object"))
+            .await;
         let request = DeleteObject {
-            version: VersionId::of(&current.unwrap().metadata),
+            version: VersionId::from_metadata(&current.unwrap().metadata),
             ..DeleteObject::default()
         };
-        let early = one.delete_through(0, "object", request.clone()).await;
+        let early = cluster.delete_through(0, "object", request.clone()).await;
         assert_eq!(early, Err(StoreError::ObjectLocked));
 
-        one.restart_with_clock(0, YEAR_US / 100);
-        assert!(one.nodes[0].coordinator.replica.confirm_date().await.unwrap());
-        one.delete_through(0, "object", request).await.unwrap();
+        cluster.restart_with_clock(0, YEAR_US / 100);
+        assert!(cluster.nodes[0].coordinator.replica.confirm_date().await.unwrap());
+        cluster.delete_through(0, "object", request).await.unwrap();
     });
 }
 
 #[test]
-fn node_without_a_replica_writes_a_blocked_key_on_retry() {
+fn node_without_a_replica_writes_a_key_with_a_future_ballot_on_retry() {
     Simulation::run(6, |simulation| async move {
-        let mut five = start(&simulation, 5).await;
-        five.block_key(&simulation, "blocked").await;
-        for at in 0..5 {
-            let _ = five.put(at, "blocked", &large(1)).await;
-            five.put(at, "blocked", &large(2)).await.unwrap();
+        let mut cluster = start(&simulation, 5).await;
+        cluster.leave_future_ballot(&simulation, "blocked").await;
+        for node in 0..5 {
+            let _ = cluster.put(node, "blocked", &large(1)).await;
+            cluster.put(node, "blocked", &large(2)).await.unwrap();
         }
     });
 }
@@ -356,29 +373,29 @@ fn node_without_a_replica_writes_a_blocked_key_on_retry() {
 #[test]
 fn key_under_a_future_purge_watermark_is_writable() {
     Simulation::run(7, |simulation| async move {
-        let mut three = start(&simulation, 3).await;
-        (0..3).for_each(|at| three.restart_with_clock(at, YEAR_US));
-        three.delete(0, "purged").await.unwrap();
+        let mut cluster = start(&simulation, 3).await;
+        (0..3).for_each(|node_index| cluster.restart_with_clock(node_index, YEAR_US));
+        cluster.delete(0, "purged").await.unwrap();
         simulation.sleep(SETTLE_TIME).await;
-        three.nodes.iter().for_each(|node| node.process.jump_clock(YEAR_US));
+        cluster.nodes.iter().for_each(|node| node.process.jump_clock(YEAR_US));
         simulation.sleep(SETTLE_TIME).await;
-        let purged = TombstoneGc::new(three.nodes[0].coordinator.clone()).round().await;
+        let purged = TombstoneGc::new(cluster.nodes[0].coordinator.clone()).round().await;
         assert_eq!(purged.tombstones, 1);
-        (0..3).for_each(|at| three.restart_with_clock(at, -2 * YEAR_US));
-        three.overwrite_in_every_way("new").await;
+        (0..3).for_each(|node_index| cluster.restart_with_clock(node_index, -2 * YEAR_US));
+        cluster.overwrite_in_every_way("new").await;
     });
 }
 
 #[test]
 fn bucket_with_a_future_ballot_can_be_deleted() {
     Simulation::run(8, |simulation| async move {
-        let mut three = start(&simulation, 3).await;
-        (0..3).for_each(|at| three.restart_with_clock(at, YEAR_US));
-        three.expire_after_days(1).await;
-        (0..3).for_each(|at| three.restart_with_clock(at, -YEAR_US));
-        three.nodes[0]
+        let mut cluster = start(&simulation, 3).await;
+        (0..3).for_each(|node| cluster.restart_with_clock(node, YEAR_US));
+        cluster.expire_after_days(1).await;
+        (0..3).for_each(|node| cluster.restart_with_clock(node, -YEAR_US));
+        cluster.nodes[0]
             .store
-            .delete_bucket(&origin(), &three.bucket)
+            .delete_bucket(&origin(), &cluster.bucket)
             .await
             .unwrap();
     });
@@ -387,41 +404,41 @@ fn bucket_with_a_future_ballot_can_be_deleted() {
 #[test]
 fn single_node_pauses_expiry_after_a_jump_until_the_date_is_confirmed() {
     Simulation::run(9, |simulation| async move {
-        let mut one = start(&simulation, 1).await;
-        one.expire_after_days(365).await;
-        let request = one.put_locked("locked").await;
-        let upload = one.initiate_upload("upload").await;
-        one.nodes[0].process.jump_clock(YEAR_US);
+        let mut cluster = start(&simulation, 1).await;
+        cluster.expire_after_days(365).await;
+        let request = cluster.put_locked("locked").await;
+        let upload = cluster.initiate_upload("upload").await;
+        cluster.nodes[0].process.jump_clock(YEAR_US);
         for _ in 0..2 {
-            simulation.sleep(2 * LONG).await;
-            assert!(matches!(one.clock_trust(0), Trust::Jumped { .. }));
-            assert_eq!(one.get(0, "locked").await, Ok(SMALL));
-            let deleted = one.delete_through(0, "locked", request.clone()).await;
+            simulation.sleep(2 * COLLECTION_TIME).await;
+            assert!(matches!(cluster.clock_trust(0), Trust::Jumped { .. }));
+            assert_eq!(cluster.get(0, "locked").await, Ok(SMALL));
+            let deleted = cluster.delete_through(0, "locked", request.clone()).await;
             assert_eq!(deleted, Err(StoreError::ObjectLocked));
-            one.restart_with_clock(0, 0);
+            cluster.restart_with_clock(0, 0);
         }
-        one.finish_upload("upload", upload, &large(1)).await;
+        cluster.finish_upload("upload", upload, &large(1)).await;
 
-        assert!(one.nodes[0].coordinator.replica.confirm_date().await.unwrap());
-        one.restart_with_clock(0, 0);
-        simulation.sleep(LONG).await;
-        assert!(one.get(0, "locked").await.is_err());
-        one.delete_through(0, "locked", request).await.unwrap();
-        assert_eq!(one.get(0, "upload").await, Ok(large(1)));
+        assert!(cluster.nodes[0].coordinator.replica.confirm_date().await.unwrap());
+        cluster.restart_with_clock(0, 0);
+        simulation.sleep(COLLECTION_TIME).await;
+        assert!(cluster.get(0, "locked").await.is_err());
+        cluster.delete_through(0, "locked", request).await.unwrap();
+        assert_eq!(cluster.get(0, "upload").await, Ok(large(1)));
     });
 }
 
 #[test]
 fn node_that_is_left_alone_compares_its_clock_with_the_last_confirmed_date() {
     Simulation::run(11, |simulation| async move {
-        let mut three = start(&simulation, 3).await;
-        three.nodes[1..].iter().for_each(|node| node.process.crash());
-        three.restart_with_clock(0, 5 * YEAR_US);
+        let mut cluster = start(&simulation, 3).await;
+        cluster.nodes[1..].iter().for_each(|node| node.process.crash());
+        cluster.restart_with_clock(0, 5 * YEAR_US);
         simulation.sleep(SETTLE_TIME).await;
         // A forced layout removes the other nodes.
-        let replica = &three.nodes[0].coordinator.replica;
-        three.nodes[0].standing.depend_on(vec![Vec::new()]);
-        assert!(matches!(three.clock_trust(0), Trust::Jumped { .. }));
+        let replica = &cluster.nodes[0].coordinator.replica;
+        cluster.nodes[0].trust.depend_on(vec![Vec::new()]);
+        assert!(matches!(cluster.clock_trust(0), Trust::Jumped { .. }));
         assert!(replica.dates().creation_us - replica.dates().due_us > 4 * YEAR_US.unsigned_abs());
     });
 }
@@ -429,14 +446,14 @@ fn node_that_is_left_alone_compares_its_clock_with_the_last_confirmed_date() {
 #[test]
 fn object_written_while_a_single_node_was_behind_expires_on_time() {
     Simulation::run(10, |simulation| async move {
-        let mut one = start(&simulation, 1).await;
-        one.expire_after_days(1).await;
-        one.restart_with_clock(0, -3 * YEAR_US);
-        one.put(0, "object", &large(1)).await.unwrap();
-        one.nodes[0].process.jump_clock(3 * YEAR_US);
+        let mut cluster = start(&simulation, 1).await;
+        cluster.expire_after_days(1).await;
+        cluster.restart_with_clock(0, -3 * YEAR_US);
+        cluster.put(0, "object", &large(1)).await.unwrap();
+        cluster.nodes[0].process.jump_clock(3 * YEAR_US);
         simulation.sleep(DAY / 2).await;
-        assert_eq!(one.get(0, "object").await, Ok(large(1)));
+        assert_eq!(cluster.get(0, "object").await, Ok(large(1)));
         simulation.sleep(2 * DAY).await;
-        assert_eq!(one.get(0, "object").await, Err(StoreError::NoSuchKey));
+        assert_eq!(cluster.get(0, "object").await, Err(StoreError::NoSuchKey));
     });
 }

@@ -1,4 +1,4 @@
-//! The row of a content-addressed bucket.
+//! The row of a content-addressed bucket, whose object keys are the hashes of their contents.
 
 use std::time::Duration;
 
@@ -31,41 +31,41 @@ fn earlier_versions_can_parse_the_settings_of_other_buckets_only() {
 #[test]
 fn repeated_invocation_cannot_hide_or_add_content_addressing() {
     Simulation::run(1, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
-        let (first, second) = (&three.nodes[0].store, &three.nodes[1].store);
+        let cluster = Cluster::three_nodes(&simulation).await;
+        let (first, second) = (&cluster.nodes[0].store, &cluster.nodes[1].store);
         let origin = Origin {
             invocation: Some("repeated".to_owned()),
             ..origin()
         };
         let [blobs, plain] = ["blobs", "plain"].map(|name| BucketName::parse(name).unwrap());
-        let created = first.create_content_addressed_bucket(&origin, &blobs, DELETABLE);
-        let created = created.await.unwrap();
-        assert_eq!(second.create_bucket(&origin, &blobs).await.unwrap(), created);
+        let request = first.create_content_addressed_bucket(&origin, &blobs, DELETABLE);
+        let bucket = request.await.unwrap();
+        assert_eq!(second.create_bucket(&origin, &blobs).await.unwrap(), bucket);
         for store in [first, second] {
             assert_eq!(
-                store.settings(&created).await.unwrap().content_addressing(),
+                store.settings(&bucket).await.unwrap().content_addressing(),
                 Some(DELETABLE)
             );
         }
         first.create_bucket(&origin, &plain).await.unwrap();
-        let repeated = second.create_content_addressed_bucket(&origin, &plain, DELETABLE);
-        assert_eq!(repeated.await, Err(StoreError::BucketAlreadyOwnedByYou));
+        let request = second.create_content_addressed_bucket(&origin, &plain, DELETABLE);
+        assert_eq!(request.await, Err(StoreError::BucketAlreadyOwnedByYou));
     });
 }
 
 #[test]
 fn salvage_keeps_content_addressing_when_settings_are_lost() {
     Simulation::run(3, |simulation| async move {
-        let mut one = Cluster::start(&simulation, 1, 1).await;
+        let mut cluster = Cluster::start(&simulation, 1, 1).await;
         let (origin, name) = (origin(), BucketName::parse("blobs").unwrap());
-        let created = one.nodes[0]
+        let request = cluster.nodes[0]
             .store
             .create_content_addressed_bucket(&origin, &name, DELETABLE);
-        let bucket = created.await.unwrap();
+        let bucket = request.await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
-        let salvaged = one.salvage_without(&simulation, |key| is_in(key, INLINE_BODIES, b'b'));
-        assert_eq!(salvaged.await.lost, ["the settings of bucket blobs"]);
-        let settings = one.nodes[0].store.settings_now(&bucket).await.unwrap();
+        let request = cluster.salvage_without(&simulation, |key| is_in(key, INLINE_BODIES, b'b'));
+        assert_eq!(request.await.lost, ["the settings of bucket blobs"]);
+        let settings = cluster.nodes[0].store.settings_uncached(&bucket).await.unwrap();
         assert_eq!(*settings, DELETABLE.settings());
     });
 }

@@ -1,4 +1,7 @@
 //! Contention between garbage collection and client writes to the same row.
+//!
+//! To find out whether a version is *dead* (no row refers to it, and none can any more), the collector may have to
+//! *settle* the row: have its newest value accepted again under a new Paxos ballot.
 
 use std::time::Duration;
 
@@ -16,7 +19,7 @@ use super::{Cluster, INLINE_MAX_BYTES, Simulation};
 
 impl Cluster {
     /// Sends a request from the first node to one replica, and returns the reply.
-    async fn request(&self, at: usize, target: &Target, request: Request<Row>) -> Reply<Row> {
+    async fn request(&self, node: usize, target: &Target, request: Request<Row>) -> Reply<Row> {
         let coordinator = &self.nodes[0].coordinator;
         let call = Call::Row {
             key: target.address.key.clone(),
@@ -24,7 +27,7 @@ impl Cluster {
             request,
         };
         let envelope = coordinator.place(&target.address.placement).envelope(call);
-        let pending = coordinator.call(self.nodes[at].member.id, Lane::Control, envelope, Payload::Nothing);
+        let pending = coordinator.call(self.nodes[node].member.id, Lane::Control, envelope, Payload::Nothing);
         let (response, _) = pending.await;
         let CallReply::Row { reply, .. } = response else {
             panic!("{response:?}");
@@ -38,21 +41,24 @@ impl Cluster {
 #[test]
 fn the_collector_does_not_preempt_a_conditional_write() {
     Simulation::run(44, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         let coordinator = &cluster.nodes[0].coordinator;
         let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         cluster.put(0, "object", &body).await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
         let references = coordinator.replica.block_store().references().walk(None, 1).unwrap();
-        let (_, held) = references.found[0].clone();
-        let replaced = BlockReference {
+        let (_, reference) = references.found[0].clone();
+        let stale_reference = BlockReference {
             version: VersionId([9; 16]),
             until: 0,
-            ..held
+            ..reference
         };
-        assert!(is_dead(coordinator, &replaced).await, "the object is another version");
+        assert!(
+            is_dead(coordinator, &stale_reference).await,
+            "the object is another version"
+        );
 
-        let target = Target::of(replaced.owner.clone());
+        let target = Target::of(stale_reference.owner.clone());
         let old = coordinator
             .read_row(&target, Fetch::Full)
             .await
@@ -69,28 +75,32 @@ fn the_collector_does_not_preempt_a_conditional_write() {
             Reply::Accept
         );
         let ballot = coordinator.stamp(newer.ballot);
-        for at in 0..3 {
+        for node in 0..3 {
             let purpose = Purpose::Propose;
-            let promised = cluster.request(at, &target, Request::Prepare { ballot, purpose }).await;
-            assert!(matches!(promised, Reply::Promise { .. }), "{promised:?}");
+            let reply = cluster
+                .request(node, &target, Request::Prepare { ballot, purpose })
+                .await;
+            assert!(matches!(reply, Reply::Promise { .. }), "{reply:?}");
         }
         assert!(
-            !is_dead(coordinator, &replaced).await,
+            !is_dead(coordinator, &stale_reference).await,
             "the inquiry must not preempt the promise"
         );
-        let written = Accepted {
+        let client_write = Accepted {
             ballot,
             op: OpId([2; 16]),
             base: Some(newer.ballot),
             ..newer
         };
-        for at in 0..3 {
+        for node in 0..3 {
             assert_eq!(
-                cluster.request(at, &target, Request::Accept(written.clone())).await,
+                cluster
+                    .request(node, &target, Request::Accept(client_write.clone()))
+                    .await,
                 Reply::Accept
             );
         }
-        assert!(is_dead(coordinator, &replaced).await);
+        assert!(is_dead(coordinator, &stale_reference).await);
     });
 }
 
@@ -99,25 +109,27 @@ fn the_collector_does_not_preempt_a_conditional_write() {
 #[test]
 fn conditional_write_succeeds_if_only_the_collector_intervened() {
     Simulation::run(45, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         let (client, collector) = (&cluster.nodes[0].coordinator, &cluster.nodes[1].coordinator);
         cluster.put(0, "object", &Bytes::from_static(b"old")).await.unwrap();
         let target = Target::of(Address::object(BucketId(cluster.bucket.id.0), 1, b"object"));
-        let decided = async {
+        let prepare_swap = async {
             simulation.sleep(Duration::from_secs(1)).await;
             let until_us = collector.env.clock.wall_us();
             let found = collector.inquire(&target.address, VersionId([9; 16]), until_us).await;
             assert!(matches!(found, Finding::Dead(_)), "{found:?}");
-            let is_there = Condition {
+            let if_exists = Condition {
                 if_match: Some(Match::Any),
                 if_none_match: None,
             };
             Ok::<Swap, ClusterError>(Swap {
-                guard: Guard::Object(is_there),
+                guard: Guard::Object(if_exists),
                 content: Content::Tombstone,
             })
         };
-        let swapped = client.swap_row_when(&target, OpId([3; 16]), u64::MAX, decided).await;
-        assert!(matches!(swapped, Ok(Swapped::Written(_))), "{swapped:?}");
+        let result = client
+            .swap_row_when(&target, OpId([3; 16]), u64::MAX, prepare_swap)
+            .await;
+        assert!(matches!(result, Ok(Swapped::Written(_))), "{result:?}");
     });
 }

@@ -38,12 +38,12 @@ impl Cluster {
             collect_grace_ms: 1_000,
             ..Limits::default()
         };
-        Cluster::start_within(simulation, 3, 3, limits).await
+        Cluster::start_with_limits(simulation, 3, 3, limits).await
     }
 
     /// The bytes that all nodes send for an action.
-    async fn cost(&self, simulation: &Simulation, action: impl Future<Output = ()>) -> usize {
-        let sent = || (0..3).map(|at| self.total_sent(at)).sum::<usize>();
+    async fn bytes_sent_during(&self, simulation: &Simulation, action: impl Future<Output = ()>) -> usize {
+        let sent = || (0..3).map(|node| self.total_sent(node)).sum::<usize>();
         simulation.sleep(SECOND).await;
         let before = sent();
         action.await;
@@ -51,7 +51,7 @@ impl Cluster {
         sent() - before
     }
 
-    async fn copy_whole(&self, from: &str, to: &str) -> ObjectInfo {
+    async fn copy_entire_object(&self, from: &str, to: &str) -> ObjectInfo {
         let (store, origin, to) = (&self.nodes[0].store, origin(), key(to));
         let source = store.get_object(&self.bucket, &key(from)).await.unwrap();
         let copy = CopyObject {
@@ -77,8 +77,8 @@ impl Cluster {
             let etag = store_part(PartTarget { key, upload, number }).await.etag;
             completion.parts.push(NamedPart { number, etag, checksum });
         }
-        let completed = store.complete_upload(&origin, &self.bucket, &key, &upload, completion, WriteCondition::none());
-        completed.await.unwrap();
+        let request = store.complete_upload(&origin, &self.bucket, &key, &upload, completion, WriteCondition::none());
+        request.await.unwrap();
     }
 
     /// Deletes an object, and waits until everything that only it needed has been collected.
@@ -97,8 +97,8 @@ fn copy_of_a_paged_object_sends_no_data_and_outlives_its_source() {
     Simulation::run(1, |simulation| async move {
         let (cluster, body) = (Cluster::with_small_blocks(&simulation).await, content(70 * BLOCK_BYTES));
         cluster.put(0, "source", &body).await.unwrap();
-        let copy = async { drop(cluster.copy_whole("source", "copy").await) };
-        let sent = cluster.cost(&simulation, copy).await;
+        let copy = async { drop(cluster.copy_entire_object("source", "copy").await) };
+        let sent = cluster.bytes_sent_during(&simulation, copy).await;
         assert!(sent < body.len() / 20, "{sent}");
         cluster.delete_and_collect(&simulation, "source").await;
         assert!(cluster.get(1, "copy").await.unwrap() == body);
@@ -120,11 +120,11 @@ fn copies_of_unaligned_parts_send_only_partial_blocks_and_outlive_their_source()
         cluster.assemble("source", 3, put_part).await;
 
         let copy = async {
-            let info = cluster.copy_whole("source", "whole").await;
+            let info = cluster.copy_entire_object("source", "whole").await;
             let (_, digests) = Body::from_bytes(body.clone()).collect(u64::MAX).await.unwrap();
             assert_eq!((info.etag, info.parts.len()), (digests.etag(), 0));
         };
-        let sent = cluster.cost(&simulation, copy).await;
+        let sent = cluster.bytes_sent_during(&simulation, copy).await;
         assert!(sent < body.len() / 20, "{sent}");
 
         let bounds = [5, 40 * BLOCK_BYTES as u64, body.len() as u64];
@@ -137,7 +137,9 @@ fn copies_of_unaligned_parts_send_only_partial_blocks_and_outlive_their_source()
                 .await
                 .unwrap()
         };
-        let sent = cluster.cost(&simulation, cluster.assemble("parts", 2, copy_part)).await;
+        let sent = cluster
+            .bytes_sent_during(&simulation, cluster.assemble("parts", 2, copy_part))
+            .await;
         assert!(sent < 4 * BLOCK_BYTES + body.len() / 20, "{sent}");
 
         cluster.delete_and_collect(&simulation, "source").await;
@@ -155,7 +157,7 @@ fn copy_stores_a_block_again_if_only_a_minority_has_it() {
         for node in &cluster.nodes[..2] {
             assert!(node.durable.blocks.lose(BlockName::of(&body[..BLOCK_BYTES])));
         }
-        cluster.copy_whole("source", "copy").await;
+        cluster.copy_entire_object("source", "copy").await;
         simulation.sleep(SECOND / 10).await;
         cluster.nodes[2].process.crash();
         assert!(cluster.get(0, "copy").await.unwrap() == body);

@@ -1,4 +1,7 @@
 //! Corruption of each kind of row, on one of three nodes and on a single node.
+//!
+//! A row is *derived* if a node can rebuild it from other rows. *Salvage* is the offline command that rebuilds a row
+//! store from its readable rows. The letters for the kinds are the tags of `trellis_env::tags`.
 
 use std::time::Duration;
 
@@ -19,19 +22,19 @@ use super::corrupt_versions::is_in;
 use super::{Cluster, INLINE_MAX_BYTES, Limits, Simulation, key, origin};
 
 const SECOND: Duration = Duration::from_secs(1);
-const REPAIR: Duration = Duration::from_secs(15);
+const REPAIR_TIME: Duration = Duration::from_secs(15);
 const SMALL: Bytes = Bytes::from_static(b"small");
 
 /// The tables of the row store, with the first letter of the key for registers. Block marks have separate tests.
 const KINDS: &str = "ha hb hc he hg hk hl hm hn ho hp hu hv ia ib ic io ip iv B K P U V W c f l r s u";
-/// Those that follow from other rows of the same replica, or from the bucket's row.
+/// The kinds that can be derived from other rows of the same replica, or from the bucket's row.
 const DERIVED_KINDS: &str = "hc hg ic B K P U W c f l r s u";
 
 /// Whether a key of the row store is of one of these kinds.
-fn is_among(stored: &[u8], kinds: &str) -> bool {
+fn is_among(stored_key: &[u8], kinds: &str) -> bool {
     kinds.split(' ').any(|kind| match *kind.as_bytes() {
-        [table, letter] => is_in(stored, table, letter),
-        _ => stored.starts_with(kind.as_bytes()),
+        [table, letter] => is_in(stored_key, table, letter),
+        _ => stored_key.starts_with(kind.as_bytes()),
     })
 }
 
@@ -53,7 +56,7 @@ impl Cluster {
             collect_grace_ms: 1_000,
             ..Limits::default()
         };
-        Cluster::start_within(simulation, nodes, nodes.into(), limits).await
+        Cluster::start_with_limits(simulation, nodes, nodes.into(), limits).await
     }
 
     /// Nodes whose versioned bucket has rows of every kind except fences, which need more nodes than replicas.
@@ -71,8 +74,8 @@ impl Cluster {
             object: WriteCondition::none(),
         };
         let (small, parts) = (key("small"), key("parts"));
-        let annotated = store.put_annotation(origin, bucket, &small, annotation, Body::from_bytes(SMALL));
-        annotated.await.unwrap();
+        let request = store.put_annotation(origin, bucket, &small, annotation, Body::from_bytes(SMALL));
+        request.await.unwrap();
         let upload = store.create_upload(origin, bucket, &parts, NewUpload::default());
         let target = PartTarget {
             upload: upload.await.unwrap(),
@@ -89,12 +92,12 @@ impl Cluster {
             ..Completion::default()
         };
         let condition = WriteCondition::none();
-        let completed = store.complete_upload(origin, bucket, &parts, &target.upload, completion, condition);
-        completed.await.unwrap();
+        let request = store.complete_upload(origin, bucket, &parts, &target.upload, completion, condition);
+        request.await.unwrap();
 
         cluster.insert_item(item_key()).await;
         store.create_key("key", false).await.unwrap();
-        store.create_secret("secret").await.unwrap();
+        store.create_encryption_key("secret").await.unwrap();
         // A failed deletion leaves the gates of the items.
         assert_eq!(
             store.delete_bucket(origin, bucket).await,
@@ -111,7 +114,7 @@ impl Cluster {
     }
 
     /// The problems that remain after rows of this kind were corrupt.
-    async fn problems(&self, kind: &str) -> Option<String> {
+    async fn remaining_problems(&self, kind: &str) -> Option<String> {
         let (corrupt, read) = (self.corrupt_rows(0), self.read_everything().await);
         (!corrupt.is_empty() || read.is_err()).then(|| format!("{kind}: {corrupt:?}, {read:?}"))
     }
@@ -119,7 +122,10 @@ impl Cluster {
     /// Reads every object, the item and the control rows through the first node.
     async fn read_everything(&self) -> Result<(), StoreError> {
         let store = &self.nodes[0].store;
-        assert_eq!(store.bucket_now(&self.bucket.name).await?.unwrap().id, self.bucket.id);
+        assert_eq!(
+            store.bucket_uncached(&self.bucket.name).await?.unwrap().id,
+            self.bucket.id
+        );
         for (name, body) in [
             ("legacy", SMALL),
             ("small", SMALL),
@@ -156,42 +162,42 @@ impl Cluster {
 #[test]
 fn every_kind_of_row_is_served_by_other_replicas_and_repaired_from_them() {
     Simulation::run(1, |simulation| async move {
-        let three = Cluster::with_every_kind(&simulation, 3).await;
+        let cluster = Cluster::with_every_kind(&simulation, 3).await;
         let mut problems = Vec::new();
         for kind in KINDS.split(' ') {
-            if three.corrupt_at(0, |stored| is_among(stored, kind)) == 0 {
+            if cluster.corrupt_on_node(0, |stored_key| is_among(stored_key, kind)) == 0 {
                 problems.push(format!("{kind}: no such row"));
             }
-            let read = three.read_everything().await;
+            let read = cluster.read_everything().await;
             problems.extend(read.err().map(|error| format!("{kind}: {error}")));
-            simulation.sleep(REPAIR).await;
-            problems.extend(three.problems(kind).await);
+            simulation.sleep(REPAIR_TIME).await;
+            problems.extend(cluster.remaining_problems(kind).await);
         }
         assert_eq!(problems, [""; 0]);
-        three.nodes[2].process.crash();
-        three.read_everything().await.unwrap();
-        three.write_everywhere().await;
+        cluster.nodes[2].process.crash();
+        cluster.read_everything().await.unwrap();
+        cluster.write_everywhere().await;
     });
 }
 
 #[test]
 fn a_single_node_restores_the_rows_that_follow_from_others() {
     Simulation::run(2, |simulation| async move {
-        let mut one = Cluster::with_every_kind(&simulation, 1).await;
+        let mut cluster = Cluster::with_every_kind(&simulation, 1).await;
         let mut problems = Vec::new();
         for kind in DERIVED_KINDS.split(' ') {
-            if one.corrupt_at(0, |stored| is_among(stored, kind)) == 0 {
+            if cluster.corrupt_on_node(0, |stored_key| is_among(stored_key, kind)) == 0 {
                 problems.push(format!("{kind}: no such row"));
             }
             simulation.sleep(SECOND).await;
             // The restart empties the caches from which some rows could be restored.
-            one.restart(0, one.nodes[0].durable.rows.clone());
-            simulation.sleep(REPAIR).await;
-            problems.extend(one.problems(kind).await);
+            cluster.restart(0, cluster.nodes[0].durable.rows.clone());
+            simulation.sleep(REPAIR_TIME).await;
+            problems.extend(cluster.remaining_problems(kind).await);
         }
         assert_eq!(problems, [""; 0]);
-        one.write_everywhere().await;
-        let deleted = one.nodes[0].store.delete_bucket(&origin(), &one.bucket).await;
+        cluster.write_everywhere().await;
+        let deleted = cluster.nodes[0].store.delete_bucket(&origin(), &cluster.bucket).await;
         assert_eq!(deleted, Err(StoreError::BucketNotEmpty));
     });
 }
@@ -199,51 +205,53 @@ fn a_single_node_restores_the_rows_that_follow_from_others() {
 #[test]
 fn salvage_resolves_the_rows_that_no_request_can_replace() {
     Simulation::run(3, |simulation| async move {
-        let mut one = Cluster::with_every_kind(&simulation, 1).await;
-        let is_lost = |stored: &[u8]| is_among(stored, "ha he hg hk hl hn hu");
-        one.salvage_without(&simulation, is_lost).await;
-        one.collect(&simulation).await;
-        assert_eq!(one.corrupt_rows(0), [""; 0]);
-        one.read_everything().await.unwrap();
+        let mut cluster = Cluster::with_every_kind(&simulation, 1).await;
+        let is_lost = |stored_key: &[u8]| is_among(stored_key, "ha he hg hk hl hn hu");
+        cluster.salvage_without(&simulation, is_lost).await;
+        cluster.collect(&simulation).await;
+        assert_eq!(cluster.corrupt_rows(0), [""; 0]);
+        cluster.read_everything().await.unwrap();
 
-        let is_lost = |stored: &[u8]| is_among(stored, "hm hp");
-        one.salvage_without(&simulation, is_lost).await;
-        simulation.sleep(REPAIR).await;
-        assert_eq!(one.corrupt_rows(0), [""; 0]);
-        assert!(one.get(0, "parts").await.is_err());
-        assert_eq!(one.get(0, "large").await, Ok(large()));
+        let is_lost = |stored_key: &[u8]| is_among(stored_key, "hm hp");
+        cluster.salvage_without(&simulation, is_lost).await;
+        simulation.sleep(REPAIR_TIME).await;
+        assert_eq!(cluster.corrupt_rows(0), [""; 0]);
+        assert!(cluster.get(0, "parts").await.is_err());
+        assert_eq!(cluster.get(0, "large").await, Ok(large()));
     });
 }
 
 #[test]
 fn corrupt_rows_neither_stop_the_collector_nor_release_their_blocks() {
     Simulation::run(4, |simulation| async move {
-        let one = Cluster::with_every_kind(&simulation, 1).await;
-        let blocks = || one.nodes[0].durable.blocks.names();
-        let kept = blocks();
-        one.corrupt_all(|stored| is_among(stored, "ha hl hm hp hv"));
-        let garbage = one.put_version("garbage", &vec![8; INLINE_MAX_BYTES + 1].into()).await;
-        one.delete_version("garbage", &garbage, false).await.unwrap();
-        assert_ne!(blocks(), kept);
-        one.collect(&simulation).await;
-        assert_eq!(blocks(), kept);
+        let cluster = Cluster::with_every_kind(&simulation, 1).await;
+        let blocks = || cluster.nodes[0].durable.blocks.names();
+        let live_blocks = blocks();
+        cluster.corrupt_all(|stored_key| is_among(stored_key, "ha hl hm hp hv"));
+        let garbage = cluster
+            .put_version("garbage", &vec![8; INLINE_MAX_BYTES + 1].into())
+            .await;
+        cluster.delete_version("garbage", &garbage, false).await.unwrap();
+        assert_ne!(blocks(), live_blocks);
+        cluster.collect(&simulation).await;
+        assert_eq!(blocks(), live_blocks);
     });
 }
 
 #[test]
 fn a_corrupt_reference_is_copied_from_another_replica_and_collected_with_its_object() {
     Simulation::run(5, |simulation| async move {
-        let three = Cluster::with_short_deadlines(&simulation, 3).await;
-        three.put(0, "large", &large()).await.unwrap();
+        let cluster = Cluster::with_short_deadlines(&simulation, 3).await;
+        cluster.put(0, "large", &large()).await.unwrap();
         simulation.sleep(SECOND).await;
-        three.nodes[1].process.crash();
-        three.corrupt_all(|stored| stored[0] == BLOCK_REFERENCES);
-        three.collect(&simulation).await;
-        assert_eq!(three.corrupt_rows(0), [""; 0]);
-        assert_eq!(three.nodes[0].durable.blocks.names().len(), 1);
-        three.delete(0, "large").await.unwrap();
-        three.collect(&simulation).await;
-        assert_eq!(three.nodes[0].durable.blocks.names().len(), 0);
+        cluster.nodes[1].process.crash();
+        cluster.corrupt_all(|stored_key| stored_key[0] == BLOCK_REFERENCES);
+        cluster.collect(&simulation).await;
+        assert_eq!(cluster.corrupt_rows(0), [""; 0]);
+        assert_eq!(cluster.nodes[0].durable.blocks.names().len(), 1);
+        cluster.delete(0, "large").await.unwrap();
+        cluster.collect(&simulation).await;
+        assert_eq!(cluster.nodes[0].durable.blocks.names().len(), 0);
     });
 }
 
@@ -251,18 +259,18 @@ fn a_corrupt_reference_is_copied_from_another_replica_and_collected_with_its_obj
 fn a_corrupt_reference_keeps_its_block_when_another_object_releases_it() {
     for salvages in [false, true] {
         Simulation::run(6, |simulation| async move {
-            let mut one = Cluster::with_short_deadlines(&simulation, 1).await;
-            one.put(0, "kept", &large()).await.unwrap();
-            let is_reference = |stored: &[u8]| stored[0] == BLOCK_REFERENCES;
+            let mut cluster = Cluster::with_short_deadlines(&simulation, 1).await;
+            cluster.put(0, "kept", &large()).await.unwrap();
+            let is_reference = |stored_key: &[u8]| stored_key[0] == BLOCK_REFERENCES;
             match salvages {
-                true => drop(one.salvage_without(&simulation, is_reference).await),
-                false => one.corrupt_all(is_reference),
+                true => drop(cluster.salvage_without(&simulation, is_reference).await),
+                false => cluster.corrupt_all(is_reference),
             }
-            one.put(0, "deleted", &large()).await.unwrap();
-            one.delete(0, "deleted").await.unwrap();
-            one.collect(&simulation).await;
-            assert_eq!(one.get(0, "kept").await, Ok(large()));
-            assert_eq!(one.corrupt_rows(0), [""; 0]);
+            cluster.put(0, "deleted", &large()).await.unwrap();
+            cluster.delete(0, "deleted").await.unwrap();
+            cluster.collect(&simulation).await;
+            assert_eq!(cluster.get(0, "kept").await, Ok(large()));
+            assert_eq!(cluster.corrupt_rows(0), [""; 0]);
         });
     }
 }
@@ -271,26 +279,26 @@ fn a_corrupt_reference_keeps_its_block_when_another_object_releases_it() {
 fn a_block_with_a_corrupt_mark_is_collected_only_if_it_has_no_reference() {
     for (is_referenced, is_written_again) in [(true, false), (false, true), (false, false)] {
         Simulation::run(7, |simulation| async move {
-            let one = Cluster::with_short_deadlines(&simulation, 1).await;
-            one.put(0, "large", &large()).await.unwrap();
-            let mut keys = one.stored_rows().into_iter().map(|(key, _)| key);
+            let cluster = Cluster::with_short_deadlines(&simulation, 1).await;
+            cluster.put(0, "large", &large()).await.unwrap();
+            let mut keys = cluster.stored_rows().into_iter().map(|(key, _)| key);
             let reference = keys.find(|key| key[0] == BLOCK_REFERENCES).unwrap();
             // The key of a mark is that of a reference without the version.
             let mark = [&[BLOCK_MARKS], &reference[1..reference.len() - 16]].concat();
             let mut batch = vec![(mark.into(), Change::Put(Bytes::new()))];
             if !is_referenced {
-                one.delete(0, "large").await.unwrap();
+                cluster.delete(0, "large").await.unwrap();
                 batch.push((reference, Change::Remove));
             }
-            one.nodes[0].coordinator.replica.cells().rows.apply(batch).unwrap();
-            one.corrupt_all(|stored| stored[0] == BLOCK_MARKS);
+            cluster.nodes[0].coordinator.replica.cells().rows.apply(batch).unwrap();
+            cluster.corrupt_all(|stored_key| stored_key[0] == BLOCK_MARKS);
             if is_written_again {
-                one.put(0, "large", &large()).await.unwrap();
+                cluster.put(0, "large", &large()).await.unwrap();
             }
-            one.collect(&simulation).await;
-            let blocks = one.nodes[0].durable.blocks.names().len();
+            cluster.collect(&simulation).await;
+            let blocks = cluster.nodes[0].durable.blocks.names().len();
             assert_eq!(blocks, usize::from(is_referenced || is_written_again));
-            assert_eq!(one.corrupt_rows(0), [""; 0]);
+            assert_eq!(cluster.corrupt_rows(0), [""; 0]);
         });
     }
 }
@@ -298,14 +306,14 @@ fn a_block_with_a_corrupt_mark_is_collected_only_if_it_has_no_reference() {
 #[test]
 fn a_node_starts_although_its_first_layout_is_corrupt() {
     Simulation::run(8, |simulation| async move {
-        let mut one = Cluster::start(&simulation, 1, 1).await;
-        one.put(0, "small", &SMALL).await.unwrap();
-        one.corrupt_all(|stored| stored.starts_with(&[LAYOUTS, layout_record::CONTENTS]));
+        let mut cluster = Cluster::start(&simulation, 1, 1).await;
+        cluster.put(0, "small", &SMALL).await.unwrap();
+        cluster.corrupt_all(|stored_key| stored_key.starts_with(&[LAYOUTS, layout_record::CONTENTS]));
         // This write makes the corruption durable before the repair runs.
-        one.put(0, "other", &SMALL).await.unwrap();
-        one.restart(0, one.nodes[0].durable.rows.clone());
-        simulation.sleep(REPAIR).await;
-        assert_eq!(one.get(0, "small").await, Ok(SMALL));
-        assert_eq!(one.corrupt_rows(0), [""; 0]);
+        cluster.put(0, "other", &SMALL).await.unwrap();
+        cluster.restart(0, cluster.nodes[0].durable.rows.clone());
+        simulation.sleep(REPAIR_TIME).await;
+        assert_eq!(cluster.get(0, "small").await, Ok(SMALL));
+        assert_eq!(cluster.corrupt_rows(0), [""; 0]);
     });
 }

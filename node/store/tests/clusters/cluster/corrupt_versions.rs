@@ -1,4 +1,10 @@
 //! Corrupt rows and salvage in a versioned bucket.
+//!
+//! *Salvage* is the offline command that rebuilds a row store from its readable rows. A key's *current row* has a copy
+//! of its newest version, and a *mark* records that this copy may be outdated. The table `HEADS` stores rows without
+//! their inline bodies.
+//!
+//! A *legacy* version is an object that was written before versioning was enabled.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -26,7 +32,7 @@ use trellis_storage::{CORRUPT_VALUE, Change, RowsError, corrupt_key};
 
 use super::{Cluster, Simulation, key, origin};
 
-const REPAIR: Duration = Duration::from_secs(30);
+const REPAIR_TIME: Duration = Duration::from_secs(30);
 
 fn body(byte: u8) -> Bytes {
     vec![byte; 100].into()
@@ -49,15 +55,15 @@ impl Cluster {
         is_lost: impl Fn(&[u8]) -> bool,
     ) -> Salvaged {
         let directory = tempfile::tempdir().unwrap();
-        let [empty, damaged, scratch, more_scratch] = ["empty", "damaged", "scratch", "more"].map(|name| {
+        let [empty, corrupt_store, scratch, more_scratch] = ["empty", "damaged", "scratch", "more"].map(|name| {
             let path = directory.path().join(name);
             std::fs::create_dir(&path).unwrap();
             path
         });
         std::fs::create_dir(empty.join("log")).unwrap();
-        let nothing = Remains::read(&empty, &scratch).unwrap();
-        let mut store = nothing
-            .replacement(&damaged, self.nodes[0].process.env().random)
+        let no_remains = Remains::read(&empty, &scratch).unwrap();
+        let mut store = no_remains
+            .replacement(&corrupt_store, self.nodes[0].process.env().random)
             .unwrap();
         let before = self.stored_rows();
         for (key, value) in before.clone() {
@@ -75,7 +81,7 @@ impl Cluster {
             after.insert(key, Change::Put(value));
             Ok(())
         };
-        let salvaged = salvage(&Remains::read(&damaged, &more_scratch).unwrap(), &mut put).unwrap();
+        let salvaged = salvage(&Remains::read(&corrupt_store, &more_scratch).unwrap(), &mut put).unwrap();
         let rows = &self.nodes[0].coordinator.replica.cells().rows;
         rows.apply(after.into_iter().collect()).unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
@@ -93,7 +99,7 @@ impl Cluster {
         let (origin, key, body) = (origin(), key(name), Body::from_bytes(body.clone()));
         let store = &self.nodes[0].store;
         let put = store.put_object(&origin, &self.bucket, &key, PutObject::default(), body);
-        VersionId::of(&put.await.unwrap().metadata).unwrap_or_else(VersionId::null)
+        VersionId::from_metadata(&put.await.unwrap().metadata).unwrap_or_else(VersionId::null)
     }
 
     pub(super) async fn delete_version(&self, name: &str, id: &VersionId, bypass: bool) -> Result<(), StoreError> {
@@ -126,22 +132,22 @@ impl Cluster {
 
     /// Corrupts rows of the first node, of which there must be some.
     pub(super) fn corrupt_all(&self, is_lost: impl Fn(&[u8]) -> bool) {
-        assert_ne!(self.corrupt_at(0, is_lost), 0);
+        assert_ne!(self.corrupt_on_node(0, is_lost), 0);
     }
 
     /// Marks rows as corrupt as log compaction does, and lists them as the scrub does. Returns their number.
-    pub(super) fn corrupt_at(&self, at: usize, is_lost: impl Fn(&[u8]) -> bool) -> usize {
-        let rows = &self.nodes[at].coordinator.replica.cells().rows;
-        let mut lost = rows.keys(&[], &[u8::MAX], usize::MAX).unwrap().value;
-        lost.retain(|key| is_lost(key));
-        let count = lost.len();
-        for key in lost {
+    pub(super) fn corrupt_on_node(&self, node: usize, is_lost: impl Fn(&[u8]) -> bool) -> usize {
+        let rows = &self.nodes[node].coordinator.replica.cells().rows;
+        let mut corrupt_keys = rows.keys(&[], &[u8::MAX], usize::MAX).unwrap().value;
+        corrupt_keys.retain(|key| is_lost(key));
+        let count = corrupt_keys.len();
+        for key in corrupt_keys {
             let change = match key[0] {
                 INLINE_BODIES => Change::Remove,
                 _ => Change::Put(Bytes::from_static(CORRUPT_VALUE)),
             };
-            let listed = (corrupt_key(&key), Change::Put(Bytes::new()));
-            rows.apply(vec![(key, change), listed]).unwrap();
+            let corruption_record = (corrupt_key(&key), Change::Put(Bytes::new()));
+            rows.apply(vec![(key, change), corruption_record]).unwrap();
         }
         count
     }
@@ -153,25 +159,25 @@ impl Cluster {
 }
 
 /// Whether a key of the row store is in `table` and belongs to a register whose key starts with `letter`.
-pub(super) fn is_in(stored: &[u8], table: u8, letter: u8) -> bool {
-    stored[0] == table && stored.get(PREFIX_BYTES) == Some(&letter)
+pub(super) fn is_in(stored_key: &[u8], table: u8, letter: u8) -> bool {
+    stored_key[0] == table && stored_key.get(PREFIX_BYTES) == Some(&letter)
 }
 
 #[test]
 fn corrupt_current_rows_version_rows_and_marks_are_repaired() {
     for letter in [Some(b'c'), Some(b'v'), None] {
         Simulation::run(1, |simulation| async move {
-            let three = Cluster::three(&simulation).await;
-            three.enable_object_lock().await;
+            let cluster = Cluster::three_nodes(&simulation).await;
+            cluster.enable_object_lock().await;
             for byte in [1, 2] {
-                three.put(0, "a", &body(byte)).await.unwrap();
+                cluster.put(0, "a", &body(byte)).await.unwrap();
             }
             simulation.sleep(Duration::from_secs(1)).await;
-            let coordinator = &three.nodes[0].coordinator;
-            let mut keys: Vec<Bytes> = three.stored_rows().into_iter().map(|(key, _)| key).collect();
+            let coordinator = &cluster.nodes[0].coordinator;
+            let mut keys: Vec<Bytes> = cluster.stored_rows().into_iter().map(|(key, _)| key).collect();
             keys.retain(|key| letter.is_some_and(|letter| is_in(key, HEADS, letter)));
             if letter.is_none() {
-                let id = BucketId(three.bucket.id.0);
+                let id = BucketId(cluster.bucket.id.0);
                 let partition = coordinator.place(&Placement::Index(id, 0)).partition;
                 let epoch = coordinator.replica.epoch(partition).unwrap();
                 keys.push(physical(DISAGREEMENTS, epoch, &[&id.0[..], b"a"].concat()));
@@ -183,12 +189,12 @@ fn corrupt_current_rows_version_rows_and_marks_are_repaired() {
                 rows.apply(vec![(key.clone(), marker)]).unwrap();
                 assert!(matches!(rows.get(key), Err(RowsError::Corrupt)));
             }
-            assert_eq!(three.get(0, "a").await.unwrap(), body(2));
-            simulation.sleep(REPAIR).await;
+            assert_eq!(cluster.get(0, "a").await.unwrap(), body(2));
+            simulation.sleep(REPAIR_TIME).await;
             assert!(keys.iter().all(|key| rows.get(key).is_ok()), "{letter:?}");
             assert_eq!(coordinator.repairs().corrupt.get().count, 0);
-            three.nodes[2].process.crash();
-            assert_eq!(three.get(0, "a").await.unwrap(), body(2));
+            cluster.nodes[2].process.crash();
+            assert_eq!(cluster.get(0, "a").await.unwrap(), body(2));
         });
     }
 }
@@ -196,32 +202,34 @@ fn corrupt_current_rows_version_rows_and_marks_are_repaired() {
 #[test]
 fn salvage_rebuilds_current_rows_and_keeps_object_lock_when_settings_are_lost() {
     Simulation::run(2, |simulation| async move {
-        let mut one = Cluster::start(&simulation, 1, 1).await;
-        one.enable_object_lock().await;
+        let mut cluster = Cluster::start(&simulation, 1, 1).await;
+        cluster.enable_object_lock().await;
         for byte in [1, 2] {
-            one.put(0, "a", &body(byte)).await.unwrap();
+            cluster.put(0, "a", &body(byte)).await.unwrap();
         }
         let (origin, name, hold) = (origin(), key("a"), LockChange::LegalHold(true));
-        let held = one.nodes[0].store.change_lock(&origin, &one.bucket, &name, None, hold);
-        held.await.unwrap();
-        one.put(0, "b", &body(3)).await.unwrap();
+        let request = cluster.nodes[0]
+            .store
+            .change_lock(&origin, &cluster.bucket, &name, None, hold);
+        request.await.unwrap();
+        cluster.put(0, "b", &body(3)).await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
 
         let is_lost = |key: &[u8]| is_in(key, INLINE_BODIES, b'b') || (is_in(key, HEADS, b'c') && key.ends_with(b"a"));
-        let salvaged = one.salvage_without(&simulation, is_lost).await;
+        let salvaged = cluster.salvage_without(&simulation, is_lost).await;
         let lost = [
             "the record of the current version of s3://bucket/a",
             "the settings of bucket bucket",
         ];
         assert_eq!((salvaged.objects, salvaged.lost), (3, lost.map(str::to_owned).into()));
 
-        let store = &one.nodes[0].store;
-        let settings = store.settings_now(&one.bucket).await.unwrap();
+        let store = &cluster.nodes[0].store;
+        let settings = store.settings_uncached(&cluster.bucket).await.unwrap();
         assert_eq!(settings.versioning(), Versioning::Enabled);
         assert!(settings.object_lock().is_some());
-        assert_eq!(one.get(0, "a").await.unwrap(), body(2));
+        assert_eq!(cluster.get(0, "a").await.unwrap(), body(2));
         assert_eq!(
-            store.delete_bucket(&origin, &one.bucket).await,
+            store.delete_bucket(&origin, &cluster.bucket).await,
             Err(StoreError::BucketNotEmpty)
         );
     });
@@ -231,30 +239,33 @@ fn salvage_rebuilds_current_rows_and_keeps_object_lock_when_settings_are_lost() 
 fn a_single_node_lists_and_deletes_a_version_whose_body_is_lost() {
     for (is_legacy, letter) in [(true, b'o'), (false, b'v')] {
         Simulation::run(3, |simulation| async move {
-            let one = Cluster::start(&simulation, 1, 1).await;
+            let cluster = Cluster::start(&simulation, 1, 1).await;
             if !is_legacy {
-                one.enable_object_lock().await;
+                cluster.enable_object_lock().await;
             }
-            let old = one.put_version("a", &body(1)).await;
-            one.enable_object_lock().await;
-            one.corrupt_all(|key| is_in(key, INLINE_BODIES, letter));
-            let new = one.put_version("a", &body(2)).await;
-            one.delete_version("a", &new, false).await.unwrap();
-            assert_eq!(one.listed_keys().await.unwrap(), ["a"]);
-            simulation.sleep(REPAIR).await;
-            assert!(matches!(one.get(0, "a").await, Err(StoreError::Unavailable(_))));
-            assert!(!one.corrupt_rows(0).is_empty());
+            let old = cluster.put_version("a", &body(1)).await;
+            cluster.enable_object_lock().await;
+            cluster.corrupt_all(|key| is_in(key, INLINE_BODIES, letter));
+            let new = cluster.put_version("a", &body(2)).await;
+            cluster.delete_version("a", &new, false).await.unwrap();
+            assert_eq!(cluster.listed_keys().await.unwrap(), ["a"]);
+            simulation.sleep(REPAIR_TIME).await;
+            assert!(matches!(cluster.get(0, "a").await, Err(StoreError::Unavailable(_))));
+            assert!(!cluster.corrupt_rows(0).is_empty());
 
             // The lock is part of the metadata, and still applies.
-            let (store, origin, name) = (&one.nodes[0].store, origin(), key("a"));
-            let hold = |is_on| store.change_lock(&origin, &one.bucket, &name, None, LockChange::LegalHold(is_on));
+            let (store, origin, name) = (&cluster.nodes[0].store, origin(), key("a"));
+            let hold = |is_on| store.change_lock(&origin, &cluster.bucket, &name, None, LockChange::LegalHold(is_on));
             hold(true).await.unwrap();
-            assert_eq!(one.delete_version("a", &old, true).await, Err(StoreError::ObjectLocked));
+            assert_eq!(
+                cluster.delete_version("a", &old, true).await,
+                Err(StoreError::ObjectLocked)
+            );
             hold(false).await.unwrap();
-            one.delete_version("a", &old, false).await.unwrap();
-            assert_eq!(one.listed_keys().await.unwrap(), [""; 0]);
-            simulation.sleep(REPAIR).await;
-            assert_eq!(one.corrupt_rows(0), [""; 0]);
+            cluster.delete_version("a", &old, false).await.unwrap();
+            assert_eq!(cluster.listed_keys().await.unwrap(), [""; 0]);
+            simulation.sleep(REPAIR_TIME).await;
+            assert_eq!(cluster.corrupt_rows(0), [""; 0]);
         });
     }
 }
@@ -262,14 +273,14 @@ fn a_single_node_lists_and_deletes_a_version_whose_body_is_lost() {
 #[test]
 fn a_single_node_restores_the_body_of_a_current_version_from_its_copy() {
     Simulation::run(4, |simulation| async move {
-        let one = Cluster::start(&simulation, 1, 1).await;
-        one.enable_versioning().await;
-        one.put_version("a", &body(1)).await;
-        one.corrupt_all(|key| is_in(key, INLINE_BODIES, b'v'));
-        simulation.sleep(REPAIR).await;
-        let new = one.put_version("a", &body(2)).await;
-        one.delete_version("a", &new, false).await.unwrap();
-        assert_eq!(one.get(0, "a").await, Ok(body(1)));
+        let cluster = Cluster::start(&simulation, 1, 1).await;
+        cluster.enable_versioning().await;
+        cluster.put_version("a", &body(1)).await;
+        cluster.corrupt_all(|key| is_in(key, INLINE_BODIES, b'v'));
+        simulation.sleep(REPAIR_TIME).await;
+        let new = cluster.put_version("a", &body(2)).await;
+        cluster.delete_version("a", &new, false).await.unwrap();
+        assert_eq!(cluster.get(0, "a").await, Ok(body(1)));
     });
 }
 
@@ -283,10 +294,10 @@ impl Cluster {
 
     async fn set_legal_hold(&self, name: &str, is_on: bool) {
         let (origin, key, change) = (origin(), key(name), LockChange::LegalHold(is_on));
-        let changed = self.nodes[0]
+        let request = self.nodes[0]
             .store
             .change_lock(&origin, &self.bucket, &key, None, change);
-        changed.await.unwrap();
+        request.await.unwrap();
     }
 }
 
@@ -294,20 +305,21 @@ impl Cluster {
 fn a_client_deletes_a_version_whose_metadata_is_lost_in_a_bucket_without_object_lock() {
     for is_current in [false, true] {
         Simulation::run(5, |simulation| async move {
-            let one = Cluster::start(&simulation, 1, 1).await;
-            one.enable_versioning().await;
+            let cluster = Cluster::start(&simulation, 1, 1).await;
+            cluster.enable_versioning().await;
             let ids = [
-                one.put_version("a", &body(1)).await,
-                one.put_version("a", &body(2)).await,
+                cluster.put_version("a", &body(1)).await,
+                cluster.put_version("a", &body(2)).await,
             ];
-            one.corrupt_version(usize::from(!is_current));
-            one.delete_version("a", &ids[usize::from(is_current)], false)
+            cluster.corrupt_version(usize::from(!is_current));
+            cluster
+                .delete_version("a", &ids[usize::from(is_current)], false)
                 .await
                 .unwrap();
-            assert_eq!(one.get(0, "a").await, Ok(body(if is_current { 1 } else { 2 })));
-            assert_eq!(one.listed_keys().await.unwrap(), ["a"]);
-            simulation.sleep(REPAIR).await;
-            assert_eq!(one.corrupt_rows(0), [""; 0]);
+            assert_eq!(cluster.get(0, "a").await, Ok(body(if is_current { 1 } else { 2 })));
+            assert_eq!(cluster.listed_keys().await.unwrap(), ["a"]);
+            simulation.sleep(REPAIR_TIME).await;
+            assert_eq!(cluster.corrupt_rows(0), [""; 0]);
         });
     }
 }
@@ -315,24 +327,24 @@ fn a_client_deletes_a_version_whose_metadata_is_lost_in_a_bucket_without_object_
 #[test]
 fn only_an_operator_discards_a_version_whose_lock_is_lost() {
     Simulation::run(6, |simulation| async move {
-        let one = Cluster::start(&simulation, 1, 1).await;
-        one.enable_object_lock().await;
-        let lost = one.put_version("a", &body(1)).await;
-        let intact = one.put_version("a", &body(2)).await;
-        one.corrupt_version(1);
-        simulation.sleep(REPAIR).await;
+        let cluster = Cluster::start(&simulation, 1, 1).await;
+        cluster.enable_object_lock().await;
+        let lost = cluster.put_version("a", &body(1)).await;
+        let intact = cluster.put_version("a", &body(2)).await;
+        cluster.corrupt_version(1);
+        simulation.sleep(REPAIR_TIME).await;
         for bypass in [false, true] {
-            let Err(StoreError::Unavailable(message)) = one.delete_version("a", &lost, bypass).await else {
+            let Err(StoreError::Unavailable(message)) = cluster.delete_version("a", &lost, bypass).await else {
                 panic!("a version with an unknown lock was deleted");
             };
             assert!(message.contains("trellis repair discard"), "{message}");
         }
-        let (store, name) = (&one.nodes[0].store, key("a"));
-        assert_eq!(store.discard_version(&one.bucket, &name, &intact).await, Ok(false));
-        assert_eq!(store.discard_version(&one.bucket, &name, &lost).await, Ok(true));
-        assert_eq!(one.get(0, "a").await, Ok(body(2)));
-        simulation.sleep(REPAIR).await;
-        assert_eq!(one.corrupt_rows(0), [""; 0]);
+        let (store, name) = (&cluster.nodes[0].store, key("a"));
+        assert_eq!(store.discard_version(&cluster.bucket, &name, &intact).await, Ok(false));
+        assert_eq!(store.discard_version(&cluster.bucket, &name, &lost).await, Ok(true));
+        assert_eq!(cluster.get(0, "a").await, Ok(body(2)));
+        simulation.sleep(REPAIR_TIME).await;
+        assert_eq!(cluster.corrupt_rows(0), [""; 0]);
     });
 }
 
@@ -340,28 +352,37 @@ fn only_an_operator_discards_a_version_whose_lock_is_lost() {
 fn a_single_node_restores_a_current_version_and_its_lock_unless_the_copy_is_outdated() {
     for is_outdated in [false, true] {
         Simulation::run(7, |simulation| async move {
-            let one = Cluster::start(&simulation, 1, 1).await;
-            one.enable_object_lock().await;
-            let id = one.put_version("a", &body(1)).await;
-            one.set_legal_hold("a", true).await;
+            let cluster = Cluster::start(&simulation, 1, 1).await;
+            cluster.enable_object_lock().await;
+            let id = cluster.put_version("a", &body(1)).await;
+            cluster.set_legal_hold("a", true).await;
             simulation.sleep(Duration::from_secs(1)).await;
             if is_outdated {
                 // The mark that a change leaves until the current row has been updated.
-                let mut rows = one.stored_rows().into_iter().map(|(key, _)| key);
+                let mut rows = cluster.stored_rows().into_iter().map(|(key, _)| key);
                 let current = rows.find(|key| is_in(key, HEADS, b'c')).unwrap();
-                let mark = [&[DISAGREEMENTS][..], &current[1..PREFIX_BYTES], &one.bucket.id.0, b"a"].concat();
-                let rows = &one.nodes[0].coordinator.replica.cells().rows;
+                let mark = [
+                    &[DISAGREEMENTS][..],
+                    &current[1..PREFIX_BYTES],
+                    &cluster.bucket.id.0,
+                    b"a",
+                ]
+                .concat();
+                let rows = &cluster.nodes[0].coordinator.replica.cells().rows;
                 rows.apply(vec![(mark.into(), Change::Put(encode(&())))]).unwrap();
             }
-            one.corrupt_version(0);
-            simulation.sleep(REPAIR).await;
-            assert_eq!(one.corrupt_rows(0).len(), usize::from(is_outdated));
+            cluster.corrupt_version(0);
+            simulation.sleep(REPAIR_TIME).await;
+            assert_eq!(cluster.corrupt_rows(0).len(), usize::from(is_outdated));
             if !is_outdated {
-                assert_eq!(one.get(0, "a").await, Ok(body(1)));
-                assert_eq!(one.listed_keys().await.unwrap(), ["a"]);
-                assert_eq!(one.delete_version("a", &id, true).await, Err(StoreError::ObjectLocked));
-                one.set_legal_hold("a", false).await;
-                one.delete_version("a", &id, false).await.unwrap();
+                assert_eq!(cluster.get(0, "a").await, Ok(body(1)));
+                assert_eq!(cluster.listed_keys().await.unwrap(), ["a"]);
+                assert_eq!(
+                    cluster.delete_version("a", &id, true).await,
+                    Err(StoreError::ObjectLocked)
+                );
+                cluster.set_legal_hold("a", false).await;
+                cluster.delete_version("a", &id, false).await.unwrap();
             }
         });
     }
@@ -370,24 +391,24 @@ fn a_single_node_restores_a_current_version_and_its_lock_unless_the_copy_is_outd
 #[test]
 fn a_locked_annotation_is_listed_although_its_text_is_lost_and_the_disk_is_full() {
     Simulation::run(8, |simulation| async move {
-        let one = Cluster::start(&simulation, 1, 1).await;
-        one.enable_object_lock().await;
-        one.put_version("a", &body(1)).await;
-        let (store, origin, object) = (&one.nodes[0].store, origin(), key("a"));
+        let cluster = Cluster::start(&simulation, 1, 1).await;
+        cluster.enable_object_lock().await;
+        cluster.put_version("a", &body(1)).await;
+        let (store, origin, object) = (&cluster.nodes[0].store, origin(), key("a"));
         let put = PutAnnotation {
             name: AnnotationName::parse("note").unwrap(),
             object: WriteCondition::none(),
         };
-        let written = store.put_annotation(&origin, &one.bucket, &object, put, Body::from_bytes("text"));
-        written.await.unwrap();
-        one.corrupt_all(|key| is_in(key, INLINE_BODIES, b'a'));
-        one.set_legal_hold("a", true).await;
+        let request = store.put_annotation(&origin, &cluster.bucket, &object, put, Body::from_bytes("text"));
+        request.await.unwrap();
+        cluster.corrupt_all(|key| is_in(key, INLINE_BODIES, b'a'));
+        cluster.set_legal_hold("a", true).await;
         // The store notices the full disk after its next commit.
-        one.nodes[0].durable.rows.set_full(true);
-        while one.put(0, "b", &body(2)).await.is_ok() {}
-        let listed = store
-            .list_annotations(&one.bucket, &object, AnnotationScan::first(10))
+        cluster.nodes[0].durable.rows.set_full(true);
+        while cluster.put(0, "b", &body(2)).await.is_ok() {}
+        let listing = store
+            .list_annotations(&cluster.bucket, &object, AnnotationScan::first(10))
             .await;
-        assert_eq!(listed.unwrap().entries.len(), 1);
+        assert_eq!(listing.unwrap().entries.len(), 1);
     });
 }

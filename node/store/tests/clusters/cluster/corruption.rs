@@ -1,4 +1,4 @@
-//! Corrupt rows: replicas abstain for them, and repair them from each other.
+//! Corrupt rows: a replica does not vote on a row of which its copy is corrupt, and repairs it from other replicas.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use trellis_storage::{CORRUPT_VALUE, Change};
 use super::Cluster;
 
 /// Long enough for the repair of a row that is known to be corrupt.
-const REPAIR: Duration = Duration::from_secs(30);
+const REPAIR_TIME: Duration = Duration::from_secs(30);
 
 fn body(byte: u8) -> Bytes {
     vec![byte; 3000].into()
@@ -29,13 +29,13 @@ impl Cluster {
         Address::object(BucketId(self.bucket.id.0), 1, name.as_bytes())
     }
 
-    fn corrupt_body(&self, at: usize, byte: u8) {
-        assert!(self.nodes[at].durable.rows.flip_bit_in(&body(byte)));
+    fn corrupt_body(&self, node: usize, byte: u8) {
+        assert!(self.nodes[node].durable.rows.flip_bit_in(&body(byte)));
     }
 
     /// Replaces a row's metadata with the marker that log compaction leaves for a corrupt value.
-    fn corrupt_head(&self, at: usize, name: &str) {
-        let (address, coordinator) = (self.address(name), &self.nodes[at].coordinator);
+    fn corrupt_metadata(&self, node: usize, name: &str) {
+        let (address, coordinator) = (self.address(name), &self.nodes[node].coordinator);
         let epoch = coordinator
             .replica
             .epoch(coordinator.place(&address.placement).partition);
@@ -45,8 +45,8 @@ impl Cluster {
     }
 
     /// The reply of one replica, or `None` if it abstains.
-    async fn reply(&self, at: usize, name: &str, request: Request<Row>) -> Option<Reply<Row>> {
-        let (Address { placement, key }, coordinator) = (self.address(name), &self.nodes[at].coordinator);
+    async fn reply(&self, node: usize, name: &str, request: Request<Row>) -> Option<Reply<Row>> {
+        let (Address { placement, key }, coordinator) = (self.address(name), &self.nodes[node].coordinator);
         let call = Call::Row {
             key,
             gate: None,
@@ -61,90 +61,96 @@ impl Cluster {
         }
     }
 
-    async fn holds(&self, at: usize, name: &str, byte: u8) -> bool {
-        let reply = self.reply(at, name, Request::Read(Fetch::Full)).await;
-        let Some(Reply::Row { accepted: Some(held) }) = reply else {
+    async fn has_body(&self, node: usize, name: &str, byte: u8) -> bool {
+        let reply = self.reply(node, name, Request::Read(Fetch::Full)).await;
+        let Some(Reply::Row {
+            accepted: Some(accepted),
+        }) = reply
+        else {
             return false;
         };
-        let found = held.content.live().and_then(|row| row.clone().detach());
-        found.is_some_and(|found| *found == *body(byte))
+        let stored_body = accepted.content.live().and_then(|row| row.clone().detach());
+        stored_body.is_some_and(|stored_body| *stored_body == *body(byte))
     }
 
-    pub(super) fn corrupt_rows(&self, at: usize) -> Vec<String> {
-        self.nodes[at].coordinator.repairs().corrupt.get().first
+    pub(super) fn corrupt_rows(&self, node: usize) -> Vec<String> {
+        self.nodes[node].coordinator.repairs().corrupt.get().first
     }
 }
 
 #[test]
 fn corrupt_bodies_are_served_from_other_replicas_and_restored_from_a_single_one() {
     Simulation::run(1, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         for (name, byte) in [("one", 1), ("two", 2)] {
-            three.put(0, name, &body(byte)).await.unwrap();
+            cluster.put(0, name, &body(byte)).await.unwrap();
         }
         simulation.sleep(Duration::from_secs(1)).await;
-        three.corrupt_body(0, 1);
-        three.corrupt_body(1, 2);
-        for at in 0..3 {
-            assert_eq!(three.get(at, "one").await.unwrap(), body(1));
-            assert_eq!(three.get(at, "two").await.unwrap(), body(2));
+        cluster.corrupt_body(0, 1);
+        cluster.corrupt_body(1, 2);
+        for node in 0..3 {
+            assert_eq!(cluster.get(node, "one").await.unwrap(), body(1));
+            assert_eq!(cluster.get(node, "two").await.unwrap(), body(2));
         }
-        three.nodes[2].process.crash();
-        simulation.sleep(REPAIR).await;
-        assert!(three.holds(0, "one", 1).await && three.holds(1, "two", 2).await);
-        assert!(three.corrupt_rows(0).is_empty() && three.corrupt_rows(1).is_empty());
+        cluster.nodes[2].process.crash();
+        simulation.sleep(REPAIR_TIME).await;
+        assert!(cluster.has_body(0, "one", 1).await && cluster.has_body(1, "two", 2).await);
+        assert!(cluster.corrupt_rows(0).is_empty() && cluster.corrupt_rows(1).is_empty());
     });
 }
 
 #[test]
 fn the_scrub_repairs_a_corrupt_body_that_no_client_reads() {
     Simulation::run(2, |simulation| async move {
-        let mut three = Cluster::three(&simulation).await;
-        three.put(0, "object", &body(1)).await.unwrap();
+        let mut cluster = Cluster::three_nodes(&simulation).await;
+        cluster.put(0, "object", &body(1)).await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
-        three.corrupt_body(0, 1);
-        three.nodes[0].coordinator.repairs().scrub_now();
-        simulation.sleep(REPAIR).await;
-        three.nodes[1..].iter().for_each(|node| node.process.crash());
-        assert!(three.holds(0, "object", 1).await);
-        three.restart(0, three.nodes[0].durable.rows.clone());
-        assert!(three.holds(0, "object", 1).await);
+        cluster.corrupt_body(0, 1);
+        cluster.nodes[0].coordinator.repairs().scrub_now();
+        simulation.sleep(REPAIR_TIME).await;
+        cluster.nodes[1..].iter().for_each(|node| node.process.crash());
+        assert!(cluster.has_body(0, "object", 1).await);
+        cluster.restart(0, cluster.nodes[0].durable.rows.clone());
+        assert!(cluster.has_body(0, "object", 1).await);
     });
 }
 
 #[test]
-fn a_corrupt_head_does_not_form_a_majority_with_a_replica_that_missed_the_write() {
+fn corrupt_metadata_does_not_form_a_majority_with_a_replica_that_missed_the_write() {
     Simulation::run(3, |simulation| async move {
-        let mut three = Cluster::three(&simulation).await;
-        three.put(0, "object", &body(1)).await.unwrap();
+        let mut cluster = Cluster::three_nodes(&simulation).await;
+        cluster.put(0, "object", &body(1)).await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
-        three.nodes[2].process.crash();
-        three.put(0, "object", &body(2)).await.unwrap();
-        three.nodes[1].process.crash();
-        three.corrupt_head(0, "object");
-        three.restart(2, three.nodes[2].durable.rows.clone());
-        simulation.sleep(REPAIR).await;
-        for at in [0, 2] {
-            assert!(matches!(three.get(at, "object").await, Err(StoreError::Unavailable(_))));
+        cluster.nodes[2].process.crash();
+        cluster.put(0, "object", &body(2)).await.unwrap();
+        cluster.nodes[1].process.crash();
+        cluster.corrupt_metadata(0, "object");
+        cluster.restart(2, cluster.nodes[2].durable.rows.clone());
+        simulation.sleep(REPAIR_TIME).await;
+        for node in [0, 2] {
+            assert!(matches!(
+                cluster.get(node, "object").await,
+                Err(StoreError::Unavailable(_))
+            ));
         }
-        three.restart(1, three.nodes[1].durable.rows.clone());
-        simulation.sleep(REPAIR).await;
-        assert!(three.holds(0, "object", 2).await && three.corrupt_rows(0).is_empty());
-        assert_eq!(three.get(2, "object").await.unwrap(), body(2));
+        cluster.restart(1, cluster.nodes[1].durable.rows.clone());
+        simulation.sleep(REPAIR_TIME).await;
+        assert!(cluster.has_body(0, "object", 2).await && cluster.corrupt_rows(0).is_empty());
+        assert_eq!(cluster.get(2, "object").await.unwrap(), body(2));
     });
 }
 
 #[test]
-fn a_corrupt_head_keeps_a_promise_from_before_a_restart_that_is_ahead_of_the_clock() {
+fn corrupt_metadata_keeps_a_promise_from_before_a_restart_that_is_ahead_of_the_clock() {
     Simulation::run(4, |simulation| async move {
-        let mut three = Cluster::three(&simulation).await;
-        three.nodes[1..].iter().for_each(|node| node.process.crash());
-        let ballot = Stamp::new(three.nodes[0].process.env().clock.wall_us() + 3_600_000_000, 7);
+        let mut cluster = Cluster::three_nodes(&simulation).await;
+        cluster.nodes[1..].iter().for_each(|node| node.process.crash());
+        let ballot = Stamp::new(cluster.nodes[0].process.env().clock.wall_us() + 3_600_000_000, 7);
         let purpose = Purpose::Settle;
-        let promise = three.reply(0, "object", Request::Prepare { ballot, purpose }).await;
+        let promise = cluster.reply(0, "object", Request::Prepare { ballot, purpose }).await;
         assert!(matches!(promise, Some(Reply::Promise { .. })));
-        three.restart(0, three.nodes[0].durable.rows.clone());
-        three.corrupt_head(0, "object");
+        cluster.restart(0, cluster.nodes[0].durable.rows.clone());
+        cluster.corrupt_metadata(0, "object");
         let accept = |time| {
             Request::Accept(Accepted {
                 ballot: Stamp::new(time, 1),
@@ -153,42 +159,45 @@ fn a_corrupt_head_keeps_a_promise_from_before_a_restart_that_is_ahead_of_the_clo
                 content: Content::Tombstone,
             })
         };
-        let Some(Reply::Nack { seen }) = three.reply(0, "object", accept(ballot.time - 1)).await else {
+        let Some(Reply::Nack { seen: promised }) = cluster.reply(0, "object", accept(ballot.time - 1)).await else {
             panic!("the promise is broken");
         };
-        let ballot = Stamp::new(seen.time + 1, 1);
+        let ballot = Stamp::new(promised.time + 1, 1);
         assert_eq!(
-            three.reply(0, "object", Request::Prepare { ballot, purpose }).await,
+            cluster.reply(0, "object", Request::Prepare { ballot, purpose }).await,
             None
         );
-        assert_eq!(three.reply(0, "object", accept(ballot.time)).await, Some(Reply::Accept));
+        assert_eq!(
+            cluster.reply(0, "object", accept(ballot.time)).await,
+            Some(Reply::Accept)
+        );
     });
 }
 
 #[test]
 fn a_single_node_names_corrupt_objects_until_they_are_overwritten_or_deleted() {
     Simulation::run(5, |simulation| async move {
-        let one = Cluster::start(&simulation, 1, 1).await;
+        let cluster = Cluster::start(&simulation, 1, 1).await;
         let names = ["body-1", "body-2", "head-1", "head-2"];
         for (byte, name) in (1..).zip(names).chain([(9, "intact")]) {
-            one.put(0, name, &body(byte)).await.unwrap();
+            cluster.put(0, name, &body(byte)).await.unwrap();
         }
         simulation.sleep(Duration::from_secs(1)).await;
-        one.corrupt_body(0, 1);
-        one.corrupt_body(0, 2);
-        one.corrupt_head(0, "head-1");
-        one.corrupt_head(0, "head-2");
+        cluster.corrupt_body(0, 1);
+        cluster.corrupt_body(0, 2);
+        cluster.corrupt_metadata(0, "head-1");
+        cluster.corrupt_metadata(0, "head-2");
         for name in names {
             assert!(
-                matches!(one.get(0, name).await, Err(StoreError::Unavailable(_))),
+                matches!(cluster.get(0, name).await, Err(StoreError::Unavailable(_))),
                 "{name}"
             );
         }
-        assert_eq!(one.get(0, "intact").await.unwrap(), body(9));
-        simulation.sleep(REPAIR).await;
-        let mut named = one.corrupt_rows(0);
-        named.sort();
-        assert_eq!(named, names.map(|name| format!("s3://bucket/{name}")));
+        assert_eq!(cluster.get(0, "intact").await.unwrap(), body(9));
+        simulation.sleep(REPAIR_TIME).await;
+        let mut reported = cluster.corrupt_rows(0);
+        reported.sort();
+        assert_eq!(reported, names.map(|name| format!("s3://bucket/{name}")));
         let exists = || WriteCondition {
             if_match: Some(EtagSet::Any),
             ..WriteCondition::none()
@@ -197,18 +206,18 @@ fn a_single_node_names_corrupt_objects_until_they_are_overwritten_or_deleted() {
             if_none_match: Some(EtagSet::Any),
             ..WriteCondition::none()
         };
-        let refused = one.put_if(0, "body-1", &body(6), absent).await;
-        assert_eq!(refused, Err(StoreError::PreconditionFailed));
-        one.put_if(0, "body-1", &body(6), exists()).await.unwrap();
-        assert!(one.put_if(0, "head-1", &body(6), exists()).await.is_err());
+        let result = cluster.put_if(0, "body-1", &body(6), absent).await;
+        assert_eq!(result, Err(StoreError::PreconditionFailed));
+        cluster.put_if(0, "body-1", &body(6), exists()).await.unwrap();
+        assert!(cluster.put_if(0, "head-1", &body(6), exists()).await.is_err());
         for part in ["body", "head"] {
             let (overwritten, deleted) = (format!("{part}-1"), format!("{part}-2"));
-            one.put(0, &overwritten, &body(7)).await.unwrap();
-            one.delete(0, &deleted).await.unwrap();
-            assert_eq!(one.get(0, &overwritten).await.unwrap(), body(7));
-            assert!(matches!(one.get(0, &deleted).await, Err(StoreError::NoSuchKey)));
+            cluster.put(0, &overwritten, &body(7)).await.unwrap();
+            cluster.delete(0, &deleted).await.unwrap();
+            assert_eq!(cluster.get(0, &overwritten).await.unwrap(), body(7));
+            assert!(matches!(cluster.get(0, &deleted).await, Err(StoreError::NoSuchKey)));
         }
-        simulation.sleep(REPAIR).await;
-        assert!(one.corrupt_rows(0).is_empty());
+        simulation.sleep(REPAIR_TIME).await;
+        assert!(cluster.corrupt_rows(0).is_empty());
     });
 }

@@ -19,7 +19,7 @@ const CONFIGURATION: &str = "<NotificationConfiguration><QueueConfiguration><Id>
 
 impl Cluster {
     /// A store on this node with a webhook, and its event queue.
-    fn store_with_webhook(&self, at: usize) -> (ClusterStore, Arc<Queue>) {
+    fn store_with_webhook(&self, node_index: usize) -> (ClusterStore, Arc<Queue>) {
         let webhook = WebhookConfig {
             name: "audit".to_owned(),
             url: "http://127.0.0.1:1/".to_owned(),
@@ -27,7 +27,7 @@ impl Cluster {
             ca_file: None,
             queue_max: 1_000,
         };
-        let node = &self.nodes[at];
+        let node = &self.nodes[node_index];
         let rows = node.coordinator.replica.cells().rows.clone();
         let queue = open(&node.process.env(), rows, &[webhook]).unwrap();
         let wrapping = SecretWrapping::new(&[7; 32]);
@@ -40,40 +40,40 @@ impl Cluster {
 fn every_object_that_survives_a_crash_has_its_event() {
     const SEEDS: u64 = 6;
     const OBJECTS: usize = 12;
-    let mut seen = [0; 2];
+    let (mut total_stored, mut total_notified) = (0, 0);
     for seed in 0..SEEDS {
         let (stored, notified) = Simulation::run(seed, |simulation| async move {
-            let mut three = Cluster::three(&simulation).await;
+            let mut cluster = Cluster::three_nodes(&simulation).await;
             let change = SettingsChange::from([(Setting::Notification, Some(CONFIGURATION.to_owned()))]);
-            let (store, _) = three.store_with_webhook(0);
-            store.change_settings(&origin(), &three.bucket, change).await.unwrap();
+            let (store, _) = cluster.store_with_webhook(0);
+            store.change_settings(&origin(), &cluster.bucket, change).await.unwrap();
             for number in 0..OBJECTS {
-                let (store, bucket, name) = (store.clone(), three.bucket.clone(), key(&format!("object {number}")));
+                let (store, bucket, name) = (store.clone(), cluster.bucket.clone(), key(&format!("object {number}")));
                 let put = async move {
                     let body = Body::from_bytes(Bytes::from(vec![7; 5 + number]));
                     let _ = store
                         .put_object(&origin(), &bucket, &name, PutObject::default(), body)
                         .await;
                 };
-                three.nodes[0].process.env().spawner.spawn("client", Box::pin(put));
+                cluster.nodes[0].process.env().spawner.spawn("client", Box::pin(put));
             }
             simulation.sleep(Duration::from_micros(500 * simulation.draw(40))).await;
-            three.nodes[0].process.crash();
-            let rows = three.nodes[0].durable.rows.clone();
-            three.restart(0, rows);
-            let (store, queue) = three.store_with_webhook(0);
-            three.nodes[0]
+            cluster.nodes[0].process.crash();
+            let rows = cluster.nodes[0].durable.rows.clone();
+            cluster.restart(0, rows);
+            let (store, queue) = cluster.store_with_webhook(0);
+            cluster.nodes[0]
                 .process
                 .env()
                 .spawner
-                .spawn("events", Box::pin(store.settle_events()));
+                .spawn("events", Box::pin(store.resolve_events()));
             simulation.sleep(Duration::from_secs(25)).await;
-            let waiting = queue.events("audit", three.bucket.name.as_str()).unwrap();
-            let notified: Vec<String> = waiting.into_iter().map(|event| event.key).collect();
+            let queued_events = queue.events("audit", cluster.bucket.name.as_str()).unwrap();
+            let notified: Vec<String> = queued_events.into_iter().map(|event| event.key).collect();
             let mut stored = 0;
             for number in 0..OBJECTS {
                 let name = format!("object {number}");
-                if three.get(1, &name).await.is_ok() {
+                if cluster.get(1, &name).await.is_ok() {
                     assert!(
                         notified.contains(&name),
                         "seed {seed}: {name} exists, but the events are {notified:?}"
@@ -83,11 +83,11 @@ fn every_object_that_survives_a_crash_has_its_event() {
             }
             (stored, notified.len())
         });
-        seen[0] += stored;
-        seen[1] += notified;
+        total_stored += stored;
+        total_notified += notified;
     }
     assert!(
-        seen[0] > 0 && seen[0] < SEEDS as usize * OBJECTS && seen[1] >= seen[0],
-        "{seen:?}"
+        total_stored > 0 && total_stored < SEEDS as usize * OBJECTS && total_notified >= total_stored,
+        "{total_stored} objects, {total_notified} events"
     );
 }

@@ -16,12 +16,12 @@ use super::slow_fetches::{SECOND, distinct_body};
 use super::{Cluster, INLINE_MAX_BYTES, Simulation};
 
 const MINUTE: Duration = Duration::from_secs(60);
-/// One interval of greetings, and a few round trips.
+/// One interval between status messages, and a few round trips.
 const PROMPTLY: Duration = Duration::from_millis(1_100);
 
 impl Cluster {
     async fn idle(simulation: &Simulation) -> Self {
-        let cluster = Cluster::three(simulation).await;
+        let cluster = Cluster::three_nodes(simulation).await;
         simulation.sleep(MINUTE).await;
         cluster
     }
@@ -43,7 +43,7 @@ impl Cluster {
 fn idle_nodes_send_few_requests_and_keep_local_reads_fresh() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::idle(&simulation).await;
-        // For each of two peers: 12 greetings, 10 comparisons of all rows, 16 partitions of blocks, and gossip.
+        // For each of two peers: 12 status messages, 10 comparisons of all rows, 16 partitions of blocks, and gossip.
         let requests = cluster.requests_per_minute(&simulation).await;
         assert!(requests <= 2 * 40, "{requests}");
         let (name, mode) = (
@@ -59,7 +59,7 @@ fn idle_nodes_send_few_requests_and_keep_local_reads_fresh() {
 
         // A replica that is cut off must not renew its bound.
         for other in 1..3 {
-            cluster.world.network.cut(cluster.link_id(0), cluster.link_id(other));
+            cluster.world.network.cut(cluster.peer_id(0), cluster.peer_id(other));
         }
         simulation.sleep(8 * SECOND).await;
         let read = cluster.nodes[0]
@@ -82,13 +82,13 @@ fn survey_transfers_the_sizes_of_partitions_only_if_data_is_missing() {
 }
 
 #[test]
-fn peer_of_an_earlier_release_is_greeted_in_every_interval() {
+fn peer_of_an_earlier_release_gets_a_status_message_in_every_interval() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::idle(&simulation).await;
         cluster
             .world
             .network
-            .set_version(cluster.link_id(2), SINCE_QUIET_PEERS - 1);
+            .set_version(cluster.peer_id(2), SINCE_QUIET_PEERS - 1);
         let replies = || cluster.nodes[2].pulled.replies.load(Ordering::Relaxed);
         for _ in 0..10 {
             let before = replies();
@@ -109,7 +109,7 @@ fn first_commit_after_an_idle_period_is_reported_within_one_interval() {
             simulation.sleep(PROMPTLY).await;
             cluster.restart(1, copy);
             simulation.sleep(PROMPTLY).await;
-            assert!(cluster.nodes[1].standing.refused().is_some());
+            assert!(cluster.nodes[1].trust.refusal_message().is_some());
         });
     }
 }
@@ -154,7 +154,7 @@ fn collector_stops_checking_live_versions_until_a_row_changes_on_any_node() {
             ..Limits::default()
         };
         // With one replica, most blocks are on another node than their row.
-        let cluster = Cluster::start_with(&simulation, 3, 3, 1, limits).await;
+        let cluster = Cluster::start_with_replicas(&simulation, 3, 3, 1, limits).await;
         let bodies: Vec<Bytes> = (0..60).map(|tag| distinct_body(tag, INLINE_MAX_BYTES + 1)).collect();
         for (number, body) in bodies.iter().enumerate() {
             cluster.put(0, &number.to_string(), body).await.unwrap();

@@ -38,8 +38,8 @@ impl Cluster {
             annotations: AnnotationDirective::Copy,
         };
         let (origin, to) = (origin(), key(to));
-        let copied = store.copy_object(&origin, source, &self.bucket, &to, copy);
-        copied.await.unwrap();
+        let request = store.copy_object(&origin, source, &self.bucket, &to, copy);
+        request.await.unwrap();
     }
 
     /// Initiates a multipart upload, and uploads one part.
@@ -54,13 +54,13 @@ impl Cluster {
             upload: upload.clone(),
             number,
         };
-        let stored = store.put_part(&origin, &self.bucket, &target, Body::from_bytes(part));
-        let named = NamedPart {
+        let put = store.put_part(&origin, &self.bucket, &target, Body::from_bytes(part));
+        let completed_part = NamedPart {
             number,
-            etag: stored.await.unwrap().etag,
+            etag: put.await.unwrap().etag,
             checksum: None,
         };
-        (upload, named)
+        (upload, completed_part)
     }
 
     fn lose_everywhere(&self, filled_with: &[u8]) {
@@ -76,10 +76,10 @@ impl Cluster {
 #[test]
 fn report_identifies_objects_copies_and_uploads_with_lost_blocks() {
     Simulation::run(42, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
-        let odd = "ö/\u{1b}[31m red";
-        cluster.put(0, odd, &body(1)).await.unwrap();
-        cluster.copy(odd, "twin").await;
+        let cluster = Cluster::three_nodes(&simulation).await;
+        let unusual_key = "ö/\u{1b}[31m red";
+        cluster.put(0, unusual_key, &body(1)).await.unwrap();
+        cluster.copy(unusual_key, "twin").await;
         let (film, part) = cluster.upload("film", 3, body(2)).await;
         let completion = Completion {
             parts: vec![part],
@@ -87,10 +87,10 @@ fn report_identifies_objects_copies_and_uploads_with_lost_blocks() {
         };
         let (store, origin, name) = (&cluster.nodes[0].store, origin(), key("film"));
         let condition = WriteCondition::none();
-        let completed = store.complete_upload(&origin, &cluster.bucket, &name, &film, completion, condition);
-        completed.await.unwrap();
+        let request = store.complete_upload(&origin, &cluster.bucket, &name, &film, completion, condition);
+        request.await.unwrap();
         let (draft, _) = cluster.upload("draft", 7, body(3)).await;
-        cluster.put(0, "well", &body(4)).await.unwrap();
+        cluster.put(0, "good", &body(4)).await.unwrap();
         simulation.sleep(REPAIR_ROUND).await;
         assert_eq!(
             cluster.nodes[0].coordinator.lost_objects(9).await,
@@ -105,35 +105,38 @@ fn report_identifies_objects_copies_and_uploads_with_lost_blocks() {
             upload_id: upload.map(|upload| upload.0.clone()),
             parts: parts.to_vec(),
         };
-        let all = [
+        let expected = [
             lost("draft", Some(&draft), &[7]),
             lost("film", None, &[3]),
             lost("twin", None, &[]),
-            lost(odd, None, &[]),
+            lost(unusual_key, None, &[]),
         ];
         for node in &cluster.nodes {
             let report = node.coordinator.lost_objects(9).await;
-            assert_eq!((&report.objects[..], report.more), (&all[..], 0));
-            let some = node.coordinator.lost_objects(1).await;
-            assert_eq!((some.objects.len(), some.more), (1, 3));
+            assert_eq!((&report.objects[..], report.more), (&expected[..], 0));
+            let first_only = node.coordinator.lost_objects(1).await;
+            assert_eq!((first_only.objects.len(), first_only.more), (1, 3));
         }
         assert_eq!(
-            all[0].words(60),
+            expected[0].describe(60),
             r#"incomplete multipart upload of object "draft" in bucket "bucket""#
         );
 
         // Deleted and overwritten objects are no longer reported.
         cluster.delete(0, "twin").await.unwrap();
-        cluster.put(0, odd, &Bytes::from_static(b"again")).await.unwrap();
+        cluster
+            .put(0, unusual_key, &Bytes::from_static(b"again"))
+            .await
+            .unwrap();
         let report = cluster.nodes[1].coordinator.lost_objects(9).await;
-        assert_eq!(report.objects, all[..2]);
+        assert_eq!(report.objects, expected[..2]);
     });
 }
 
 #[test]
 fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
     Simulation::run(43, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         let (store, origin, bucket) = (&cluster.nodes[0].store, origin(), &cluster.bucket);
         cluster.put(0, "legacy", &body(1)).await.unwrap();
         cluster.enable_object_lock().await;
@@ -148,8 +151,8 @@ fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
             key: &key("legacy"),
             version: &VersionId::null(),
         };
-        let restored = store.restore_version(&origin, bucket, null, WriteCondition::none());
-        restored.await.unwrap();
+        let call = store.restore_version(&origin, bucket, null, WriteCondition::none());
+        call.await.unwrap();
         delete("legacy", VersionId::null()).await;
         for filled_with in [2, 2, 4] {
             cluster.put(0, "noncurrent", &body(filled_with)).await.unwrap();
@@ -160,8 +163,8 @@ fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
             ..Completion::default()
         };
         let (name, condition) = (key("film"), WriteCondition::none());
-        let completed = store.complete_upload(&origin, bucket, &name, &film, completion, condition);
-        completed.await.unwrap();
+        let call = store.complete_upload(&origin, bucket, &name, &film, completion, condition);
+        call.await.unwrap();
         simulation.sleep(REPAIR_ROUND).await;
 
         cluster.lose_everywhere(&[1, 2, 3]);
@@ -176,8 +179,8 @@ fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
             from: VersionBound::Key(Bound::Unbounded),
             limit: 10,
         };
-        for listed in store.scan_versions(bucket, scan).await.unwrap().entries {
-            delete(listed.key.as_str(), listed.version).await;
+        for entry in store.scan_versions(bucket, scan).await.unwrap().entries {
+            delete(entry.key.as_str(), entry.version).await;
         }
         assert!(lost().await.is_empty());
     });

@@ -16,22 +16,26 @@ const REPLY_TIME: Duration = Duration::from_millis(100);
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 
 impl Cluster {
-    pub(super) async fn redundancy(&self, at: usize) -> Redundancy {
-        self.nodes[at].coordinator.redundancy().await
+    pub(super) async fn redundancy(&self, node: usize) -> Redundancy {
+        self.nodes[node].coordinator.redundancy().await
     }
 
-    async fn unsynced(&self, at: usize) -> Vec<(usize, Reason)> {
-        let report = self.redundancy(at).await;
+    async fn unsynced(&self, node_index: usize) -> Vec<(usize, Reason)> {
+        let report = self.redundancy(node_index).await;
         assert_eq!(report.full_until_us.is_some(), report.lacks.is_empty());
-        let at = |id| self.nodes.iter().position(|node| node.member.id == id).unwrap();
-        report.lacks.iter().map(|entry| (at(entry.node), entry.why)).collect()
+        let index_of = |id| self.nodes.iter().position(|node| node.member.id == id).unwrap();
+        report
+            .lacks
+            .iter()
+            .map(|entry| (index_of(entry.node), entry.why))
+            .collect()
     }
 }
 
 #[test]
 fn full_replica_is_reported_immediately_and_by_all_nodes_until_it_is_repaired() {
     Simulation::run(41, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         simulation.sleep(REPAIR_ROUND).await;
         let set_full = |full| {
             cluster.nodes[2].durable.blocks.set_full(full);
@@ -50,10 +54,10 @@ fn full_replica_is_reported_immediately_and_by_all_nodes_until_it_is_repaired() 
             );
         }
         simulation.sleep(CATCH_UP_TIME).await;
-        for at in 0..3 {
-            assert_eq!(cluster.unsynced(at).await, [(2, Reason::DiskFull)], "node {at}");
-            let missing = cluster.redundancy(at).await.missing().at_least;
-            assert_eq!((missing.rows, missing.blocks), (2, 1), "node {at}: {missing:?}");
+        for node in 0..3 {
+            assert_eq!(cluster.unsynced(node).await, [(2, Reason::DiskFull)], "node {node}");
+            let missing = cluster.redundancy(node).await.missing().at_least;
+            assert_eq!((missing.rows, missing.blocks), (2, 1), "node {node}: {missing:?}");
         }
         simulation.sleep(REPAIR_ROUND).await;
         assert_eq!(
@@ -64,8 +68,8 @@ fn full_replica_is_reported_immediately_and_by_all_nodes_until_it_is_repaired() 
 
         set_full(false);
         simulation.sleep(CATCH_UP_TIME).await;
-        for at in 0..3 {
-            assert_eq!(cluster.unsynced(at).await, [], "node {at}");
+        for node in 0..3 {
+            assert_eq!(cluster.unsynced(node).await, [], "node {node}");
         }
         cluster.nodes[0].process.crash();
         assert_eq!(cluster.get(2, "large").await.unwrap(), large);
@@ -75,17 +79,17 @@ fn full_replica_is_reported_immediately_and_by_all_nodes_until_it_is_repaired() 
 #[test]
 fn briefly_unreachable_replica_repairs_missed_writes_promptly() {
     Simulation::run(42, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         simulation.sleep(REPAIR_ROUND).await;
-        let (one, three) = (PeerId([1; 32]), PeerId([3; 32]));
-        cluster.world.network.cut(one, three);
+        let (first_peer, third_peer) = (PeerId([1; 32]), PeerId([3; 32]));
+        cluster.world.network.cut(first_peer, third_peer);
         let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         cluster.put(0, "missed", &body).await.unwrap();
         simulation.sleep(CATCH_UP_TIME).await;
-        assert!(cluster.unsynced(0).await.iter().any(|(at, _)| *at == 2));
+        assert!(cluster.unsynced(0).await.iter().any(|(node, _)| *node == 2));
         cluster.world.network.heal();
         simulation.sleep(CATCH_UP_TIME).await;
-        assert_eq!(cluster.evidence(2).repaired.blocks, 1);
+        assert_eq!(cluster.replica_report(2).repaired.blocks, 1);
         assert!(!cluster.unsynced(0).await.contains(&(2, Reason::Missed)));
         simulation.sleep(CATCH_UP_TIME).await;
         assert_eq!(cluster.unsynced(0).await, []);
@@ -95,7 +99,7 @@ fn briefly_unreachable_replica_repairs_missed_writes_promptly() {
 #[test]
 fn healthy_cluster_reports_no_missed_writes() {
     Simulation::run(43, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         simulation.sleep(REPAIR_ROUND).await;
         for number in 0..100_u8 {
             let body = Bytes::from(vec![number; INLINE_MAX_BYTES + usize::from(number % 2)]);

@@ -1,5 +1,8 @@
 //! Tests of simulated in-memory clusters, and their fixture.
 //!
+//! The first argument of most helpers is the index of the node that serves the request. The *owners* are the nodes to
+//! which a layout assigns partitions; other nodes are gateways. `docs/concepts/glossary.md` defines the other terms.
+//!
 //! This file tests corrupt, full and stale disks, and clock skew.
 
 mod background_limits;
@@ -11,7 +14,6 @@ mod copies;
 mod corrupt_kinds;
 mod corrupt_versions;
 mod corruption;
-mod due;
 mod events;
 mod idle;
 mod items;
@@ -23,6 +25,7 @@ mod on_disk;
 mod presence;
 mod read_only;
 mod redundancy;
+mod repair_queue;
 mod repairs;
 mod shards;
 mod slow_fetches;
@@ -85,7 +88,7 @@ struct Node {
     durable: DurableState,
     store: ClusterStore,
     coordinator: Arc<Coordinator>,
-    standing: Arc<PeerTrust>,
+    trust: Arc<PeerTrust>,
     pulled: Arc<PullCounts>,
     _network: Arc<dyn Network>,
 }
@@ -141,6 +144,7 @@ struct Cluster {
     bucket: BucketInfo,
 }
 
+/// Starts a node from its durable state, with all workers except [`STARTED_BY_TESTS`].
 fn start_node(world: &World, node: SimulatedNode, member: &Member, durable: DurableState) -> Node {
     let World {
         network,
@@ -174,7 +178,7 @@ fn start_node(world: &World, node: SimulatedNode, member: &Member, durable: Dura
     let builder = NodeBuilder::open(&env, parts).unwrap();
     let (assembled, network) = builder.connect(SecretWrapping::new(&[7; 32]), attach).unwrap();
     let others = members.iter().filter(|other| other.key != member.key);
-    assembled.standing.meet(others.map(|other| PeerId(other.key)));
+    assembled.trust.add_peers(others.map(|other| PeerId(other.key)));
     for (name, worker) in assembled.workers(Arc::new(|_| {})) {
         if !STARTED_BY_TESTS.contains(&name) {
             env.spawner.spawn(name, worker);
@@ -186,20 +190,21 @@ fn start_node(world: &World, node: SimulatedNode, member: &Member, durable: Dura
         durable,
         store: assembled.store,
         coordinator: assembled.coordinator,
-        standing: assembled.standing,
+        trust: assembled.trust,
         pulled,
         _network: network,
     }
 }
 
 impl Cluster {
-    async fn three(simulation: &Simulation) -> Self {
+    /// Three nodes, each of which stores every partition.
+    async fn three_nodes(simulation: &Simulation) -> Self {
         Self::start(simulation, 3, 3).await
     }
 
     /// Starts `nodes` nodes, of which the first `owners` form the initial layout.
     async fn start(simulation: &Simulation, nodes: u8, owners: usize) -> Self {
-        Self::start_within(simulation, nodes, owners, Limits::default()).await
+        Self::start_with_limits(simulation, nodes, owners, Limits::default()).await
     }
 
     /// Like `start`, with tombstones being purged at this age.
@@ -208,15 +213,22 @@ impl Cluster {
             tombstone_age_s: age.as_secs(),
             ..Limits::default()
         };
-        Self::start_within(simulation, nodes, owners, limits).await
+        Self::start_with_limits(simulation, nodes, owners, limits).await
     }
 
-    async fn start_within(simulation: &Simulation, nodes: u8, owners: usize, limits: Limits) -> Self {
-        Self::start_with(simulation, nodes, owners, owners as u8, limits).await
+    /// Like `start`, with these limits.
+    async fn start_with_limits(simulation: &Simulation, nodes: u8, owners: usize, limits: Limits) -> Self {
+        Self::start_with_replicas(simulation, nodes, owners, owners as u8, limits).await
     }
 
     /// Like `start`, with this replication factor and these limits.
-    async fn start_with(simulation: &Simulation, nodes: u8, owners: usize, replicas: u8, limits: Limits) -> Self {
+    async fn start_with_replicas(
+        simulation: &Simulation,
+        nodes: u8,
+        owners: usize,
+        replicas: u8,
+        limits: Limits,
+    ) -> Self {
         let members: Vec<Member> = (1..=nodes).map(member).collect();
         let world = World {
             network: SimulatedNetwork::new(simulation, Faults::none()),
@@ -228,50 +240,51 @@ impl Cluster {
                 ..limits
             },
         };
-        let fresh = |member: &Member| start_node(&world, simulation.node("site"), member, DurableState::default());
-        let started: Vec<Node> = members.iter().map(fresh).collect();
+        let start_empty =
+            |member: &Member| start_node(&world, simulation.node("site"), member, DurableState::default());
+        let nodes_started: Vec<Node> = members.iter().map(start_empty).collect();
         let name = BucketName::parse("bucket").unwrap();
-        let bucket = started[0].store.create_bucket(&origin(), &name).await.unwrap();
+        let bucket = nodes_started[0].store.create_bucket(&origin(), &name).await.unwrap();
         Cluster {
             world,
-            nodes: started,
+            nodes: nodes_started,
             bucket,
         }
     }
 
     /// Crashes a node and starts it on these rows.
-    fn restart(&mut self, at: usize, rows: MemoryDisk) {
-        let old = &self.nodes[at];
+    fn restart(&mut self, node: usize, rows: MemoryDisk) {
+        let old = &self.nodes[node];
         let durable = DurableState {
             rows,
             ..old.durable.clone()
         };
-        self.nodes[at] = start_node(&self.world, old.process.restart(), &old.member, durable);
+        self.nodes[node] = start_node(&self.world, old.process.restart(), &old.member, durable);
     }
 
-    async fn put(&self, at: usize, name: &str, body: &Bytes) -> Result<(), StoreError> {
-        self.put_if(at, name, body, WriteCondition::none()).await
+    async fn put(&self, node: usize, name: &str, body: &Bytes) -> Result<(), StoreError> {
+        self.put_if(node, name, body, WriteCondition::none()).await
     }
 
-    async fn put_if(&self, at: usize, name: &str, body: &Bytes, condition: WriteCondition) -> Result<(), StoreError> {
+    async fn put_if(&self, node: usize, name: &str, body: &Bytes, condition: WriteCondition) -> Result<(), StoreError> {
         let put = PutObject {
             condition,
             ..PutObject::default()
         };
         let body = Body::from_bytes(body.clone());
-        let (store, origin, key) = (&self.nodes[at].store, origin(), key(name));
+        let (store, origin, key) = (&self.nodes[node].store, origin(), key(name));
         let put = store.put_object(&origin, &self.bucket, &key, put, body);
         put.await.map(|_| ())
     }
 
-    async fn get(&self, at: usize, name: &str) -> Result<Bytes, StoreError> {
-        Ok(get(&self.nodes[at].store, &self.bucket, name).await?.into())
+    async fn get(&self, node: usize, name: &str) -> Result<Bytes, StoreError> {
+        Ok(get(&self.nodes[node].store, &self.bucket, name).await?.into())
     }
 
-    async fn delete(&self, at: usize, name: &str) -> Result<(), StoreError> {
-        let (store, origin, key) = (&self.nodes[at].store, origin(), key(name));
-        let deleted = store.delete_object(&origin, &self.bucket, &key, WriteCondition::none());
-        deleted.await
+    async fn delete(&self, node: usize, name: &str) -> Result<(), StoreError> {
+        let (store, origin, key) = (&self.nodes[node].store, origin(), key(name));
+        let request = store.delete_object(&origin, &self.bucket, &key, WriteCondition::none());
+        request.await
     }
 }
 
@@ -279,7 +292,7 @@ impl Cluster {
 fn the_same_seed_gives_the_same_simulation() {
     let run = || {
         Simulation::run(40, |simulation| async move {
-            let cluster = Cluster::three(&simulation).await;
+            let cluster = Cluster::three_nodes(&simulation).await;
             let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
             cluster.put(0, "object", &body).await.unwrap();
             cluster.nodes[2].process.crash();
@@ -294,23 +307,31 @@ fn the_same_seed_gives_the_same_simulation() {
 #[test]
 fn corrupt_block_is_served_by_other_replicas_and_repaired_by_the_next_upload() {
     Simulation::run(1, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         let name = BlockName::of(&body);
-        three.put(0, "object", &body).await.unwrap();
+        cluster.put(0, "object", &body).await.unwrap();
         // Lets the block reach the third replica too.
         simulation.sleep(Duration::from_secs(1)).await;
-        for node in &three.nodes[..2] {
-            assert!(node.durable.blocks.rot(name));
+        for node in &cluster.nodes[..2] {
+            assert!(node.durable.blocks.corrupt(name));
         }
-        for at in 0..3 {
-            assert_eq!(three.get(at, "object").await.unwrap(), body, "read at {at}");
+        for node_index in 0..3 {
+            assert_eq!(
+                cluster.get(node_index, "object").await.unwrap(),
+                body,
+                "read at {node_index}"
+            );
         }
-        three.put(1, "again", &body).await.unwrap();
+        cluster.put(1, "again", &body).await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
-        assert!(three.nodes[2].durable.blocks.lose(name));
-        for at in 0..3 {
-            assert_eq!(three.get(at, "object").await.unwrap(), body, "healed, read at {at}");
+        assert!(cluster.nodes[2].durable.blocks.lose(name));
+        for node_index in 0..3 {
+            assert_eq!(
+                cluster.get(node_index, "object").await.unwrap(),
+                body,
+                "healed, read at {node_index}"
+            );
         }
     });
 }
@@ -318,7 +339,7 @@ fn corrupt_block_is_served_by_other_replicas_and_repaired_by_the_next_upload() {
 #[test]
 fn full_disks_reject_new_data_but_allow_reads_and_deletes() {
     Simulation::run(2, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         let set_full = |nodes: &[Node], full: bool| {
             for node in nodes {
                 node.durable.rows.set_full(full);
@@ -326,90 +347,90 @@ fn full_disks_reject_new_data_but_allow_reads_and_deletes() {
             }
         };
         let (small, large) = (Bytes::from_static(b"small"), Bytes::from(vec![7; INLINE_MAX_BYTES + 1]));
-        three.put(0, "small", &small).await.unwrap();
-        three.put(0, "large", &large).await.unwrap();
-        set_full(&three.nodes[..1], true);
+        cluster.put(0, "small", &small).await.unwrap();
+        cluster.put(0, "large", &large).await.unwrap();
+        set_full(&cluster.nodes[..1], true);
         // The row store checks its free space after each commit.
-        three.put(0, "seen", &small).await.unwrap();
-        three.put(0, "one of three is full", &small).await.unwrap();
-        three.put(0, "one of three is full, large", &large).await.unwrap();
+        cluster.put(0, "seen", &small).await.unwrap();
+        cluster.put(0, "one of three is full", &small).await.unwrap();
+        cluster.put(0, "one of three is full, large", &large).await.unwrap();
 
-        set_full(&three.nodes, true);
-        three.put(0, "seen", &small).await.unwrap();
+        set_full(&cluster.nodes, true);
+        cluster.put(0, "seen", &small).await.unwrap();
         for body in [&small, &large] {
-            assert_eq!(three.put(1, "new", body).await, Err(StoreError::StorageFull));
-            assert_eq!(three.put(1, "small", body).await, Err(StoreError::StorageFull));
+            assert_eq!(cluster.put(1, "new", body).await, Err(StoreError::StorageFull));
+            assert_eq!(cluster.put(1, "small", body).await, Err(StoreError::StorageFull));
         }
         let create = WriteCondition {
             if_none_match: Some(EtagSet::Any),
             ..WriteCondition::none()
         };
-        let created = three.put_if(1, "new", &small, create).await;
+        let created = cluster.put_if(1, "new", &small, create).await;
         assert_eq!(created, Err(StoreError::StorageFull));
-        for at in 0..3 {
-            assert_eq!(three.get(at, "small").await.unwrap(), small);
-            assert_eq!(three.get(at, "large").await.unwrap(), large);
+        for node_index in 0..3 {
+            assert_eq!(cluster.get(node_index, "small").await.unwrap(), small);
+            assert_eq!(cluster.get(node_index, "large").await.unwrap(), large);
             // One replica is missing the row, so the read writes it back, using the reserved space.
-            assert_eq!(three.get(at, "one of three is full").await.unwrap(), small);
-            assert_eq!(three.get(at, "new").await, Err(StoreError::NoSuchKey));
+            assert_eq!(cluster.get(node_index, "one of three is full").await.unwrap(), small);
+            assert_eq!(cluster.get(node_index, "new").await, Err(StoreError::NoSuchKey));
         }
-        three.delete(2, "small").await.unwrap();
-        assert_eq!(three.get(0, "small").await, Err(StoreError::NoSuchKey));
+        cluster.delete(2, "small").await.unwrap();
+        assert_eq!(cluster.get(0, "small").await, Err(StoreError::NoSuchKey));
         for name in ["large", "seen", "one of three is full", "one of three is full, large"] {
-            three.delete(1, name).await.unwrap();
+            cluster.delete(1, name).await.unwrap();
         }
-        three.nodes[0]
+        cluster.nodes[0]
             .store
-            .delete_bucket(&origin(), &three.bucket)
+            .delete_bucket(&origin(), &cluster.bucket)
             .await
             .unwrap();
 
-        set_full(&three.nodes, false);
-        three.nodes[0]
+        set_full(&cluster.nodes, false);
+        cluster.nodes[0]
             .store
-            .create_bucket(&origin(), &three.bucket.name)
+            .create_bucket(&origin(), &cluster.bucket.name)
             .await
             .unwrap();
     });
 }
 
-/// Longer than a round of greetings.
+/// Long enough for all nodes to exchange status messages.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 #[test]
 fn node_on_an_older_copy_of_its_disk_serves_no_requests() {
     Simulation::run(3, |simulation| async move {
-        let mut three = Cluster::three(&simulation).await;
+        let mut cluster = Cluster::three_nodes(&simulation).await;
         let (old, new) = (Bytes::from_static(b"old"), Bytes::from_static(b"new"));
-        three.put(0, "object", &old).await.unwrap();
+        cluster.put(0, "object", &old).await.unwrap();
         simulation.sleep(SETTLE_TIME).await;
-        let copy = three.nodes[0].durable.rows.copy();
-        three.put(0, "object", &new).await.unwrap();
+        let copy = cluster.nodes[0].durable.rows.copy();
+        cluster.put(0, "object", &new).await.unwrap();
         simulation.sleep(SETTLE_TIME).await;
 
         // A restart with the current disk is accepted immediately.
-        let own = three.nodes[0].durable.rows.clone();
-        three.restart(0, own);
-        assert_eq!(three.get(0, "object").await.unwrap(), new);
+        let current_disk = cluster.nodes[0].durable.rows.clone();
+        cluster.restart(0, current_disk);
+        assert_eq!(cluster.get(0, "object").await.unwrap(), new);
 
         // A restart with the copy is rejected, and serves nothing while its peers are being queried.
-        three.restart(0, copy);
-        assert_ne!(three.get(0, "object").await, Ok(old.clone()));
+        cluster.restart(0, copy);
+        assert_ne!(cluster.get(0, "object").await, Ok(old.clone()));
         simulation.sleep(SETTLE_TIME).await;
-        let why = three.nodes[0].standing.refused().unwrap();
+        let reason = cluster.nodes[0].trust.refusal_message().unwrap();
         assert!(
-            why.contains("older copy") && why.contains("new node with an empty data directory"),
-            "{why}"
+            reason.contains("older copy") && reason.contains("new node with an empty data directory"),
+            "{reason}"
         );
-        assert!(three.put(0, "other", &old).await.is_err());
-        assert!(three.get(0, "object").await.is_err());
-        for at in [1, 2] {
-            assert_eq!(three.get(at, "object").await.unwrap(), new, "the others serve");
+        assert!(cluster.put(0, "other", &old).await.is_err());
+        assert!(cluster.get(0, "object").await.is_err());
+        for node in [1, 2] {
+            assert_eq!(cluster.get(node, "object").await.unwrap(), new, "the others serve");
         }
-        three.put(1, "other", &new).await.unwrap();
+        cluster.put(1, "other", &new).await.unwrap();
         // The rejected node does not count towards a quorum.
-        three.nodes[2].process.crash();
-        assert!(three.put(1, "other", &new).await.is_err());
+        cluster.nodes[2].process.crash();
+        assert!(cluster.put(1, "other", &new).await.is_err());
     });
 }
 
@@ -418,24 +439,24 @@ fn node_with_clock_skew_coordinates_no_writes_until_it_is_corrected() {
     const MINUTE_US: i64 = 60_000_000;
     for by_us in [MINUTE_US, -MINUTE_US] {
         Simulation::run(4, |simulation| async move {
-            let three = Cluster::three(&simulation).await;
+            let cluster = Cluster::three_nodes(&simulation).await;
             let body = Bytes::from_static(b"body");
-            let wrong = Err(StoreError::Unavailable("this node's clock is skewed".to_owned()));
-            three.put(0, "before", &body).await.unwrap();
-            three.nodes[0].process.jump_clock(by_us);
+            let skew_error = Err(StoreError::Unavailable("this node's clock is skewed".to_owned()));
+            cluster.put(0, "before", &body).await.unwrap();
+            cluster.nodes[0].process.jump_clock(by_us);
             simulation.sleep(SETTLE_TIME).await;
-            assert_eq!(three.put(0, "object", &body).await, wrong);
-            assert_eq!(three.delete(0, "before").await, wrong);
-            assert_eq!(three.get(0, "before").await.unwrap(), body, "it still reads");
-            let differs = three.nodes[0].standing.clock_differs_us().unwrap();
-            assert!((differs + by_us).abs() < 100_000, "{differs}");
-            for at in [1, 2] {
-                assert_eq!(three.nodes[at].standing.clock_differs_us(), None);
-                three.put(at, "object", &body).await.unwrap();
+            assert_eq!(cluster.put(0, "object", &body).await, skew_error);
+            assert_eq!(cluster.delete(0, "before").await, skew_error);
+            assert_eq!(cluster.get(0, "before").await.unwrap(), body, "it still reads");
+            let skew_us = cluster.nodes[0].trust.clock_differs_us().unwrap();
+            assert!((skew_us + by_us).abs() < 100_000, "{skew_us}");
+            for node in [1, 2] {
+                assert_eq!(cluster.nodes[node].trust.clock_differs_us(), None);
+                cluster.put(node, "object", &body).await.unwrap();
             }
-            three.nodes[0].process.jump_clock(-by_us);
+            cluster.nodes[0].process.jump_clock(-by_us);
             simulation.sleep(SETTLE_TIME).await;
-            three.put(0, "object", &body).await.unwrap();
+            cluster.put(0, "object", &body).await.unwrap();
         });
     }
 }
@@ -444,22 +465,22 @@ fn node_with_clock_skew_coordinates_no_writes_until_it_is_corrected() {
 fn row_with_a_future_stamp_does_not_block_later_writes() {
     const HOUR_US: i64 = 3_600_000_000;
     Simulation::run(5, |simulation| async move {
-        let mut three = Cluster::three(&simulation).await;
+        let mut cluster = Cluster::three_nodes(&simulation).await;
         let body = Bytes::from_static(b"body");
-        let jump = |three: &Cluster, by_us| three.nodes.iter().for_each(|node| node.process.jump_clock(by_us));
-        jump(&three, HOUR_US);
-        three.put(1, "object", &body).await.unwrap();
-        jump(&three, -HOUR_US);
+        let jump = |cluster: &Cluster, by_us| cluster.nodes.iter().for_each(|node| node.process.jump_clock(by_us));
+        jump(&cluster, HOUR_US);
+        cluster.put(1, "object", &body).await.unwrap();
+        jump(&cluster, -HOUR_US);
         for name in ["object", "another"] {
             // After a restart, that row is a replica's only source of a future stamp.
-            for at in 0..3 {
-                if at != 0 || name == "object" {
-                    let rows = three.nodes[at].durable.rows.clone();
-                    three.restart(at, rows);
+            for node_index in 0..3 {
+                if node_index != 0 || name == "object" {
+                    let rows = cluster.nodes[node_index].durable.rows.clone();
+                    cluster.restart(node_index, rows);
                 }
             }
             simulation.sleep(SETTLE_TIME).await;
-            three.put(0, name, &body).await.unwrap();
+            cluster.put(0, name, &body).await.unwrap();
         }
     });
 }

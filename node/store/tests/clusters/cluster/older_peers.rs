@@ -13,27 +13,30 @@ use trellis_spec::row::{Address, BucketId, VersionId};
 use super::{Cluster, INLINE_MAX_BYTES, Simulation, origin};
 
 /// The link version of the last release without versioning.
-const OLDER: u16 = 12;
+const OLDER_LINK_VERSION: u16 = 12;
 /// The node without a role.
 const OUTSIDER: usize = 3;
 const SECOND: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// Three replicas in the first format, and a node without a role that they take for an older release.
+    /// Three replicas in the first format, and a node without a role that appears to run an older release.
     async fn with_older_node(simulation: &Simulation) -> Self {
         let cluster = Cluster::start(simulation, 4, 3).await;
         let outsider = &cluster.nodes[OUTSIDER].member;
-        cluster.world.network.set_version(PeerId(outsider.key), OLDER);
+        cluster
+            .world
+            .network
+            .set_version(PeerId(outsider.key), OLDER_LINK_VERSION);
         for node in &cluster.nodes {
             node.durable.rows.set_format(3);
-            let known = [(outsider.id, PeerId(outsider.key))];
-            node.coordinator.calls.set_known_nodes(known.into_iter());
+            let peers = [(outsider.id, PeerId(outsider.key))];
+            node.coordinator.calls.set_known_nodes(peers.into_iter());
         }
         cluster
     }
 
-    fn rejected_nodes(&self, at: usize) -> Vec<bool> {
-        let older = older_nodes(&self.nodes[at].coordinator);
+    fn rejected_nodes(&self, node_index: usize) -> Vec<bool> {
+        let older = older_nodes(&self.nodes[node_index].coordinator);
         older.iter().map(|node| node.is_rejected).collect()
     }
 }
@@ -60,7 +63,7 @@ fn an_older_node_can_neither_delete_a_versioned_bucket_nor_prove_its_blocks_dead
         cluster.enable_object_lock().await;
         simulation.sleep(SECOND).await;
         let owner = Address::object(BucketId(cluster.bucket.id.0), 1, b"key");
-        let inquire = |at: usize| cluster.nodes[at].coordinator.inquire(&owner, VersionId([1; 16]), 0);
+        let inquire = |node: usize| cluster.nodes[node].coordinator.inquire(&owner, VersionId([1; 16]), 0);
         assert!(matches!(inquire(0).await, Finding::Dead(_)));
         assert_eq!(inquire(OUTSIDER).await, Finding::Unreached);
 
@@ -97,11 +100,11 @@ fn an_older_node_cannot_delete_a_bucket_that_has_had_items() {
 #[test]
 fn the_row_of_a_versioned_bucket_raises_the_format_at_the_next_start() {
     Simulation::run(4, |simulation| async move {
-        let mut one = Cluster::start(&simulation, 1, 1).await;
-        one.enable_object_lock().await;
+        let mut cluster = Cluster::start(&simulation, 1, 1).await;
+        cluster.enable_object_lock().await;
         simulation.sleep(SECOND).await;
-        one.nodes[0].durable.rows.set_format(4);
-        one.restart(0, one.nodes[0].durable.rows.clone());
-        assert_eq!(one.nodes[0].coordinator.replica.rows_format(), SINCE_VERSIONING);
+        cluster.nodes[0].durable.rows.set_format(4);
+        cluster.restart(0, cluster.nodes[0].durable.rows.clone());
+        assert_eq!(cluster.nodes[0].coordinator.replica.rows_format(), SINCE_VERSIONING);
     });
 }

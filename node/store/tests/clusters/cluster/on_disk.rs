@@ -31,7 +31,7 @@ use trellis_spec::version::attempts::{Attempt, AttemptLog};
 use trellis_spec::version::lock::{Lock, Mode, Retention};
 use trellis_spec::version::{self, RowId, State, Version};
 
-const WRITTEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clusters/cluster/on_disk.txt");
+const RECORDED_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clusters/cluster/on_disk.txt");
 const BUCKET: BucketId = BucketId([2; 16]);
 const VERSION: VersionId = VersionId([4; 16]);
 const UPLOAD: UploadId = UploadId([3; 16]);
@@ -110,7 +110,7 @@ fn rows() -> Vec<(&'static str, Row)> {
             state,
         })
     };
-    let named = PartRef {
+    let part_ref = PartRef {
         part: Address::part(UPLOAD, 7, OP),
         number: 7,
         size: 5,
@@ -118,8 +118,11 @@ fn rows() -> Vec<(&'static str, Row)> {
         checksums: text("crc32"),
     };
     let page = |needed_by| {
-        let listed = Manifest::Blocks(vec![block()]);
-        Row::Page(Page { needed_by, listed })
+        let entries = Manifest::Blocks(vec![block()]);
+        Row::Page(Page {
+            needed_by,
+            listed: entries,
+        })
     };
     let of_version = NeededBy::Version {
         row: Address::object(BUCKET, 1, b"key"),
@@ -164,7 +167,7 @@ fn rows() -> Vec<(&'static str, Row)> {
         ("upload-aborted", upload(UploadState::Aborted)),
         ("part", Row::Part(part())),
         ("manifest-blocks", Row::Manifest(Manifest::Blocks(vec![block()]))),
-        ("manifest-parts", Row::Manifest(Manifest::Parts(vec![named]))),
+        ("manifest-parts", Row::Manifest(Manifest::Parts(vec![part_ref]))),
         ("gate", Row::Gate(Gate::Closed)),
         ("bucket-active", bucket(BucketState::Active)),
         (
@@ -379,35 +382,35 @@ fn stored_encodings_and_keys_never_change() {
         version: VERSION,
         until: 1 << 50,
     };
-    let mut now: Vec<(String, Vec<u8>)> = rows()
+    let mut actual: Vec<(String, Vec<u8>)> = rows()
         .into_iter()
         .map(|(name, row)| (format!("row {name}"), round_trip(&cell(Content::Value(row)))))
         .collect();
-    now.push(("row tombstone".to_owned(), round_trip(&cell(Content::Tombstone))));
-    now.push(("reference".to_owned(), round_trip(&reference)));
-    now.push(("layout".to_owned(), round_trip(&layout)));
-    now.push(("layout hash".to_owned(), layout.hash().to_vec()));
-    let left_out = layout.members[0].role.when(true);
-    now.push(("role of who is left out".to_owned(), round_trip(&left_out)));
-    let tally = UsageCounters {
+    actual.push(("row tombstone".to_owned(), round_trip(&cell(Content::Tombstone))));
+    actual.push(("reference".to_owned(), round_trip(&reference)));
+    actual.push(("layout".to_owned(), round_trip(&layout)));
+    actual.push(("layout hash".to_owned(), layout.hash().to_vec()));
+    let left_out = layout.members[0].role.absent_if(true);
+    actual.push(("role of a member that is left out".to_owned(), round_trip(&left_out)));
+    let counters = UsageCounters {
         objects: 300,
         bytes: 5,
         uploads: 1,
         written_by: 9,
     };
-    now.push(("what a bucket holds".to_owned(), round_trip(&tally)));
+    actual.push(("usage counters of a bucket".to_owned(), round_trip(&counters)));
     for (name, address) in addresses() {
         let partition = address.placement.partition(&layout).0;
-        now.push((format!("key {name} in {partition}"), address.key));
+        actual.push((format!("key {name} in {partition}"), address.key));
     }
-    now.extend(versioned(&layout));
-    now.extend(items(&layout));
-    now.extend(shards());
-    let now: Vec<String> = now
+    actual.extend(versioned(&layout));
+    actual.extend(items(&layout));
+    actual.extend(shards());
+    let actual: Vec<String> = actual
         .iter()
         .map(|(name, bytes)| format!("{name}: {}", hex(bytes)))
         .collect();
-    let written = std::fs::read_to_string(WRITTEN).unwrap();
-    let written: Vec<&str> = written.lines().collect();
-    assert_eq!(now, written, "as a file:\n{}\n", now.join("\n"));
+    let recorded = std::fs::read_to_string(RECORDED_FILE).unwrap();
+    let recorded: Vec<&str> = recorded.lines().collect();
+    assert_eq!(actual, recorded, "as a file:\n{}\n", actual.join("\n"));
 }

@@ -20,7 +20,7 @@ use crate::fixtures::origin;
 
 const SMALL: Bytes = Bytes::from_static(b"small");
 const SECOND: Duration = Duration::from_secs(1);
-/// The node that stores nothing in a cluster of four nodes with three owners.
+/// The node that stores nothing in a cluster of four nodes of which three store data.
 const GATEWAY: usize = 3;
 
 impl Cluster {
@@ -35,14 +35,14 @@ impl Cluster {
         simulation.sleep(SECOND).await;
     }
 
-    async fn insert_any_item(&self, at: usize) -> Result<(), StoreError> {
+    async fn insert_any_item(&self, node: usize) -> Result<(), StoreError> {
         let (partition, sort) = ("partition".to_owned(), "sort".to_owned());
         let write = ItemWrite {
             key: ItemKey { partition, sort },
             token: None,
             value: Some(SMALL),
         };
-        self.nodes[at].store.write_items(&self.bucket, vec![write]).await
+        self.nodes[node].store.write_items(&self.bucket, vec![write]).await
     }
 }
 
@@ -70,16 +70,16 @@ fn every_write_through_every_node_names_the_cause_until_the_disks_are_writable()
         cluster.put(0, "old", &SMALL).await.unwrap();
         cluster.insert_any_item(0).await.unwrap();
         cluster.remount_read_only(&simulation, 3).await;
-        for at in [0, GATEWAY] {
-            let store = &cluster.nodes[at].store;
-            assert_names_cause(cluster.put(at, "new", &SMALL).await);
-            assert_names_cause(cluster.put(at, "new", &large).await);
-            assert_names_cause(cluster.put_if(at, "new", &SMALL, if_absent()).await);
-            assert_names_cause(cluster.delete(at, "old").await);
-            assert_names_cause(cluster.insert_any_item(at).await);
+        for node_index in [0, GATEWAY] {
+            let store = &cluster.nodes[node_index].store;
+            assert_names_cause(cluster.put(node_index, "new", &SMALL).await);
+            assert_names_cause(cluster.put(node_index, "new", &large).await);
+            assert_names_cause(cluster.put_if(node_index, "new", &SMALL, if_absent()).await);
+            assert_names_cause(cluster.delete(node_index, "old").await);
+            assert_names_cause(cluster.insert_any_item(node_index).await);
             assert_names_cause(store.create_bucket(&origin(), &name).await);
             assert_names_cause(store.create_key("key", false).await);
-            assert_eq!(cluster.get(at, "old").await, Ok(SMALL));
+            assert_eq!(cluster.get(node_index, "old").await, Ok(SMALL));
         }
         cluster
             .nodes
@@ -106,7 +106,7 @@ fn write_of_a_version_names_the_cause() {
 #[test]
 fn write_that_one_replica_stored_still_has_an_unknown_outcome() {
     Simulation::run(3, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         cluster.remount_read_only(&simulation, 2).await;
         assert_eq!(cluster.put(2, "key", &SMALL).await, Err(StoreError::OutcomeUnknown));
         // Neither of these requests proposes a new value.
@@ -118,14 +118,14 @@ fn write_that_one_replica_stored_still_has_an_unknown_outcome() {
 #[test]
 fn read_only_replica_is_not_reported_as_full() {
     Simulation::run(4, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         cluster.remount_read_only(&simulation, 1).await;
         cluster.put(1, "key", &SMALL).await.unwrap();
         simulation.sleep(SECOND).await;
-        let lacks = cluster.redundancy(1).await.lacks;
+        let deficits = cluster.redundancy(1).await.lacks;
         assert!(
-            !lacks.is_empty() && lacks.iter().all(|lack| lack.why != Reason::DiskFull),
-            "{lacks:?}"
+            !deficits.is_empty() && deficits.iter().all(|deficit| deficit.why != Reason::DiskFull),
+            "{deficits:?}"
         );
     });
 }
@@ -133,13 +133,13 @@ fn read_only_replica_is_not_reported_as_full() {
 #[test]
 fn released_methods_report_a_fault_as_a_full_disk() {
     Simulation::run(5, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         cluster.remount_read_only(&simulation, 3).await;
         let target = Target::of(Address::object(BucketId(cluster.bucket.id.0), 1, b"key"));
         let (coordinator, op) = (&cluster.nodes[0].coordinator, OpId([1; 16]));
-        let written = coordinator.write_row(&target, op, Content::Tombstone, u64::MAX).await;
-        assert_eq!(written, Err(ClusterError::Unwritable(StorageFault::ReadOnly)));
-        let written = coordinator.write(&target, op, Content::Tombstone, u64::MAX).await;
-        assert_eq!(written, Err(ClusterError::Full.into()));
+        let result = coordinator.write_row(&target, op, Content::Tombstone, u64::MAX).await;
+        assert_eq!(result, Err(ClusterError::Unwritable(StorageFault::ReadOnly)));
+        let result = coordinator.write(&target, op, Content::Tombstone, u64::MAX).await;
+        assert_eq!(result, Err(ClusterError::Full.into()));
     });
 }

@@ -1,4 +1,5 @@
-//! The reported redundancy of a cluster.
+//! The reported redundancy of a cluster. It is *full* once a *comparison* (a round of anti-entropy repair) has
+//! confirmed that every replica has all data; until then, `lacks` lists the replicas that may be missing some.
 
 use std::time::Duration;
 
@@ -13,13 +14,13 @@ use super::{Cluster, INLINE_MAX_BYTES, Simulation};
 #[test]
 fn new_cluster_reports_only_its_pending_first_comparison() {
     Simulation::run(27, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
-        for at in 0..3 {
-            while let report = cluster.redundancy(at).await
+        let cluster = Cluster::three_nodes(&simulation).await;
+        for node in 0..3 {
+            while let report = cluster.redundancy(node).await
                 && report.full_until_us.is_none()
             {
                 let is_new = report.lacks.iter().all(|entry| entry.why == Reason::Starting);
-                assert!(is_new, "node {at}: {:?}", report.lacks);
+                assert!(is_new, "node {node}: {:?}", report.lacks);
                 simulation.sleep(Duration::from_millis(50)).await;
             }
         }
@@ -29,7 +30,7 @@ fn new_cluster_reports_only_its_pending_first_comparison() {
 #[test]
 fn repeated_loss_of_a_block_is_reported_immediately_each_time() {
     Simulation::run(28, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         cluster.put(0, "object", &body).await.unwrap();
         simulation.sleep(REPAIR_ROUND).await;
@@ -38,10 +39,10 @@ fn repeated_loss_of_a_block_is_reported_immediately_each_time() {
             let report = cluster.nodes[0].coordinator.redundancy().await;
             assert_eq!(report.full_until_us, None, "lost {times} times");
             simulation.sleep(Duration::from_secs(5)).await;
-            let evidence = cluster.evidence(1);
+            let replica_report = cluster.replica_report(1);
             assert!(
-                is_in_sync(&evidence) && evidence.repaired.blocks == times,
-                "{evidence:?}"
+                is_in_sync(&replica_report) && replica_report.repaired.blocks == times,
+                "{replica_report:?}"
             );
         }
     });
@@ -50,7 +51,7 @@ fn repeated_loss_of_a_block_is_reported_immediately_each_time() {
 #[test]
 fn block_that_is_being_stored_is_not_reported_as_missing() {
     Simulation::run(32, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         simulation.sleep(REPAIR_ROUND).await;
         let put = async {
             for number in 0..100_u8 {
@@ -58,28 +59,28 @@ fn block_that_is_being_stored_is_not_reported_as_missing() {
                 cluster.put(0, &format!("object {number}"), &body).await.unwrap();
             }
         };
-        let send_row_request = async {
+        let check_reports = async {
             for _ in 0..1_000 {
                 let report = cluster.nodes[0].coordinator.redundancy().await;
                 assert!(report.full_until_us.is_some(), "{:?}", report.lacks);
                 simulation.sleep(Duration::from_micros(700)).await;
             }
         };
-        tokio::join!(put, send_row_request);
+        tokio::join!(put, check_reports);
     });
 }
 
 #[test]
 fn unavailable_disk_is_reported_as_the_cause() {
     Simulation::run(31, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         cluster.put(0, "object", &body).await.unwrap();
         simulation.sleep(REPAIR_ROUND).await;
-        for (is_away, causes) in [(true, vec![Reason::DiskAway]), (false, vec![])] {
+        for (is_offline, causes) in [(true, vec![Reason::DiskAway]), (false, vec![])] {
             // In a real node, the disk monitor triggers this check.
-            cluster.nodes[1].durable.blocks.set_away(is_away);
-            cluster.nodes[1].coordinator.doubt_blocks();
+            cluster.nodes[1].durable.blocks.set_offline(is_offline);
+            cluster.nodes[1].coordinator.recheck_blocks();
             simulation.sleep(Duration::from_secs(10)).await;
             let report = cluster.nodes[0].coordinator.redundancy().await;
             assert_eq!(report.lacks.iter().map(|entry| entry.why).collect::<Vec<_>>(), causes);
@@ -90,13 +91,13 @@ fn unavailable_disk_is_reported_as_the_cause() {
 #[test]
 fn disconnected_node_is_outdated_until_its_next_comparison() {
     Simulation::run(23, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         simulation.sleep(REPAIR_ROUND).await;
-        let outdated = |at: usize| cluster.evidence(at).outdated.len();
-        assert!((0..3).all(|at| is_in_sync(&cluster.evidence(at)) && outdated(at) == 0));
-        let (two, three) = (PeerId([2; 32]), PeerId([3; 32]));
-        cluster.world.network.cut(two, three);
-        cluster.world.network.cut(three, two);
+        let outdated = |node: usize| cluster.replica_report(node).outdated.len();
+        assert!((0..3).all(|node| is_in_sync(&cluster.replica_report(node)) && outdated(node) == 0));
+        let (second_peer, third_peer) = (PeerId([2; 32]), PeerId([3; 32]));
+        cluster.world.network.cut(second_peer, third_peer);
+        cluster.world.network.cut(third_peer, second_peer);
         simulation.sleep(Duration::from_secs(5)).await;
         cluster
             .put(0, "meanwhile", &Bytes::from_static(b"small"))
@@ -118,12 +119,12 @@ fn disconnected_node_is_outdated_until_its_next_comparison() {
         simulation.sleep(Duration::from_secs(30)).await;
         let report = cluster.nodes[0].coordinator.redundancy().await;
         assert!(report.full_until_us.is_some(), "{:?}", report.lacks);
-        let rows = |at: usize| {
+        let rows = |node: usize| {
             cluster
-                .evidence(at)
+                .replica_report(node)
                 .held
                 .values()
-                .map(|held| held.amount.rows)
+                .map(|stored| stored.amount.rows)
                 .sum::<u64>()
         };
         assert!(rows(0) > 0 && rows(0) == rows(1) && rows(1) == rows(2));
@@ -141,10 +142,10 @@ fn comparison_under_an_older_layout_does_not_prove_full_redundancy() {
         simulation.sleep(REPAIR_ROUND).await;
         let report = cluster.nodes[0].coordinator.redundancy().await;
         assert!(report.full_until_us.is_some(), "{:?}", report.lacks);
-        cluster.change(0, &[1, 2, 4]).await;
+        cluster.elect_owners(0, &[1, 2, 4]).await;
         let report = cluster.nodes[0].coordinator.redundancy().await;
-        let new = cluster.nodes[3].member.id;
-        let is_new = |entry: &MissingCopies| entry.node == new;
+        let new_node = cluster.nodes[3].member.id;
+        let is_new = |entry: &MissingCopies| entry.node == new_node;
         assert!(
             report.full_until_us.is_none() && report.lacks.iter().any(is_new),
             "{:?}",
@@ -160,19 +161,19 @@ fn comparison_under_an_older_layout_does_not_prove_full_redundancy() {
             assert!(!report.lacks.is_empty(), "reduced redundancy has a reason");
         }
         assert!(report.full_until_us.is_some(), "{:?}", report.lacks);
-        let held = |at: usize| {
+        let stored_bytes = |node: usize| {
             cluster
-                .evidence(at)
+                .replica_report(node)
                 .held
                 .values()
-                .map(|held| held.amount.bytes)
+                .map(|stored| stored.amount.bytes)
                 .sum::<u64>()
         };
         assert!(
-            held(3) >= 20 * INLINE_MAX_BYTES as u64 && held(3) == held(0),
+            stored_bytes(3) >= 20 * INLINE_MAX_BYTES as u64 && stored_bytes(3) == stored_bytes(0),
             "{} {}",
-            held(3),
-            held(0)
+            stored_bytes(3),
+            stored_bytes(0)
         );
     });
 }

@@ -1,4 +1,7 @@
 //! Anti-entropy repair and the scrub restore missing data.
+//!
+//! Replicas compare a hash *tree* of each partition, and *pull* the rows or block references of the *leaves* that
+//! differ.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -25,35 +28,36 @@ use super::{Cluster, INLINE_MAX_BYTES, Simulation};
 pub(super) const REPAIR_ROUND: Duration = Duration::from_secs(100);
 
 impl Cluster {
-    pub(crate) fn evidence(&self, at: usize) -> ReplicaReport {
-        let node = &self.nodes[at];
+    /// The node's own report of whether its replicas are complete, and of what it has repaired.
+    pub(crate) fn replica_report(&self, node_index: usize) -> ReplicaReport {
+        let node = &self.nodes[node_index];
         node.coordinator
             .repairs()
-            .evidence(&node.process.env(), &node.coordinator.layouts().now())
+            .replica_report(&node.process.env(), &node.coordinator.layouts().now())
     }
 
     /// The numbers of rows and references that have been pulled from all nodes so far.
-    pub(super) fn pulled(&self) -> (u64, u64) {
+    pub(super) fn pulled_totals(&self) -> (u64, u64) {
         let pulled = self.nodes.iter().map(|node| &node.pulled);
-        let of = |pulled: &super::PullCounts| {
+        let load = |pulled: &super::PullCounts| {
             let (rows, references) = (&pulled.rows, &pulled.references);
             (rows.load(Ordering::Relaxed), references.load(Ordering::Relaxed))
         };
         pulled
-            .map(|pulled| of(pulled))
-            .fold((0, 0), |sum, of| (sum.0 + of.0, sum.1 + of.1))
+            .map(|pulled| load(pulled))
+            .fold((0, 0), |sum, counts| (sum.0 + counts.0, sum.1 + counts.1))
     }
 
     /// Executes a request on a node's own replica.
-    async fn call_locally(&self, at: usize, partition: Partition, call: Call) -> CallReply {
-        let coordinator = &self.nodes[at].coordinator;
+    async fn call_locally(&self, node: usize, partition: Partition, call: Call) -> CallReply {
+        let coordinator = &self.nodes[node].coordinator;
         let place = coordinator.place_of(partition, Spread::Majorities);
         let pending = coordinator.replica.serve_call(place.envelope(call), Payload::Nothing);
         pending.await.0
     }
 
-    pub(crate) async fn tree(&self, at: usize, partition: Partition) -> Tree {
-        let coordinator = &self.nodes[at].coordinator;
+    pub(crate) async fn digest_tree(&self, node: usize, partition: Partition) -> Tree {
+        let coordinator = &self.nodes[node].coordinator;
         let place = coordinator.place_of(partition, Spread::Majorities);
         coordinator
             .replica
@@ -68,14 +72,15 @@ impl Cluster {
     }
 }
 
-pub(crate) fn is_in_sync(evidence: &ReplicaReport) -> bool {
-    evidence.doubtful.is_empty() && evidence.unsynced.is_empty() && evidence.whole_until_us > 0
+/// Whether a comparison has confirmed that the node has all data of its partitions.
+pub(crate) fn is_in_sync(replica_report: &ReplicaReport) -> bool {
+    replica_report.doubtful.is_empty() && replica_report.unsynced.is_empty() && replica_report.whole_until_us > 0
 }
 
 #[test]
 fn offline_node_receives_missed_writes_without_client_reads() {
     Simulation::run(21, |simulation| async move {
-        let mut cluster = Cluster::three(&simulation).await;
+        let mut cluster = Cluster::three_nodes(&simulation).await;
         let (small, large) = (Bytes::from_static(b"small"), Bytes::from(vec![7; INLINE_MAX_BYTES + 1]));
         cluster.put(0, "before", &large).await.unwrap();
         cluster.nodes[2].process.crash();
@@ -88,24 +93,24 @@ fn offline_node_receives_missed_writes_without_client_reads() {
             .unwrap();
         cluster.delete(1, "before").await.unwrap();
         let report = cluster.nodes[0].coordinator.redundancy().await;
-        let away: Vec<_> = report.lacks.iter().filter(|entry| entry.why == Reason::Away).collect();
-        assert_eq!((away.len(), away[0].node), (1, cluster.nodes[2].member.id));
-        assert_eq!((report.full_until_us, report.left_s()), (None, None));
+        let offline: Vec<_> = report.lacks.iter().filter(|entry| entry.why == Reason::Away).collect();
+        assert_eq!((offline.len(), offline[0].node), (1, cluster.nodes[2].member.id));
+        assert_eq!((report.full_until_us, report.seconds_left()), (None, None));
         // Waits until the writes are no longer being resent.
         simulation.sleep(Duration::from_secs(10)).await;
         let rows = cluster.nodes[2].durable.rows.clone();
         cluster.restart(2, rows);
-        assert!(!is_in_sync(&cluster.evidence(2)), "no comparison has run yet");
+        assert!(!is_in_sync(&cluster.replica_report(2)), "no comparison has run yet");
         simulation.sleep(REPAIR_ROUND).await;
-        let evidence = cluster.evidence(2);
-        assert!(is_in_sync(&evidence), "{evidence:?}");
+        let replica_report = cluster.replica_report(2);
+        assert!(is_in_sync(&replica_report), "{replica_report:?}");
         assert!(
-            evidence.repaired.rows > 20 && evidence.repaired.blocks == 1,
-            "{evidence:?}"
+            replica_report.repaired.rows > 20 && replica_report.repaired.blocks == 1,
+            "{replica_report:?}"
         );
         // The other nodes have compared their replicas again, because the offline node may have had writes that they
         // missed.
-        assert!((0..2).all(|at| cluster.evidence(at).outdated.is_empty()));
+        assert!((0..2).all(|node| cluster.replica_report(node).outdated.is_empty()));
         let report = cluster.nodes[0].coordinator.redundancy().await;
         assert!(
             report.lacks.is_empty() && report.full_until_us.is_some(),
@@ -121,7 +126,7 @@ fn offline_node_receives_missed_writes_without_client_reads() {
 #[test]
 fn corrupt_and_missing_blocks_are_detected_and_repaired() {
     Simulation::run(22, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         let bodies: Vec<Bytes> = (0..6)
             .map(|number| Bytes::from(vec![number; INLINE_MAX_BYTES + 1]))
             .collect();
@@ -129,31 +134,37 @@ fn corrupt_and_missing_blocks_are_detected_and_repaired() {
             cluster.put(0, &format!("object {number}"), body).await.unwrap();
         }
         simulation.sleep(REPAIR_ROUND).await;
-        assert!((0..3).all(|at| is_in_sync(&cluster.evidence(at))));
+        assert!((0..3).all(|node| is_in_sync(&cluster.replica_report(node))));
         let names: Vec<BlockName> = bodies.iter().map(|body| BlockName::of(body)).collect();
-        let blocks = |at: usize| &cluster.nodes[at].durable.blocks;
+        let blocks = |node: usize| &cluster.nodes[node].durable.blocks;
         assert!(
             names[..4].iter().all(|name| blocks(1).lose(*name)),
             "the node had these blocks"
         );
         let report = cluster.nodes[0].coordinator.redundancy().await;
         let entry = |entry: &MissingCopies| (entry.node, entry.why);
-        let lacks: Vec<_> = report.lacks.iter().map(entry).collect();
+        let deficits: Vec<_> = report.lacks.iter().map(entry).collect();
         assert_eq!(
-            lacks,
+            deficits,
             [(cluster.nodes[1].member.id, Reason::Comparing)],
             "the loss is reported immediately"
         );
-        assert!(blocks(2).rot(names[5]));
+        assert!(blocks(2).corrupt(names[5]));
         cluster.nodes[2].coordinator.repairs().scrub_now();
         simulation.sleep(REPAIR_ROUND).await;
-        let evidence = cluster.evidence(1);
-        assert!(is_in_sync(&evidence) && evidence.repaired.blocks == 4, "{evidence:?}");
-        let evidence = cluster.evidence(2);
-        assert!(is_in_sync(&evidence) && evidence.repaired.blocks == 1, "{evidence:?}");
+        let replica_report = cluster.replica_report(1);
         assert!(
-            evidence.damaged_blocks == 1 && evidence.scrubbed_us.is_some(),
-            "{evidence:?}"
+            is_in_sync(&replica_report) && replica_report.repaired.blocks == 4,
+            "{replica_report:?}"
+        );
+        let replica_report = cluster.replica_report(2);
+        assert!(
+            is_in_sync(&replica_report) && replica_report.repaired.blocks == 1,
+            "{replica_report:?}"
+        );
+        assert!(
+            replica_report.damaged_blocks == 1 && replica_report.scrubbed_us.is_some(),
+            "{replica_report:?}"
         );
         assert!(
             blocks(1).lose(names[0]) && blocks(2).lose(names[5]),
@@ -165,22 +176,25 @@ fn corrupt_and_missing_blocks_are_detected_and_repaired() {
 #[test]
 fn scrub_detects_missing_blocks() {
     Simulation::run(29, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         cluster.put(0, "object", &body).await.unwrap();
         simulation.sleep(REPAIR_ROUND).await;
         assert!(cluster.nodes[1].durable.blocks.lose(BlockName::of(&body)));
         cluster.nodes[1].coordinator.repairs().scrub_now();
         simulation.sleep(Duration::from_secs(10)).await;
-        let evidence = cluster.evidence(1);
-        assert!(is_in_sync(&evidence) && evidence.repaired.blocks == 1, "{evidence:?}");
+        let replica_report = cluster.replica_report(1);
+        assert!(
+            is_in_sync(&replica_report) && replica_report.repaired.blocks == 1,
+            "{replica_report:?}"
+        );
     });
 }
 
 #[test]
 fn repair_does_not_wait_for_a_node_that_crashes_during_the_comparison() {
     Simulation::run(30, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         cluster.put(0, "object", &body).await.unwrap();
         simulation.sleep(REPAIR_ROUND).await;
@@ -188,8 +202,8 @@ fn repair_does_not_wait_for_a_node_that_crashes_during_the_comparison() {
         cluster.nodes[1].coordinator.compare_now();
         cluster.nodes[2].process.crash();
         simulation.sleep(Duration::from_secs(20)).await;
-        let evidence = cluster.evidence(1);
-        assert_eq!(evidence.repaired.blocks, 1, "{evidence:?}");
+        let replica_report = cluster.replica_report(1);
+        assert_eq!(replica_report.repaired.blocks, 1, "{replica_report:?}");
     });
 }
 
@@ -197,46 +211,49 @@ fn repair_does_not_wait_for_a_node_that_crashes_during_the_comparison() {
 fn repair_of_lost_rows_pulls_only_the_differing_leaves() {
     const ROWS: usize = 1_000;
     Simulation::run(25, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         for number in 0..ROWS {
             let body = Bytes::from(format!("body {number}"));
-            three.put(number % 3, &format!("object {number}"), &body).await.unwrap();
+            cluster
+                .put(number % 3, &format!("object {number}"), &body)
+                .await
+                .unwrap();
         }
         simulation.sleep(REPAIR_ROUND).await;
-        let written = [0, 1, 2].map(|at| three.objects(at));
-        let partition = written[0][0].epoch.partition;
-        assert!(written.iter().all(|objects| objects.len() == ROWS));
+        let stored_rows = [0, 1, 2].map(|node| cluster.object_rows(node));
+        let partition = stored_rows[0][0].epoch.partition;
+        assert!(stored_rows.iter().all(|objects| objects.len() == ROWS));
         // The trees are equal although the writes arrived in different orders.
-        let before = three.tree(0, partition).await;
-        for at in 1..3 {
-            assert_eq!(three.tree(at, partition).await, before);
+        let before = cluster.digest_tree(0, partition).await;
+        for node in 1..3 {
+            assert_eq!(cluster.digest_tree(node, partition).await, before);
         }
         // Each node loses a different row, so all roots differ, but a majority still has each row.
-        for at in 0..3 {
-            let lost = &written[at][at * 300];
-            let cells = three.nodes[at].coordinator.replica.cells();
+        for node in 0..3 {
+            let lost = &stored_rows[node][node * 300];
+            let cells = cluster.nodes[node].coordinator.replica.cells();
             let mut rows = cells.lock(lost.epoch.partition);
             rows.purge(lost.epoch, &[&lost.key], Stamp::ZERO).unwrap();
             drop(rows);
-            let tree = three.tree(at, partition).await;
-            let differs: Vec<Leaf> = Leaf::all()
+            let tree = cluster.digest_tree(node, partition).await;
+            let differing_leaves: Vec<Leaf> = Leaf::all()
                 .filter(|leaf| tree.leaf(*leaf) != before.leaf(*leaf))
                 .collect();
-            assert_eq!(differs, [Leaf::of(&lost.key)]);
+            assert_eq!(differing_leaves, [Leaf::of(&lost.key)]);
             assert_ne!(tree.root(), before.root());
         }
-        let repaired = [0, 1, 2].map(|at| three.evidence(at).repaired.rows);
-        let (pulled, _) = three.pulled();
-        three.compare_everywhere();
+        let repaired = [0, 1, 2].map(|node| cluster.replica_report(node).repaired.rows);
+        let (pulled, _) = cluster.pulled_totals();
+        cluster.compare_everywhere();
         simulation.sleep(Duration::from_secs(20)).await;
-        for (at, repaired) in repaired.into_iter().enumerate() {
-            let evidence = three.evidence(at);
-            assert!(is_in_sync(&evidence), "{at} {evidence:?}");
-            assert_eq!(evidence.repaired.rows, repaired + 1);
-            assert_eq!(three.tree(at, partition).await, before);
-            assert_eq!(three.objects(at).len(), ROWS);
+        for (node, repaired) in repaired.into_iter().enumerate() {
+            let replica_report = cluster.replica_report(node);
+            assert!(is_in_sync(&replica_report), "{node} {replica_report:?}");
+            assert_eq!(replica_report.repaired.rows, repaired + 1);
+            assert_eq!(cluster.digest_tree(node, partition).await, before);
+            assert_eq!(cluster.object_rows(node).len(), ROWS);
         }
-        let pulled = three.pulled().0 - pulled;
+        let pulled = cluster.pulled_totals().0 - pulled;
         assert!((3..=30).contains(&pulled), "{pulled} rows of {ROWS}");
     });
 }
@@ -244,28 +261,31 @@ fn repair_of_lost_rows_pulls_only_the_differing_leaves() {
 #[test]
 fn scrub_detects_rows_that_are_missing_from_disk_but_not_from_the_tree() {
     Simulation::run(29, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         for number in 0..300 {
             let body = Bytes::from(format!("body {number}"));
-            three.put(0, &format!("object {number}"), &body).await.unwrap();
+            cluster.put(0, &format!("object {number}"), &body).await.unwrap();
         }
         simulation.sleep(REPAIR_ROUND).await;
-        let written = three.objects(1);
-        let (lost, repaired) = (&written[123], three.evidence(1).repaired.rows);
+        let stored_rows = cluster.object_rows(1);
+        let (lost, repaired) = (&stored_rows[123], cluster.replica_report(1).repaired.rows);
         let head = physical(HEADS, lost.epoch, &lost.key);
-        assert!(three.nodes[1].durable.rows.lose(&head));
-        three.compare_everywhere();
+        assert!(cluster.nodes[1].durable.rows.lose(&head));
+        cluster.compare_everywhere();
         simulation.sleep(REPAIR_ROUND).await;
-        assert!(three.objects(1).len() < written.len(), "only the scrub reads the disk");
+        assert!(
+            cluster.object_rows(1).len() < stored_rows.len(),
+            "only the scrub reads the disk"
+        );
         let scrub = || {
-            let workers = three.nodes[1].coordinator.workers();
+            let workers = cluster.nodes[1].coordinator.workers();
             workers
                 .into_iter()
                 .find(|report| report.worker == Worker::Scrub)
                 .unwrap()
         };
         assert_eq!(scrub().last_error, None);
-        three.nodes[1].coordinator.repairs().scrub_now();
+        cluster.nodes[1].coordinator.repairs().scrub_now();
         simulation.sleep(REPAIR_ROUND).await;
         assert!(
             scrub()
@@ -274,13 +294,13 @@ fn scrub_detects_rows_that_are_missing_from_disk_but_not_from_the_tree() {
                 .what
                 .contains("differed from what was written")
         );
-        let evidence = three.evidence(1);
+        let replica_report = cluster.replica_report(1);
         assert!(
-            is_in_sync(&evidence) && evidence.repaired.rows == repaired + 1,
-            "{evidence:?}"
+            is_in_sync(&replica_report) && replica_report.repaired.rows == repaired + 1,
+            "{replica_report:?}"
         );
-        assert_eq!(three.objects(1).len(), written.len());
-        let trees = [0, 1].map(|at| three.tree(at, lost.epoch.partition));
+        assert_eq!(cluster.object_rows(1).len(), stored_rows.len());
+        let trees = [0, 1].map(|node| cluster.digest_tree(node, lost.epoch.partition));
         let [first, second] = trees;
         assert_eq!(first.await, second.await);
     });
@@ -290,37 +310,40 @@ fn scrub_detects_rows_that_are_missing_from_disk_but_not_from_the_tree() {
 fn repair_of_lost_references_and_blocks_pulls_only_the_differing_leaves() {
     const BLOCKS: usize = 200;
     Simulation::run(26, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         let body = |number: usize| {
             let mut body = vec![0; INLINE_MAX_BYTES + 1];
             body[..8].copy_from_slice(&number.to_le_bytes());
             Bytes::from(body)
         };
         for number in 0..BLOCKS {
-            three.put(0, &format!("object {number}"), &body(number)).await.unwrap();
+            cluster
+                .put(0, &format!("object {number}"), &body(number))
+                .await
+                .unwrap();
         }
         simulation.sleep(REPAIR_ROUND).await;
-        let block_store = three.nodes[1].coordinator.replica.block_store();
-        let all = block_store.references().walk(None, usize::MAX - 1).unwrap().found;
-        assert_eq!(all.len(), BLOCKS);
-        assert!(three.nodes[1].durable.blocks.lose(all[0].1.block));
-        let (partition, reference) = &all[BLOCKS / 2];
+        let block_store = cluster.nodes[1].coordinator.replica.block_store();
+        let references = block_store.references().walk(None, usize::MAX - 1).unwrap().found;
+        assert_eq!(references.len(), BLOCKS);
+        assert!(cluster.nodes[1].durable.blocks.lose(references[0].1.block));
+        let (partition, reference) = &references[BLOCKS / 2];
         block_store.references().remove(*partition, reference, None).unwrap();
-        let same_partition = |lost: Partition| all.iter().filter(|(of, _)| *of == lost).count() as u64;
-        let in_both = same_partition(all[0].0) + same_partition(*partition);
-        let repaired = three.evidence(1).repaired.blocks;
-        let (_, pulled) = three.pulled();
-        three.compare_everywhere();
+        let same_partition = |lost: Partition| references.iter().filter(|(other, _)| *other == lost).count() as u64;
+        let in_both = same_partition(references[0].0) + same_partition(*partition);
+        let repaired = cluster.replica_report(1).repaired.blocks;
+        let (_, pulled) = cluster.pulled_totals();
+        cluster.compare_everywhere();
         simulation.sleep(Duration::from_secs(20)).await;
-        let evidence = three.evidence(1);
-        assert!(is_in_sync(&evidence), "{evidence:?}");
-        assert_eq!(evidence.repaired.blocks, repaired + 1);
+        let replica_report = cluster.replica_report(1);
+        assert!(is_in_sync(&replica_report), "{replica_report:?}");
+        assert_eq!(replica_report.repaired.blocks, repaired + 1);
         assert!(block_store.refers(*partition, reference).unwrap());
         assert!(
-            three.nodes[1].durable.blocks.lose(all[0].1.block),
+            cluster.nodes[1].durable.blocks.lose(references[0].1.block),
             "the block was restored"
         );
-        let pulled = three.pulled().1 - pulled;
+        let pulled = cluster.pulled_totals().1 - pulled;
         assert!(
             (2..=6).contains(&pulled) && in_both > 12,
             "{pulled} references of {in_both}"
@@ -331,8 +354,8 @@ fn repair_of_lost_references_and_blocks_pulls_only_the_differing_leaves() {
 #[test]
 fn pull_of_some_leaves_returns_only_their_rows_in_pages() {
     Simulation::run(27, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
-        let (replica, partition) = (&three.nodes[0].coordinator.replica, Partition(3));
+        let cluster = Cluster::three_nodes(&simulation).await;
+        let (replica, partition) = (&cluster.nodes[0].coordinator.replica, Partition(3));
         let epoch = replica.epoch(partition).unwrap();
         let tombstone = |time| Cell {
             promised: Stamp::new(time, 1),
@@ -346,31 +369,31 @@ fn pull_of_some_leaves_returns_only_their_rows_in_pages() {
         // More rows than a replica scans for one reply.
         let keys: Vec<RowKey> = (0..9_000_u32).map(|number| number.to_be_bytes().to_vec()).collect();
         for (time, key) in (1..).zip(&keys) {
-            let none = Cell::default();
+            let empty_cell = Cell::default();
             let mut rows = replica.cells().lock(partition);
-            rows.replace(epoch, key, &none, tombstone(time), SpaceClass::New)
+            rows.replace(epoch, key, &empty_cell, tombstone(time), SpaceClass::New)
                 .unwrap();
         }
         for (leaves, limit, pages) in [(1, 100, 3), (512, 1_000, 5), (512, 7, 600)] {
             let extent = Extent::Leaves(Leaf::all().take(leaves).collect());
-            let (mut found, mut from, mut requests) = (Vec::new(), None, 0);
+            let (mut pulled_keys, mut from, mut requests) = (Vec::new(), None, 0);
             loop {
                 let call = Call::Pull { extent, from, limit };
-                let CallReply::Pulled(page) = three.call_locally(0, partition, call).await else {
+                let CallReply::Pulled(page) = cluster.call_locally(0, partition, call).await else {
                     panic!("the node is a replica of every partition")
                 };
                 assert!(page.rows.len() <= limit as usize);
                 (from, requests) = (page.bound, requests + 1);
-                found.extend(page.rows.into_iter().map(|(key, _)| key));
+                pulled_keys.extend(page.rows.into_iter().map(|(key, _)| key));
                 if from.is_none() {
                     break;
                 }
             }
-            let wanted: Vec<RowKey> = keys.iter().filter(|key| extent.has(key)).cloned().collect();
+            let expected: Vec<RowKey> = keys.iter().filter(|key| extent.has(key)).cloned().collect();
             assert!(
-                found == wanted && requests >= pages,
+                pulled_keys == expected && requests >= pages,
                 "{requests} pages, {} rows",
-                found.len()
+                pulled_keys.len()
             );
         }
     });
@@ -379,16 +402,16 @@ fn pull_of_some_leaves_returns_only_their_rows_in_pages() {
 #[test]
 fn leaves_are_returned_only_for_a_root_that_was_sent() {
     Simulation::run(28, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
-        three.put(0, "object", &Bytes::from_static(b"body")).await.unwrap();
-        let partition = three.objects(0)[0].epoch.partition;
-        let tree = three.tree(0, partition).await;
-        let leaves = |partition, root| three.call_locally(0, partition, Call::Leaves(root));
-        let report = three
+        let cluster = Cluster::three_nodes(&simulation).await;
+        cluster.put(0, "object", &Bytes::from_static(b"body")).await.unwrap();
+        let partition = cluster.object_rows(0)[0].epoch.partition;
+        let tree = cluster.digest_tree(0, partition).await;
+        let leaves = |partition, root| cluster.call_locally(0, partition, Call::Leaves(root));
+        let reply = cluster
             .call_locally(0, partition, Call::Digest(DigestScope::ALL_ROWS))
             .await;
-        let (root, floor) = (tree.root(), Stamp::ZERO);
-        assert_eq!(report, CallReply::Digest { root, floor });
+        let (root, watermark) = (tree.root(), Stamp::ZERO);
+        assert_eq!(reply, CallReply::Digest { root, floor: watermark });
         let other = Partition((partition.0 + 1) % 16);
         assert_eq!(leaves(other, tree.root()).await, CallReply::Leaves(None));
         assert_eq!(leaves(partition, Digest([7; 8])).await, CallReply::Leaves(None));
@@ -402,11 +425,16 @@ fn block_on_unavailable_disks_is_reported_as_unavailable() {
         let cluster = Cluster::start(&simulation, 3, 3).await;
         let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         cluster.put(0, "object", &body).await.unwrap();
-        let disks_are_away = |away| cluster.nodes.iter().for_each(|node| node.durable.blocks.set_away(away));
-        disks_are_away(true);
-        let report = cluster.get(0, "object").await;
-        assert!(matches!(report, Err(StoreError::Unavailable(_))), "{report:?}");
-        disks_are_away(false);
+        let set_disks_offline = |offline| {
+            cluster
+                .nodes
+                .iter()
+                .for_each(|node| node.durable.blocks.set_offline(offline))
+        };
+        set_disks_offline(true);
+        let result = cluster.get(0, "object").await;
+        assert!(matches!(result, Err(StoreError::Unavailable(_))), "{result:?}");
+        set_disks_offline(false);
         assert_eq!(cluster.get(0, "object").await, Ok(body));
     });
 }

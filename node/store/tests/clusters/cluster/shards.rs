@@ -1,4 +1,8 @@
 //! Maintenance of a bucket with shards: repairs, purges, corrupt fences and layout changes.
+//!
+//! A [shard](trellis_spec::shard) is a range of a bucket's keys whose rows are stored in one partition. A *move*
+//! transfers a range to another shard. A [fence](trellis_spec::shard::Fence) is a row in each shard with which replicas
+//! reject requests under an outdated shard map.
 
 use std::time::Duration;
 
@@ -10,7 +14,7 @@ use trellis_env::tags::table::HEADS;
 use trellis_s3api::error::StoreError;
 use trellis_spec::register::Cell;
 use trellis_spec::row::{Placement, Row, RowKey};
-use trellis_spec::shard::{Fence, KeySpan, ShardId, ShardMap, position, row_range};
+use trellis_spec::shard::{Fence, KeySpan, ShardId, ShardMap, object_key_of, row_range};
 use trellis_storage::{CORRUPT_VALUE, Change};
 
 use super::corrupt_versions::is_in;
@@ -21,36 +25,36 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 impl Cluster {
     /// Four nodes with the objects `a`, `y` and `z`, which purge tombstones after a minute.
-    async fn four(simulation: &Simulation) -> Self {
+    async fn four_nodes_with_objects(simulation: &Simulation) -> Self {
         let limits = Limits {
             tombstone_age_s: 60,
             ..Limits::default()
         };
-        let cluster = Cluster::start_with(simulation, 4, 4, 3, limits).await;
-        (0..4).for_each(|at| cluster.start_sharding(at));
+        let cluster = Cluster::start_with_replicas(simulation, 4, 4, 3, limits).await;
+        (0..4).for_each(|node| cluster.start_sharding(node));
         for name in ["a", "y", "z"] {
             cluster.put(0, name, &BODY).await.unwrap();
         }
         cluster
     }
 
-    fn start_sharding(&self, at: usize) {
-        let node = &self.nodes[at];
+    fn start_sharding(&self, node_index: usize) {
+        let node = &self.nodes[node_index];
         let worker = node.store.clone().balance_shards();
         node.process.env().spawner.spawn("sharding", Box::pin(worker));
     }
 
     /// Splits the bucket at `m` through a node, and waits until the move has finished.
-    async fn split(&self, simulation: &Simulation, at: usize) -> ShardMap {
-        let store = &self.nodes[at].store;
+    async fn split(&self, simulation: &Simulation, node: usize) -> ShardMap {
+        let store = &self.nodes[node].store;
         store.split_shard(&self.bucket, Some(&key("m"))).await.unwrap();
-        self.until_split(simulation, at).await
+        self.await_split(simulation, node).await
     }
 
-    async fn until_split(&self, simulation: &Simulation, at: usize) -> ShardMap {
+    async fn await_split(&self, simulation: &Simulation, node: usize) -> ShardMap {
         for _ in 0..300 {
-            let map = self.nodes[at].store.shard_map(&self.bucket).await.unwrap();
-            if map.moving().is_none() {
+            let map = self.nodes[node].store.shard_map(&self.bucket).await.unwrap();
+            if map.current_move().is_none() {
                 assert_eq!(map.shards().len(), 2);
                 return map;
             }
@@ -61,10 +65,13 @@ impl Cluster {
 
     /// The nodes that store a shard in their newest layout, with the location of its rows.
     fn shard_replicas(&self, shard: ShardId) -> Vec<(usize, PartitionEpoch)> {
-        let replica = |(at, node): (usize, &super::Node)| {
+        let replica = |(node_index, node): (usize, &super::Node)| {
             let partition = node.coordinator.partition_of(&Placement::Index(shard, 0));
             let is_replica = node.coordinator.replica.partitions_of_rows().contains(&partition);
-            Some((at, node.coordinator.replica.epoch(partition).filter(|_| is_replica)?))
+            Some((
+                node_index,
+                node.coordinator.replica.epoch(partition).filter(|_| is_replica)?,
+            ))
         };
         self.nodes.iter().enumerate().filter_map(replica).collect()
     }
@@ -75,15 +82,15 @@ impl Cluster {
         let (from, to) = row_range(b'o', shard, &KeySpan { from, to });
         let replicas = self.shard_replicas(shard);
         assert_eq!(replicas.len(), 3);
-        for (at, epoch) in replicas {
-            let cells = self.nodes[at].coordinator.replica.cells();
+        for (node, epoch) in replicas {
+            let cells = self.nodes[node].coordinator.replica.cells();
             let rows = cells
                 .scan(epoch, &from, Some(&to), 100, usize::MAX)
                 .unwrap()
                 .value
                 .cells;
-            let name = |(row, _): &(RowKey, Cell<Row>)| String::from_utf8(position(row)).unwrap();
-            assert_eq!(rows.iter().map(name).collect::<Vec<_>>(), names, "node {at}");
+            let name = |(row, _): &(RowKey, Cell<Row>)| String::from_utf8(object_key_of(row)).unwrap();
+            assert_eq!(rows.iter().map(name).collect::<Vec<_>>(), names, "node {node}");
         }
     }
 }
@@ -92,7 +99,7 @@ impl Cluster {
 fn a_replica_that_missed_a_move_is_repaired_and_drops_the_departed_rows() {
     for absent in 1..4 {
         Simulation::run(1, |simulation| async move {
-            let mut cluster = Cluster::four(&simulation).await;
+            let mut cluster = Cluster::four_nodes_with_objects(&simulation).await;
             simulation.sleep(Duration::from_secs(1)).await;
             cluster.nodes[absent].process.crash();
             let map = cluster.split(&simulation, 0).await;
@@ -109,7 +116,7 @@ fn a_replica_that_missed_a_move_is_repaired_and_drops_the_departed_rows() {
 #[test]
 fn a_move_of_inline_bodies_finishes_on_slow_links() {
     Simulation::run(1, |simulation| async move {
-        let cluster = Cluster::four(&simulation).await;
+        let cluster = Cluster::four_nodes_with_objects(&simulation).await;
         let bytes = cluster.put_inline_objects("n", 64).await as u64;
         simulation.sleep(Duration::from_secs(2)).await;
         cluster.slow_down_uplinks();
@@ -131,7 +138,7 @@ fn a_move_of_inline_bodies_finishes_on_slow_links() {
 #[test]
 fn tombstones_are_purged_in_every_shard_after_a_move() {
     Simulation::run(2, |simulation| async move {
-        let cluster = Cluster::four(&simulation).await;
+        let cluster = Cluster::four_nodes_with_objects(&simulation).await;
         cluster.delete(0, "y").await.unwrap();
         let map = cluster.split(&simulation, 1).await;
         cluster.delete(2, "a").await.unwrap();
@@ -145,16 +152,16 @@ fn tombstones_are_purged_in_every_shard_after_a_move() {
 #[test]
 fn a_corrupt_fence_is_restored_from_the_map() {
     Simulation::run(3, |simulation| async move {
-        let cluster = Cluster::four(&simulation).await;
+        let cluster = Cluster::four_nodes_with_objects(&simulation).await;
         let map = cluster.split(&simulation, 0).await;
         let shard = map.shards()[1].id;
-        let (at, epoch) = cluster.shard_replicas(shard)[0];
-        let replica = &cluster.nodes[at].coordinator.replica;
+        let (node, epoch) = cluster.shard_replicas(shard)[0];
+        let replica = &cluster.nodes[node].coordinator.replica;
         let row = physical(HEADS, epoch, &Fence::key(shard));
         let marker = Change::Put(Bytes::from_static(CORRUPT_VALUE));
         replica.cells().rows.apply(vec![(row, marker)]).unwrap();
         assert!(replica.shards().fence(epoch, shard).is_err());
-        assert_eq!(cluster.get(at, "z").await, Ok(BODY));
+        assert_eq!(cluster.get(node, "z").await, Ok(BODY));
         simulation.sleep(MINUTE).await;
         assert_eq!(replica.shards().fence(epoch, shard).unwrap(), Some(map.fence(shard)));
     });
@@ -164,22 +171,23 @@ fn a_corrupt_fence_is_restored_from_the_map() {
 fn the_gate_and_the_fence_of_a_shard_are_restored_without_a_cached_map() {
     for (nodes, replicas) in [(2, 1), (4, 3)] {
         Simulation::run(5, |simulation| async move {
-            let mut cluster = Cluster::start_with(&simulation, nodes, nodes.into(), replicas, Limits::default()).await;
-            (0..usize::from(nodes)).for_each(|at| cluster.start_sharding(at));
+            let mut cluster =
+                Cluster::start_with_replicas(&simulation, nodes, nodes.into(), replicas, Limits::default()).await;
+            (0..usize::from(nodes)).for_each(|node| cluster.start_sharding(node));
             cluster.enable_versioning().await;
             cluster.put(0, "z", &BODY).await.unwrap();
             let shard = cluster.split(&simulation, 0).await.shards()[1].id;
             simulation.sleep(MINUTE).await;
-            let (at, _) = cluster.shard_replicas(shard)[0];
-            cluster.restart(at, cluster.nodes[at].durable.rows.clone());
+            let (node, _) = cluster.shard_replicas(shard)[0];
+            cluster.restart(node, cluster.nodes[node].durable.rows.clone());
             let is_derived = |row: &[u8]| is_in(row, HEADS, b'f') || is_in(row, HEADS, b'g');
             assert_eq!(
-                cluster.corrupt_at(at, |row| is_derived(row) && row.ends_with(&shard.0)),
+                cluster.corrupt_on_node(node, |row| is_derived(row) && row.ends_with(&shard.0)),
                 2
             );
             simulation.sleep(MINUTE).await;
-            assert_eq!(cluster.corrupt_rows(at), [""; 0]);
-            assert_eq!(cluster.get(at, "z").await, Ok(BODY));
+            assert_eq!(cluster.corrupt_rows(node), [""; 0]);
+            assert_eq!(cluster.get(node, "z").await, Ok(BODY));
         });
     }
 }
@@ -187,13 +195,13 @@ fn the_gate_and_the_fence_of_a_shard_are_restored_without_a_cached_map() {
 #[test]
 fn a_move_and_a_layout_change_finish_together() {
     Simulation::run(4, |simulation| async move {
-        let cluster = Cluster::four(&simulation).await;
+        let cluster = Cluster::four_nodes_with_objects(&simulation).await;
         let store = &cluster.nodes[0].store;
         store.split_shard(&cluster.bucket, Some(&key("m"))).await.unwrap();
-        cluster.change(0, &[2, 3, 4]).await;
+        cluster.elect_owners(0, &[2, 3, 4]).await;
         cluster.put(1, "x", &BODY).await.unwrap();
-        cluster.until_moved(&simulation, 0).await;
-        let map = cluster.until_split(&simulation, 1).await;
+        cluster.await_transition(&simulation, 0).await;
+        let map = cluster.await_split(&simulation, 1).await;
         simulation.sleep(MINUTE).await;
         cluster.assert_shard_has(map.shards()[0].id, &["a"]);
         cluster.assert_shard_has(map.shards()[1].id, &["x", "y", "z"]);

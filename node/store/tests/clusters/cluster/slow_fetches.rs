@@ -1,4 +1,6 @@
 //! Downloads, repairs and syncs on slow links: they succeed, and each block crosses a link once.
+//!
+//! A *sync* is the copy of a partition to a node that a new layout assigns it to.
 
 use std::time::Duration;
 
@@ -31,7 +33,7 @@ pub(super) fn distinct_body(tag: u8, bytes: usize) -> Bytes {
 }
 
 /// The least time in which this many slow uplinks can send `bytes`.
-pub(super) fn least_time(bytes: usize, uplinks: u32) -> Duration {
+pub(super) fn min_transfer_time(bytes: usize, uplinks: u32) -> Duration {
     Duration::from_millis(bytes as u64 * 1000 / SLOW_BYTES_PER_S) / uplinks
 }
 
@@ -45,19 +47,19 @@ struct SentTo<'a> {
 impl<'a> SentTo<'a> {
     fn start(cluster: &'a Cluster, to: usize) -> Self {
         let before = [0; 3];
-        let before = SentTo { cluster, to, before }.each();
+        let before = SentTo { cluster, to, before }.per_node();
         SentTo { cluster, to, before }
     }
 
-    fn each(&self) -> [u64; 3] {
-        let (network, to) = (&self.cluster.world.network, self.cluster.link_id(self.to));
-        [0, 1, 2].map(|from| network.sent_bytes(self.cluster.link_id(from), to) - self.before[from])
+    fn per_node(&self) -> [u64; 3] {
+        let (network, to) = (&self.cluster.world.network, self.cluster.peer_id(self.to));
+        [0, 1, 2].map(|from| network.sent_bytes(self.cluster.peer_id(from), to) - self.before[from])
     }
 
     /// Asserts that the node has received little more than `bytes`.
     #[track_caller]
-    fn assert_once(&self, bytes: usize) {
-        let sent = self.each();
+    fn assert_sent_once(&self, bytes: usize) {
+        let sent = self.per_node();
         assert!(
             sent.iter().sum::<u64>() < bytes as u64 * 115 / 100,
             "{sent:?} for {bytes}"
@@ -74,25 +76,27 @@ impl Cluster {
         (cluster, body)
     }
 
-    pub(super) fn link_id(&self, at: usize) -> PeerId {
-        PeerId(self.nodes[at].member.key)
+    pub(super) fn peer_id(&self, node: usize) -> PeerId {
+        PeerId(self.nodes[node].member.key)
     }
 
     /// Gives every node a slow uplink, and a round trip of 30 ms to the others.
     pub(super) fn slow_down_uplinks(&self) {
-        for at in 0..self.nodes.len() {
-            self.world.network.set_uplink(&[self.link_id(at)], SLOW_BYTES_PER_S);
-            for other in 0..at {
+        for node_index in 0..self.nodes.len() {
+            self.world
+                .network
+                .set_uplink(&[self.peer_id(node_index)], SLOW_BYTES_PER_S);
+            for other in 0..node_index {
                 let delay = Duration::from_millis(15);
-                (self.world.network).set_distance(self.link_id(at), self.link_id(other), delay);
+                (self.world.network).set_distance(self.peer_id(node_index), self.peer_id(other), delay);
             }
         }
     }
 
     /// Drops all messages between a node and the fourth, which notices that only after the peer timeout.
-    fn silence(&self, at: usize) {
-        self.world.network.cut(self.link_id(at), self.link_id(FOURTH));
-        self.world.network.cut(self.link_id(FOURTH), self.link_id(at));
+    fn cut_from_fourth(&self, node: usize) {
+        self.world.network.cut(self.peer_id(node), self.peer_id(FOURTH));
+        self.world.network.cut(self.peer_id(FOURTH), self.peer_id(node));
     }
 
     async fn open_large_object(&self) -> ByteStream {
@@ -113,7 +117,7 @@ impl Cluster {
 
     /// Replaces the third node with the fourth, and returns the time until the fourth is synced.
     async fn replace_third(&self, simulation: &Simulation, after_election: impl FnOnce()) -> Duration {
-        self.change(1, &[1, 2, 4]).await;
+        self.elect_owners(1, &[1, 2, 4]).await;
         after_election();
         let started = simulation.now();
         let has_layout = || self.nodes[FOURTH].coordinator.layouts().now().newest().0 == 2;
@@ -132,10 +136,10 @@ fn download_uses_all_uplinks_and_fetches_each_block_once() {
         cluster.slow_down_uplinks();
         let (sent, started) = (SentTo::start(&cluster, FOURTH), simulation.now());
         assert!(cluster.get(FOURTH, "large").await.unwrap() == body);
-        let took = simulation.now() - started;
-        assert!(took < least_time(body.len(), 3) * 3 / 2, "{took:?}");
+        let elapsed = simulation.now() - started;
+        assert!(elapsed < min_transfer_time(body.len(), 3) * 3 / 2, "{elapsed:?}");
         simulation.sleep(10 * SECOND).await;
-        sent.assert_once(body.len());
+        sent.assert_sent_once(body.len());
     });
 }
 
@@ -144,13 +148,17 @@ fn download_prefers_a_fast_replica_to_a_nearer_slow_one() {
     Simulation::run(2, |simulation| async move {
         let (cluster, body) = Cluster::with_large_object(&simulation, 12 * MIB).await;
         let network = &cluster.world.network;
-        network.set_uplink(&[cluster.link_id(0)], SLOW_BYTES_PER_S);
-        for at in [1, 2] {
-            network.set_distance(cluster.link_id(at), cluster.link_id(FOURTH), Duration::from_millis(10));
+        network.set_uplink(&[cluster.peer_id(0)], SLOW_BYTES_PER_S);
+        for node in [1, 2] {
+            network.set_distance(
+                cluster.peer_id(node),
+                cluster.peer_id(FOURTH),
+                Duration::from_millis(10),
+            );
         }
         let sent = SentTo::start(&cluster, FOURTH);
         assert!(cluster.get(FOURTH, "large").await.unwrap() == body);
-        assert!(sent.each()[0] < 2 * MIB as u64, "{:?}", sent.each());
+        assert!(sent.per_node()[0] < 2 * MIB as u64, "{:?}", sent.per_node());
     });
 }
 
@@ -173,7 +181,7 @@ fn concurrent_downloads_take_turns() {
         };
         let pauses = join_all((0..DOWNLOADS).map(|_| download())).await;
         assert!(pauses.iter().all(|pause| *pause < 35 * SECOND), "{pauses:?}");
-        sent.assert_once(DOWNLOADS * body.len());
+        sent.assert_sent_once(DOWNLOADS * body.len());
     });
 }
 
@@ -201,11 +209,11 @@ fn download_fails_over_from_a_silent_replica_after_the_hedge_delay() {
         Simulation::run(5, |simulation| async move {
             let (cluster, body) = Cluster::with_large_object(&simulation, MIB).await;
             let chunks = cluster.open_large_object().await;
-            cluster.silence(silent);
+            cluster.cut_from_fourth(silent);
             let started = simulation.now();
             assert!(chunks.try_collect::<Vec<_>>().await.unwrap().concat() == body);
-            let took = simulation.now() - started;
-            assert!(took < Duration::from_millis(80), "{took:?}");
+            let elapsed = simulation.now() - started;
+            assert!(elapsed < Duration::from_millis(80), "{elapsed:?}");
         });
     }
 }
@@ -219,13 +227,13 @@ fn slow_download_survives_the_loss_of_two_replicas_and_fails_soon_after_the_thir
             let started = simulation.now();
             let failure = async {
                 simulation.sleep(3 * SECOND).await;
-                (0..lost).for_each(|at| cluster.silence(at));
+                (0..lost).for_each(|node| cluster.cut_from_fourth(node));
             };
             let (fetched, ()) = join(cluster.get(FOURTH, "large"), failure).await;
-            let took = simulation.now() - started;
+            let elapsed = simulation.now() - started;
             match fetched {
                 Ok(fetched) => assert!(lost == 2 && fetched == body),
-                Err(error) => assert!(lost == 3 && took < 14 * SECOND, "{error} after {took:?}"),
+                Err(error) => assert!(lost == 3 && elapsed < 14 * SECOND, "{error} after {elapsed:?}"),
             }
         });
     }
@@ -241,9 +249,9 @@ fn sync_uses_all_uplinks_and_fetches_each_block_and_inline_body_once() {
         simulation.sleep(2 * SECOND).await;
         cluster.slow_down_uplinks();
         let sent = SentTo::start(&cluster, FOURTH);
-        let took = cluster.replace_third(&simulation, || {}).await;
-        assert!(took < least_time(bytes, 3) * 3 / 2, "{took:?}");
-        sent.assert_once(bytes);
+        let elapsed = cluster.replace_third(&simulation, || {}).await;
+        assert!(elapsed < min_transfer_time(bytes, 3) * 3 / 2, "{elapsed:?}");
+        sent.assert_sent_once(bytes);
         let reports = trellis_cluster::worker_reports(&cluster.nodes[FOURTH].coordinator);
         let migration = reports
             .iter()
@@ -260,12 +268,12 @@ fn new_node_fetches_from_its_own_zone_even_if_other_replicas_reply_first() {
         cluster.world.members[FOURTH].zone = cluster.world.members[2].zone.clone();
         let bytes = body.len() + cluster.put_inline_objects("", 32).await;
         simulation.sleep(2 * SECOND).await;
-        (cluster.world.network).set_distance(cluster.link_id(2), cluster.link_id(FOURTH), Duration::from_millis(40));
+        (cluster.world.network).set_distance(cluster.peer_id(2), cluster.peer_id(FOURTH), Duration::from_millis(40));
         let sent = SentTo::start(&cluster, FOURTH);
         cluster.replace_third(&simulation, || {}).await;
-        let [first, second, _] = sent.each();
+        let [first, second, _] = sent.per_node();
         assert!(first + second < bytes as u64 / 50, "{first} {second}");
-        sent.assert_once(bytes);
+        sent.assert_sent_once(bytes);
     });
 }
 
@@ -276,12 +284,14 @@ fn sync_of_inline_bodies_does_not_wait_for_a_source_that_has_just_failed() {
             let cluster = Cluster::start(&simulation, 4, 3).await;
             cluster.put_inline_objects("", 32).await;
             simulation.sleep(2 * SECOND).await;
-            for at in (0..3).filter(|at| *at != silent) {
+            for node in (0..3).filter(|node| *node != silent) {
                 let delay = Duration::from_millis(5);
-                (cluster.world.network).set_distance(cluster.link_id(at), cluster.link_id(FOURTH), delay);
+                (cluster.world.network).set_distance(cluster.peer_id(node), cluster.peer_id(FOURTH), delay);
             }
-            let took = cluster.replace_third(&simulation, || cluster.silence(silent)).await;
-            assert!(took < 5 * SECOND, "{took:?}");
+            let elapsed = cluster
+                .replace_third(&simulation, || cluster.cut_from_fourth(silent))
+                .await;
+            assert!(elapsed < 5 * SECOND, "{elapsed:?}");
         });
     }
 }
@@ -303,11 +313,11 @@ fn sync_of_large_items_finishes_from_sources_that_share_an_uplink() {
             store.write_items(&cluster.bucket, vec![item(number)]).await.unwrap();
         }
         simulation.sleep(2 * SECOND).await;
-        let site = [0, 1, 2].map(|at| cluster.link_id(at));
+        let site = [0, 1, 2].map(|node| cluster.peer_id(node));
         cluster.world.network.set_uplink(&site, SLOW_BYTES_PER_S);
         let sent = SentTo::start(&cluster, FOURTH);
         cluster.replace_third(&simulation, || {}).await;
-        sent.assert_once(24 * 500_000);
+        sent.assert_sent_once(24 * 500_000);
     });
 }
 
@@ -344,7 +354,7 @@ fn reads_of_inline_bodies_and_large_items_outlast_the_request_deadline() {
 #[test]
 fn repair_fetches_each_block_and_inline_body_once() {
     Simulation::run(11, |simulation| async move {
-        let mut cluster = Cluster::three(&simulation).await;
+        let mut cluster = Cluster::three_nodes(&simulation).await;
         simulation.sleep(2 * SECOND).await;
         cluster.nodes[2].process.crash();
         let body = distinct_body(1, 16 * MIB);
@@ -354,10 +364,16 @@ fn repair_fetches_each_block_and_inline_body_once() {
         cluster.slow_down_uplinks();
         cluster.restart(2, cluster.nodes[2].durable.rows.clone());
         let sent = SentTo::start(&cluster, 2);
-        simulation.sleep(least_time(bytes, 2) * 3 / 2 + 10 * SECOND).await;
+        simulation
+            .sleep(min_transfer_time(bytes, 2) * 3 / 2 + 10 * SECOND)
+            .await;
         let blocks = &cluster.nodes[2].durable.blocks;
         assert!(body.chunks(MIB).all(|block| blocks.has(BlockName::of(block))));
-        assert!(sent.each().iter().sum::<u64>() > bytes as u64, "{:?}", sent.each());
-        sent.assert_once(bytes);
+        assert!(
+            sent.per_node().iter().sum::<u64>() > bytes as u64,
+            "{:?}",
+            sent.per_node()
+        );
+        sent.assert_sent_once(bytes);
     });
 }

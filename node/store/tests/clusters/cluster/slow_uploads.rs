@@ -8,7 +8,7 @@ use trellis_link::SINCE_RELAYS;
 use trellis_spec::block::Data;
 use trellis_storage::BlockName;
 
-use super::slow_fetches::{MIB, SECOND, SLOW_BYTES_PER_S, distinct_body, least_time};
+use super::slow_fetches::{MIB, SECOND, SLOW_BYTES_PER_S, distinct_body, min_transfer_time};
 use super::{Cluster, INLINE_MAX_BYTES, Simulation};
 
 /// Long enough for the copies that the majority did not need.
@@ -24,29 +24,29 @@ impl Cluster {
     }
 
     /// The bytes that a node has sent so far.
-    pub(super) fn total_sent(&self, at: usize) -> usize {
-        let sent = |to| self.world.network.sent_bytes(self.link_id(at), self.link_id(to));
+    pub(super) fn total_sent(&self, node: usize) -> usize {
+        let sent = |to| self.world.network.sent_bytes(self.peer_id(node), self.peer_id(to));
         (0..self.nodes.len()).map(sent).sum::<u64>() as usize
     }
 
-    async fn assert_three_copies(&self, body: &Bytes) {
-        for (at, node) in self.nodes[..3].iter().enumerate() {
+    async fn assert_three_replicas(&self, body: &Bytes) {
+        for (node_index, node) in self.nodes[..3].iter().enumerate() {
             for block in body.chunks(MIB) {
                 let data = node.coordinator.replica.block_store().data(BlockName::of(block)).await;
-                assert_eq!(data, Data::Verified, "node {at}");
+                assert_eq!(data, Data::Verified, "node {node_index}");
             }
         }
     }
 
-    fn cut_both_ways(&self, one: usize, other: usize) {
-        self.world.network.cut(self.link_id(one), self.link_id(other));
-        self.world.network.cut(self.link_id(other), self.link_id(one));
+    fn cut_both_ways(&self, first: usize, second: usize) {
+        self.world.network.cut(self.peer_id(first), self.peer_id(second));
+        self.world.network.cut(self.peer_id(second), self.peer_id(first));
     }
 
     /// Stores a body, and returns how long that took.
-    async fn timed_put(&self, simulation: &Simulation, at: usize, name: &str, body: &Bytes) -> Duration {
+    async fn timed_put(&self, simulation: &Simulation, node: usize, name: &str, body: &Bytes) -> Duration {
         let started = simulation.now();
-        self.put(at, name, body).await.unwrap();
+        self.put(node, name, body).await.unwrap();
         simulation.now() - started
     }
 }
@@ -56,10 +56,13 @@ fn replica_and_gateway_send_one_copy_and_use_most_of_their_uplink() {
     for uploader in [0, 3] {
         Simulation::run(1, |simulation| async move {
             let (cluster, body) = (Cluster::on_slow_links(&simulation, 4).await, distinct_body(1, 16 * MIB));
-            let took = cluster.timed_put(&simulation, uploader, "large", &body).await;
-            assert!(took < least_time(body.len(), 1) * 4 / 3, "{took:?} at {uploader}");
+            let elapsed = cluster.timed_put(&simulation, uploader, "large", &body).await;
+            assert!(
+                elapsed < min_transfer_time(body.len(), 1) * 4 / 3,
+                "{elapsed:?} at {uploader}"
+            );
             simulation.sleep(DRAIN_TIME).await;
-            cluster.assert_three_copies(&body).await;
+            cluster.assert_three_replicas(&body).await;
             let sent = cluster.total_sent(uploader);
             assert!(sent < body.len() * 115 / 100, "{sent} from {uploader}");
         });
@@ -76,9 +79,9 @@ fn parallel_uploads_succeed_and_small_ones_overtake_them() {
             let body = distinct_body(99, 80 << 10);
             cluster.timed_put(&simulation, 0, "small", &body).await
         };
-        let (results, took) = join(join_all((1..=10).map(upload)), small).await;
+        let (results, elapsed) = join(join_all((1..=10).map(upload)), small).await;
         assert!(results.iter().all(Result::is_ok), "{results:?}");
-        assert!(took < 3 * SECOND, "{took:?}");
+        assert!(elapsed < 3 * SECOND, "{elapsed:?}");
     });
 }
 
@@ -121,13 +124,13 @@ fn upload_continues_when_a_source_falls_silent_and_fails_promptly_without_a_majo
                 cluster.cut_both_ways(0, peer);
             }
         };
-        let (took, ()) = join(cluster.timed_put(&simulation, 0, "large", &body), cut_later(1)).await;
-        assert!(took < least_time(body.len(), 1) + 5 * SECOND, "{took:?}");
+        let (elapsed, ()) = join(cluster.timed_put(&simulation, 0, "large", &body), cut_later(1)).await;
+        assert!(elapsed < min_transfer_time(body.len(), 1) + 5 * SECOND, "{elapsed:?}");
 
         let (started, body) = (simulation.now(), distinct_body(2, 8 * MIB));
         let (result, ()) = join(cluster.put(0, "other", &body), cut_later(2)).await;
-        let took = simulation.now() - started;
-        assert!(result.is_err() && took < 16 * SECOND, "{result:?} after {took:?}");
+        let elapsed = simulation.now() - started;
+        assert!(result.is_err() && elapsed < 16 * SECOND, "{result:?} after {elapsed:?}");
     });
 }
 
@@ -138,7 +141,7 @@ fn replicas_that_cannot_reach_each_other_get_their_copies_from_the_uploader() {
         cluster.cut_both_ways(1, 2);
         cluster.put(0, "large", &body).await.unwrap();
         simulation.sleep(DRAIN_TIME).await;
-        cluster.assert_three_copies(&body).await;
+        cluster.assert_three_replicas(&body).await;
     });
 }
 
@@ -147,24 +150,24 @@ fn older_replica_is_the_source_of_the_chain() {
     Simulation::run(7, |simulation| async move {
         let (cluster, body) = (Cluster::on_slow_links(&simulation, 3).await, distinct_body(1, 4 * MIB));
         let network = &cluster.world.network;
-        network.set_version(cluster.link_id(2), SINCE_RELAYS - 1);
+        network.set_version(cluster.peer_id(2), SINCE_RELAYS - 1);
         cluster.put(0, "large", &body).await.unwrap();
         simulation.sleep(DRAIN_TIME).await;
-        cluster.assert_three_copies(&body).await;
-        assert!(network.sent_bytes(cluster.link_id(0), cluster.link_id(1)) < MIB as u64);
+        cluster.assert_three_replicas(&body).await;
+        assert!(network.sent_bytes(cluster.peer_id(0), cluster.peer_id(1)) < MIB as u64);
     });
 }
 
 #[test]
 fn replica_that_the_uploader_cannot_reach_is_notified_by_another_one() {
     Simulation::run(8, |simulation| async move {
-        let (cluster, body) = (Cluster::three(&simulation).await, distinct_body(1, MIB));
+        let (cluster, body) = (Cluster::three_nodes(&simulation).await, distinct_body(1, MIB));
         cluster.cut_both_ways(0, 2);
         // The test ends before the next scheduled repair.
         simulation.sleep(20 * SECOND).await;
         cluster.put(0, "missed", &body).await.unwrap();
         simulation.sleep(15 * SECOND).await;
-        cluster.assert_three_copies(&body).await;
+        cluster.assert_three_replicas(&body).await;
     });
 }
 

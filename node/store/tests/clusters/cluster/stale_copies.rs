@@ -20,7 +20,7 @@ impl Cluster {
     /// Three nodes, of which only `WITNESS` has the last write. It is offline, and `RESTORED` has started from a
     /// snapshot.
     async fn with_restored_node(simulation: &Simulation) -> Self {
-        let mut cluster = Cluster::three(simulation).await;
+        let mut cluster = Cluster::three_nodes(simulation).await;
         cluster.put(RESTORED, "object", &OLD).await.unwrap();
         simulation.sleep(SETTLE_TIME).await;
         cluster.nodes[ABSENT].process.crash();
@@ -41,14 +41,14 @@ impl Cluster {
         cluster
     }
 
-    async fn reboot(&mut self, simulation: &Simulation, at: usize) {
-        self.restart(at, self.nodes[at].durable.rows.clone());
+    async fn reboot(&mut self, simulation: &Simulation, node: usize) {
+        self.restart(node, self.nodes[node].durable.rows.clone());
         simulation.sleep(SETTLE_TIME).await;
     }
 
-    fn is_older_copy(&self, at: usize) -> bool {
-        let why = self.nodes[at].standing.refused();
-        why.is_some_and(|why| why.contains("older copy"))
+    fn is_older_copy(&self, node: usize) -> bool {
+        let reason = self.nodes[node].trust.refusal_message();
+        reason.is_some_and(|reason| reason.contains("older copy"))
     }
 }
 
@@ -78,7 +78,8 @@ fn stale_node_stops_when_the_witness_returns_despite_its_writes_and_restarts() {
     Simulation::run(2, |simulation| async move {
         let mut cluster = Cluster::with_restored_node(&simulation).await;
         cluster.reboot(&simulation, ABSENT).await;
-        // This is the documented exception.
+        // This is the documented exception: the stale value is served as long as no reachable node has seen the newer
+        // one.
         assert_eq!(cluster.get(ABSENT, "object").await, Ok(OLD));
         for _ in 0..RESTARTS {
             cluster.put(RESTORED, "other", &NEW).await.unwrap();
@@ -97,7 +98,7 @@ fn stale_node_stops_when_the_witness_returns_despite_its_writes_and_restarts() {
 #[test]
 fn current_node_is_accepted_after_crashes_and_the_loss_of_its_history() {
     Simulation::run(3, |simulation| async move {
-        let mut cluster = Cluster::three(&simulation).await;
+        let mut cluster = Cluster::three_nodes(&simulation).await;
         simulation.sleep(SETTLE_TIME).await;
         cluster.nodes[ABSENT].process.crash();
         for round in 0..RESTARTS {

@@ -1,4 +1,7 @@
-//! The purging of tombstones.
+//! The purging of [tombstones](trellis_spec::tombstone), the rows that record deletes.
+//!
+//! A purge raises the replica's *purge watermark*, below which it rejects late writes. A *comparison* is a round of
+//! anti-entropy repair, and the *owners* of a partition are the nodes to which a layout assigns it.
 
 use std::time::Duration;
 
@@ -39,31 +42,31 @@ pub(crate) struct StoredRow {
 
 impl Cluster {
     /// The node's object rows and tombstones, with their inline bodies.
-    pub(crate) fn objects(&self, at: usize) -> Vec<StoredRow> {
-        let cells = self.nodes[at].coordinator.replica.cells();
-        let (mut all, mut from) = (Vec::new(), Some((0, 0)));
+    pub(crate) fn object_rows(&self, node: usize) -> Vec<StoredRow> {
+        let cells = self.nodes[node].coordinator.replica.cells();
+        let (mut rows_found, mut from) = (Vec::new(), Some((0, 0)));
         while let Some((partition, entered)) = from {
-            let begin = PartitionEpoch {
+            let first_epoch = PartitionEpoch {
                 partition: Partition(partition),
                 entered: LayoutVersion(entered),
             };
-            let Some(epoch) = cells.next_epoch(begin).unwrap() else {
+            let Some(epoch) = cells.next_epoch(first_epoch).unwrap() else {
                 break;
             };
             let range = cells.scan(epoch, b"", None, usize::MAX - 1, usize::MAX).unwrap().value;
             for (key, _) in range.cells {
                 if is_purgeable(&key) {
                     let cell = cells.load(epoch, &key, Fetch::Full).unwrap().value;
-                    all.push(StoredRow { epoch, key, cell });
+                    rows_found.push(StoredRow { epoch, key, cell });
                 }
             }
             from = Some((epoch.partition.0, epoch.entered.0 + 1));
         }
-        all
+        rows_found
     }
 
-    fn floor(&self, at: usize, partition: Partition) -> Stamp {
-        let replica = &self.nodes[at].coordinator.replica;
+    fn purge_watermark(&self, node: usize, partition: Partition) -> Stamp {
+        let replica = &self.nodes[node].coordinator.replica;
         let epoch = replica.epoch(partition).unwrap();
         replica.cells().floor(epoch).unwrap().value.unwrap_or_default()
     }
@@ -73,14 +76,14 @@ impl Cluster {
         &self,
         from: usize,
         to: usize,
-        held: &StoredRow,
+        row: &StoredRow,
         request: Request<Row>,
     ) -> CallReply {
         let coordinator = &self.nodes[from].coordinator;
-        let place = coordinator.place_of(held.epoch.partition, Spread::Majorities);
+        let place = coordinator.place_of(row.epoch.partition, Spread::Majorities);
         let envelope = place.envelope(Call::Row {
-            key: held.key.clone(),
-            gate: gate_of(&held.key),
+            key: row.key.clone(),
+            gate: gate_of(&row.key),
             request,
         });
         let to = self.nodes[to].member.id;
@@ -88,10 +91,10 @@ impl Cluster {
     }
 
     /// Delivers a delayed write from before the row's deletion, and returns the reply.
-    async fn late_write(&self, to: usize, held: &StoredRow) -> Reply<Row> {
+    async fn deliver_late_write(&self, to: usize, row: &StoredRow) -> Reply<Row> {
         let from = (to + 1) % 2;
-        let write = Request::Write(held.cell.accepted.clone().unwrap());
-        let response = self.send_row_request(from, to, held, write).await;
+        let write = Request::Write(row.cell.accepted.clone().unwrap());
+        let response = self.send_row_request(from, to, row, write).await;
         let CallReply::Row { reply, .. } = response else {
             panic!("{response:?}")
         };
@@ -99,12 +102,12 @@ impl Cluster {
     }
 
     /// The report that a replica returns for a local read of the row.
-    async fn local_report(&self, at: usize, held: &StoredRow) -> local::Report<Row> {
-        let coordinator = &self.nodes[at].coordinator;
-        let place = coordinator.place_of(held.epoch.partition, Spread::Majorities);
+    async fn local_report(&self, node: usize, row: &StoredRow) -> local::Report<Row> {
+        let coordinator = &self.nodes[node].coordinator;
+        let place = coordinator.place_of(row.epoch.partition, Spread::Majorities);
         let envelope = place.envelope(Call::Local(local::Request::Read {
-            key: held.key.clone(),
-            gate: gate_of(&held.key),
+            key: row.key.clone(),
+            gate: gate_of(&row.key),
             fetch: Fetch::Head,
             max_stale_ms: u64::MAX,
         }));
@@ -116,40 +119,40 @@ impl Cluster {
     }
 
     /// Starts a replica again, and waits for its first comparison.
-    async fn resume(&mut self, simulation: &Simulation, at: usize) {
-        let rows = self.nodes[at].durable.rows.clone();
-        self.restart(at, rows);
+    async fn resume(&mut self, simulation: &Simulation, node: usize) {
+        let rows = self.nodes[node].durable.rows.clone();
+        self.restart(node, rows);
         simulation.sleep(Duration::from_secs(20)).await;
     }
 
-    async fn is_absent(&self, at: usize, name: &str) -> bool {
-        self.get(at, name).await == Err(StoreError::NoSuchKey)
+    async fn is_absent(&self, node: usize, name: &str) -> bool {
+        self.get(node, name).await == Err(StoreError::NoSuchKey)
     }
 }
 
 #[test]
 fn old_tombstones_are_purged_everywhere_and_keys_stay_deleted() {
     Simulation::run(31, |simulation| async move {
-        let mut three = Cluster::start_purging(&simulation, 3, 3, AGE).await;
+        let mut cluster = Cluster::start_purging(&simulation, 3, 3, AGE).await;
         let body = Bytes::from_static(b"body");
         let names: Vec<String> = (0..20).map(|number| format!("object {number}")).collect();
         for name in &names {
-            three.put(0, name, &body).await.unwrap();
+            cluster.put(0, name, &body).await.unwrap();
         }
-        let written = three.objects(0);
-        assert_eq!(written.len(), names.len());
+        let stored_rows = cluster.object_rows(0);
+        assert_eq!(stored_rows.len(), names.len());
         for name in &names {
-            three.delete(1, name).await.unwrap();
+            cluster.delete(1, name).await.unwrap();
         }
         simulation.sleep(AGE / 2).await;
         assert!(
-            (0..3).all(|at| three.objects(at).len() == names.len()),
+            (0..3).all(|node| cluster.object_rows(node).len() == names.len()),
             "it is too early"
         );
         simulation.sleep(PURGE_TIME).await;
-        assert!((0..3).all(|at| three.objects(at).is_empty()));
+        assert!((0..3).all(|node| cluster.object_rows(node).is_empty()));
         // The purge has caused no difference between digests, and so no repair.
-        let report = three.nodes[0].coordinator.redundancy().await;
+        let report = cluster.nodes[0].coordinator.redundancy().await;
         assert!(report.full_until_us.is_some(), "{:?}", report.lacks);
         assert!(
             report
@@ -158,58 +161,58 @@ fn old_tombstones_are_purged_everywhere_and_keys_stay_deleted() {
                 .all(|evidence| evidence.repaired == Amount::default())
         );
         for round in 0..2 {
-            for (at, held) in written.iter().enumerate().map(|(number, held)| (number % 3, held)) {
-                let floor = three.floor(at, held.epoch.partition);
+            for (node, row) in stored_rows.iter().enumerate().map(|(number, row)| (number % 3, row)) {
+                let watermark = cluster.purge_watermark(node, row.epoch.partition);
                 assert_eq!(
-                    three.late_write(at, held).await,
-                    Reply::Nack { seen: floor },
+                    cluster.deliver_late_write(node, row).await,
+                    Reply::Nack { seen: watermark },
                     "round {round}"
                 );
-                assert!(floor > held.cell.ballot());
+                assert!(watermark > row.cell.ballot());
             }
-            for (at, name) in names.iter().enumerate() {
-                assert!(three.is_absent(at % 3, name).await);
+            for (number, name) in names.iter().enumerate() {
+                assert!(cluster.is_absent(number % 3, name).await);
             }
             // The purge watermarks survive restarts.
-            for at in 0..3 {
-                let rows = three.nodes[at].durable.rows.clone();
-                three.restart(at, rows);
+            for node in 0..3 {
+                let rows = cluster.nodes[node].durable.rows.clone();
+                cluster.restart(node, rows);
             }
             simulation.sleep(Duration::from_secs(5)).await;
         }
-        three.put(2, &names[0], &body).await.unwrap();
-        assert_eq!(three.get(1, &names[0]).await.unwrap(), body);
+        cluster.put(2, &names[0], &body).await.unwrap();
+        assert_eq!(cluster.get(1, &names[0]).await.unwrap(), body);
     });
 }
 
 #[test]
 fn purge_waits_for_an_offline_replica_and_resumes_when_it_returns() {
     Simulation::run(32, |simulation| async move {
-        let mut three = Cluster::start_purging(&simulation, 3, 3, AGE).await;
+        let mut cluster = Cluster::start_purging(&simulation, 3, 3, AGE).await;
         let body = Bytes::from_static(b"body");
-        three.put(0, "kept", &body).await.unwrap();
-        three.put(0, "deleted", &body).await.unwrap();
+        cluster.put(0, "kept", &body).await.unwrap();
+        cluster.put(0, "deleted", &body).await.unwrap();
         simulation.sleep(Duration::from_secs(5)).await;
-        three.nodes[2].process.crash();
-        three.delete(0, "deleted").await.unwrap();
+        cluster.nodes[2].process.crash();
+        cluster.delete(0, "deleted").await.unwrap();
         simulation.sleep(10 * AGE).await;
-        assert!((0..2).all(|at| three.objects(at).len() == 2));
-        let tombstone_gc = |three: &Cluster| {
-            let workers = three.nodes[0].coordinator.workers();
+        assert!((0..2).all(|node| cluster.object_rows(node).len() == 2));
+        let tombstone_gc = |cluster: &Cluster| {
+            let workers = cluster.nodes[0].coordinator.workers();
             workers
                 .into_iter()
                 .find(|report| report.worker == Worker::TombstoneGc)
                 .unwrap()
         };
-        assert_eq!(tombstone_gc(&three).state, WorkerState::Paused);
-        let rows = three.nodes[2].durable.rows.clone();
-        three.restart(2, rows);
+        assert_eq!(tombstone_gc(&cluster).state, WorkerState::Paused);
+        let rows = cluster.nodes[2].durable.rows.clone();
+        cluster.restart(2, rows);
         simulation.sleep(PURGE_TIME).await;
-        assert!((0..3).all(|at| three.objects(at).len() == 1));
-        assert_eq!(tombstone_gc(&three).paused, None);
-        for at in 0..3 {
-            assert!(three.is_absent(at, "deleted").await);
-            assert_eq!(three.get(at, "kept").await.unwrap(), body);
+        assert!((0..3).all(|node| cluster.object_rows(node).len() == 1));
+        assert_eq!(tombstone_gc(&cluster).paused, None);
+        for node in 0..3 {
+            assert!(cluster.is_absent(node, "deleted").await);
+            assert_eq!(cluster.get(node, "kept").await.unwrap(), body);
         }
     });
 }
@@ -217,62 +220,62 @@ fn purge_waits_for_an_offline_replica_and_resumes_when_it_returns() {
 #[test]
 fn tombstone_is_purged_although_a_replica_missed_the_put_and_the_delete() {
     Simulation::run(33, |simulation| async move {
-        let mut three = Cluster::start_purging(&simulation, 3, 3, AGE).await;
-        three.nodes[2].process.crash();
-        three.put(0, "short", &Bytes::from_static(b"body")).await.unwrap();
-        three.delete(1, "short").await.unwrap();
+        let mut cluster = Cluster::start_purging(&simulation, 3, 3, AGE).await;
+        cluster.nodes[2].process.crash();
+        cluster.put(0, "short", &Bytes::from_static(b"body")).await.unwrap();
+        cluster.delete(1, "short").await.unwrap();
         // The tombstone becomes too old for anti-entropy repair.
         simulation.sleep(10 * AGE).await;
-        let rows = three.nodes[2].durable.rows.clone();
-        three.restart(2, rows);
+        let rows = cluster.nodes[2].durable.rows.clone();
+        cluster.restart(2, rows);
         simulation.sleep(2 * PURGE_TIME).await;
-        assert!((0..3).all(|at| three.objects(at).is_empty()));
+        assert!((0..3).all(|node| cluster.object_rows(node).is_empty()));
     });
 }
 
 #[test]
 fn tombstone_is_not_purged_while_one_replica_holds_a_newer_value() {
     Simulation::run(37, |simulation| async move {
-        let three = Cluster::start_purging(&simulation, 3, 3, AGE).await;
+        let cluster = Cluster::start_purging(&simulation, 3, 3, AGE).await;
         let body = Bytes::from_static(b"body");
-        three.put(0, "object", &body).await.unwrap();
-        let object = three.objects(0).remove(0);
-        three.delete(0, "object").await.unwrap();
+        cluster.put(0, "object", &body).await.unwrap();
+        let object = cluster.object_rows(0).remove(0);
+        cluster.delete(0, "object").await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
-        let tombstone = three.objects(0).remove(0).cell.ballot();
+        let tombstone = cluster.object_rows(0).remove(0).cell.ballot();
         // Both stamps are then too old for anti-entropy, and the periodic rounds have not purged the tombstone yet.
         simulation.sleep(AGE * 3 / 4).await;
         let newer = Stamp::new(tombstone.time + 1, 1);
-        let unacknowledged = Request::Write(object.cell.accepted.clone().unwrap().under(newer));
-        three.send_row_request(0, 2, &object, unacknowledged).await;
-        let ballots = || [0, 1, 2].map(|at| three.objects(at).first().map(|held| held.cell.ballot()));
+        let unacknowledged = Request::Write(object.cell.accepted.clone().unwrap().with_ballot(newer));
+        cluster.send_row_request(0, 2, &object, unacknowledged).await;
+        let ballots = || [0, 1, 2].map(|node| cluster.object_rows(node).first().map(|row| row.cell.ballot()));
         assert_eq!(ballots(), [Some(tombstone), Some(tombstone), Some(newer)]);
 
         simulation.sleep(PURGE_TIME).await;
         assert_eq!(ballots(), [Some(newer); 3], "the row is repaired");
-        assert!((0..3).all(|at| three.floor(at, object.epoch.partition) == Stamp::ZERO));
+        assert!((0..3).all(|node| cluster.purge_watermark(node, object.epoch.partition) == Stamp::ZERO));
     });
 }
 
 #[test]
 fn unused_promises_are_settled_and_purged() {
     Simulation::run(34, |simulation| async move {
-        let three = Cluster::start_purging(&simulation, 3, 3, AGE).await;
-        let only_there = WriteCondition {
+        let cluster = Cluster::start_purging(&simulation, 3, 3, AGE).await;
+        let if_exists = WriteCondition {
             if_match: Some(EtagSet::Any),
             ..WriteCondition::none()
         };
-        let refused = three.put_if(0, "never", &Bytes::new(), only_there).await;
-        assert!(refused.is_err());
-        assert!(three.objects(0).iter().all(|held| held.cell.accepted.is_none()));
-        assert_eq!(three.objects(0).len(), 1);
+        let result = cluster.put_if(0, "never", &Bytes::new(), if_exists).await;
+        assert!(result.is_err());
+        assert!(cluster.object_rows(0).iter().all(|row| row.cell.accepted.is_none()));
+        assert_eq!(cluster.object_rows(0).len(), 1);
         simulation.sleep(PURGE_TIME).await;
         assert!(
-            three.objects(0).iter().all(|held| held.cell.accepted.is_some()),
+            cluster.object_rows(0).iter().all(|row| row.cell.accepted.is_some()),
             "settled"
         );
         simulation.sleep(2 * PURGE_TIME).await;
-        assert!((0..3).all(|at| three.objects(at).is_empty()));
+        assert!((0..3).all(|node| cluster.object_rows(node).is_empty()));
     });
 }
 
@@ -283,20 +286,23 @@ fn new_owner_adopts_purge_watermarks_and_rejects_late_writes() {
         let body = Bytes::from_static(b"body");
         cluster.put(0, "kept", &body).await.unwrap();
         cluster.put(0, "deleted", &body).await.unwrap();
-        let written = cluster.objects(0);
+        let stored_rows = cluster.object_rows(0);
         cluster.delete(0, "deleted").await.unwrap();
         simulation.sleep(PURGE_TIME).await;
-        let kept = cluster.objects(0);
-        assert_eq!(kept.len(), 1);
-        let late = written.iter().find(|held| held.key != kept[0].key).unwrap();
-        cluster.change(0, &[2, 3, 4]).await;
+        let remaining_rows = cluster.object_rows(0);
+        assert_eq!(remaining_rows.len(), 1);
+        let late = stored_rows.iter().find(|row| row.key != remaining_rows[0].key).unwrap();
+        cluster.elect_owners(0, &[2, 3, 4]).await;
         simulation.sleep(PURGE_TIME).await;
-        let floor = cluster.floor(3, late.epoch.partition);
-        assert!(floor > late.cell.ballot());
-        assert_eq!(cluster.late_write(3, late).await, Reply::Nack { seen: floor });
-        for at in 0..4 {
-            assert!(cluster.is_absent(at, "deleted").await);
-            assert_eq!(cluster.get(at, "kept").await.unwrap(), body);
+        let watermark = cluster.purge_watermark(3, late.epoch.partition);
+        assert!(watermark > late.cell.ballot());
+        assert_eq!(
+            cluster.deliver_late_write(3, late).await,
+            Reply::Nack { seen: watermark }
+        );
+        for node in 0..4 {
+            assert!(cluster.is_absent(node, "deleted").await);
+            assert_eq!(cluster.get(node, "kept").await.unwrap(), body);
         }
     });
 }
@@ -306,23 +312,23 @@ fn new_owner_serves_no_reads_before_it_has_the_purge_watermarks() {
     Simulation::run(36, |simulation| async move {
         let cluster = Cluster::start_purging(&simulation, 4, 3, AGE).await;
         cluster.put(0, "object", &Bytes::from_static(b"body")).await.unwrap();
-        let held = cluster.objects(0).remove(0);
+        let row = cluster.object_rows(0).remove(0);
         // The new owner receives requests, but cannot send any.
-        let key = |at: usize| PeerId(cluster.nodes[at].member.key);
+        let key = |node: usize| PeerId(cluster.nodes[node].member.key);
         for other in 0..3 {
             cluster.world.network.cut(key(3), key(other));
         }
-        let next = cluster.next(0, &[2, 3, 4]);
+        let next = cluster.next_layout(0, &[2, 3, 4]);
         let learned = cluster.nodes[3].coordinator.layouts().learn(&[next], |_| None);
         learned.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
         let replica = &cluster.nodes[3].coordinator.replica;
         let place = cluster.nodes[3]
             .coordinator
-            .place_of(held.epoch.partition, Spread::Majorities);
+            .place_of(row.epoch.partition, Spread::Majorities);
         let envelope = |call| place.envelope(call);
         let read = Call::Row {
-            key: held.key.clone(),
+            key: row.key.clone(),
             gate: None,
             request: Request::Read(Fetch::Head),
         };
@@ -351,59 +357,59 @@ fn new_owner_serves_no_reads_before_it_has_the_purge_watermarks() {
 #[test]
 fn a_replica_that_missed_an_old_delete_rejects_the_late_put_before_it_serves_local_reads() {
     Simulation::run(41, |simulation| async move {
-        let mut three = Cluster::start_purging(&simulation, 3, 3, LONG_AGE).await;
-        three.nodes[2].process.crash();
-        three.put(0, "deleted", &Bytes::from_static(b"body")).await.unwrap();
-        let put = three.objects(0).remove(0);
-        three.delete(0, "deleted").await.unwrap();
+        let mut cluster = Cluster::start_purging(&simulation, 3, 3, LONG_AGE).await;
+        cluster.nodes[2].process.crash();
+        cluster.put(0, "deleted", &Bytes::from_static(b"body")).await.unwrap();
+        let put = cluster.object_rows(0).remove(0);
+        cluster.delete(0, "deleted").await.unwrap();
         simulation.sleep(OLD).await;
-        three.resume(&simulation, 2).await;
+        cluster.resume(&simulation, 2).await;
 
-        assert!(three.local_report(2, &put).await.staleness_ms.is_some());
-        assert!(matches!(three.late_write(2, &put).await, Reply::Nack { .. }));
+        assert!(cluster.local_report(2, &put).await.staleness_ms.is_some());
+        assert!(matches!(cluster.deliver_late_write(2, &put).await, Reply::Nack { .. }));
     });
 }
 
 #[test]
-fn a_local_read_does_not_take_an_old_failed_delete_for_a_missing_row() {
+fn a_local_read_does_not_mistake_an_old_failed_delete_for_a_missing_row() {
     Simulation::run(42, |simulation| async move {
-        let mut three = Cluster::start_purging(&simulation, 3, 3, LONG_AGE).await;
-        three.nodes[2].process.crash();
-        three.put(0, "object", &Bytes::from_static(b"body")).await.unwrap();
-        let put = three.objects(0).remove(0);
+        let mut cluster = Cluster::start_purging(&simulation, 3, 3, LONG_AGE).await;
+        cluster.nodes[2].process.crash();
+        cluster.put(0, "object", &Bytes::from_static(b"body")).await.unwrap();
+        let put = cluster.object_rows(0).remove(0);
         // Replica 0 keeps the object, and only replica 1 receives the DELETE.
-        three.nodes[0].process.crash();
+        cluster.nodes[0].process.crash();
         let delete = Request::Write(Accepted {
-            ballot: three.nodes[1].coordinator.stamp(put.cell.ballot()),
+            ballot: cluster.nodes[1].coordinator.stamp(put.cell.ballot()),
             op: OpId([1; 16]),
             base: None,
             content: Content::Tombstone,
         });
-        three.send_row_request(1, 1, &put, delete).await;
+        cluster.send_row_request(1, 1, &put, delete).await;
         simulation.sleep(OLD).await;
-        three.resume(&simulation, 2).await;
+        cluster.resume(&simulation, 2).await;
 
-        let report = three.local_report(2, &put).await;
+        let report = cluster.local_report(2, &put).await;
         assert!(report.staleness_ms.is_some());
         assert!(report.accepted.is_none_or(|row| row.content == Content::Tombstone));
-        three.nodes[1].process.crash();
-        three.resume(&simulation, 0).await;
-        assert!(three.is_absent(0, "object").await);
+        cluster.nodes[1].process.crash();
+        cluster.resume(&simulation, 0).await;
+        assert!(cluster.is_absent(0, "object").await);
     });
 }
 
 #[test]
-fn a_comparison_during_a_purge_restores_no_tombstones_and_renews_no_ledger() {
+fn a_comparison_during_a_purge_restores_no_tombstones_and_does_not_reset_staleness() {
     const TOMBSTONES: u64 = 200;
     const INTERVAL_MS: u64 = 20;
     Simulation::run(43, |simulation| async move {
-        let three = Cluster::start_purging(&simulation, 3, 3, AGE).await;
+        let cluster = Cluster::start_purging(&simulation, 3, 3, AGE).await;
         for number in 0..TOMBSTONES {
-            three.delete(0, &number.to_string()).await.unwrap();
+            cluster.delete(0, &number.to_string()).await.unwrap();
         }
         // The replicas now accept a purge, but do not start one yet.
         simulation.sleep(AGE * 2 / 3).await;
-        let (tombstones, coordinator) = (three.objects(2), &three.nodes[2].coordinator);
+        let (tombstones, coordinator) = (cluster.object_rows(2), &cluster.nodes[2].coordinator);
         // Replica 2 purges ahead of the others, and compares the partition as often as it can.
         for StoredRow { epoch, key, cell } in &tombstones {
             let place = coordinator.place_of(epoch.partition, Spread::Majorities);
@@ -413,12 +419,12 @@ fn a_comparison_during_a_purge_restores_no_tombstones_and_renews_no_ledger() {
             coordinator.repairs().due.add([epoch.partition], Priority::Routine);
             simulation.sleep(Duration::from_millis(INTERVAL_MS)).await;
         }
-        assert_eq!(three.objects(2), []);
-        let staleness_ms = three.local_report(2, &tombstones[0]).await.staleness_ms;
+        assert_eq!(cluster.object_rows(2), []);
+        let staleness_ms = cluster.local_report(2, &tombstones[0]).await.staleness_ms;
         assert!(staleness_ms >= Some(TOMBSTONES * INTERVAL_MS), "{staleness_ms:?}");
 
         // The others never receive this purge, so the tombstones are restored, and then purged everywhere.
         simulation.sleep(2 * PURGE_TIME).await;
-        assert!((0..3).all(|at| three.objects(at).is_empty()));
+        assert!((0..3).all(|node| cluster.object_rows(node).is_empty()));
     });
 }

@@ -24,8 +24,8 @@ fn exact(objects: u64, bytes: u64, uploads: u64) -> Option<Usage> {
 }
 
 impl Cluster {
-    async fn usage(&self, at: usize) -> Option<Usage> {
-        let usage = self.nodes[at].store.usage(std::slice::from_ref(&self.bucket)).await;
+    async fn usage(&self, node: usize) -> Option<Usage> {
+        let usage = self.nodes[node].store.usage(std::slice::from_ref(&self.bucket)).await;
         usage.get(&self.bucket.id).copied()
     }
 }
@@ -34,36 +34,36 @@ impl Cluster {
 fn usage_is_exact_after_each_write_and_after_crashes() {
     for seed in 0..4 {
         Simulation::run(seed, |simulation| async move {
-            let mut three = Cluster::three(&simulation).await;
-            assert_eq!(three.usage(0).await, exact(0, 0, 0));
+            let mut cluster = Cluster::three_nodes(&simulation).await;
+            assert_eq!(cluster.usage(0).await, exact(0, 0, 0));
             let body = |bytes: usize| Bytes::from(vec![7; bytes]);
-            three.put(0, "one", &body(5)).await.unwrap();
-            assert_eq!(three.usage(1).await, exact(1, 5, 0));
-            three.put(1, "two", &body(100_000)).await.unwrap();
-            assert_eq!(three.usage(2).await, exact(2, 100_005, 0));
-            three.put(2, "one", &body(7)).await.unwrap();
-            assert_eq!(three.usage(0).await, exact(2, 100_007, 0));
-            three.delete(0, "two").await.unwrap();
-            three.delete(0, "two").await.unwrap();
-            three.delete(0, "never there").await.unwrap();
-            assert_eq!(three.usage(1).await, exact(1, 7, 0));
-            let store = three.nodes[0].store.clone();
+            cluster.put(0, "one", &body(5)).await.unwrap();
+            assert_eq!(cluster.usage(1).await, exact(1, 5, 0));
+            cluster.put(1, "two", &body(100_000)).await.unwrap();
+            assert_eq!(cluster.usage(2).await, exact(2, 100_005, 0));
+            cluster.put(2, "one", &body(7)).await.unwrap();
+            assert_eq!(cluster.usage(0).await, exact(2, 100_007, 0));
+            cluster.delete(0, "two").await.unwrap();
+            cluster.delete(0, "two").await.unwrap();
+            cluster.delete(0, "never there").await.unwrap();
+            assert_eq!(cluster.usage(1).await, exact(1, 7, 0));
+            let store = cluster.nodes[0].store.clone();
             let (origin, name) = (origin(), key("parts"));
-            let upload = store.create_upload(&origin, &three.bucket, &name, NewUpload::default());
+            let upload = store.create_upload(&origin, &cluster.bucket, &name, NewUpload::default());
             let upload = upload.await.unwrap();
-            assert_eq!(three.usage(1).await, exact(1, 7, 1));
+            assert_eq!(cluster.usage(1).await, exact(1, 7, 1));
 
             // One replica is offline and misses these writes.
-            three.nodes[2].process.crash();
-            let aborted = store.abort_upload(&origin, &three.bucket, &name, &upload);
-            aborted.await.unwrap();
-            three.put(0, "three", &body(3)).await.unwrap();
-            assert_eq!(three.usage(0).await, exact(2, 10, 0));
-            for at in [2, 0, 1] {
-                let rows = three.nodes[at].durable.rows.clone();
-                three.restart(at, rows);
+            cluster.nodes[2].process.crash();
+            let request = store.abort_upload(&origin, &cluster.bucket, &name, &upload);
+            request.await.unwrap();
+            cluster.put(0, "three", &body(3)).await.unwrap();
+            assert_eq!(cluster.usage(0).await, exact(2, 10, 0));
+            for node in [2, 0, 1] {
+                let rows = cluster.nodes[node].durable.rows.clone();
+                cluster.restart(node, rows);
                 simulation.sleep(SETTLE_TIME).await;
-                assert_eq!(three.usage(at).await, exact(2, 10, 0), "{at} is back");
+                assert_eq!(cluster.usage(node).await, exact(2, 10, 0), "{node} is back");
             }
         });
     }
@@ -72,29 +72,31 @@ fn usage_is_exact_after_each_write_and_after_crashes() {
 #[test]
 fn changes_by_an_older_version_are_counted_after_the_next_start() {
     Simulation::run(1, |simulation| async move {
-        let mut one = Cluster::start(&simulation, 1, 1).await;
+        let mut cluster = Cluster::start(&simulation, 1, 1).await;
         for number in 0..250 {
-            one.put(0, &format!("object {number}"), &Bytes::from_static(b"body"))
+            cluster
+                .put(0, &format!("object {number}"), &Bytes::from_static(b"body"))
                 .await
                 .unwrap();
         }
         simulation.sleep(SETTLE_TIME).await;
-        let rows = one.nodes[0].durable.rows.clone();
-        one.nodes[0].process.crash();
+        let rows = cluster.nodes[0].durable.rows.clone();
+        cluster.nodes[0].process.crash();
         // An older version starts and changes a row without updating the usage counters.
-        let env = one.nodes[0].process.restart().env();
+        let env = cluster.nodes[0].process.restart().env();
         let (older, _) = MemoryRows::open(&rows, env, Flush::ByHand).unwrap();
-        let mut heads = older.scan(b"h", b"i", usize::MAX).unwrap().value.into_iter();
-        let (object, _) = heads.find(|(key, _)| key.ends_with(b"object 7")).unwrap();
+        let mut rows_on_disk = older.scan(b"h", b"i", usize::MAX).unwrap().value.into_iter();
+        let (object, _) = rows_on_disk.find(|(key, _)| key.ends_with(b"object 7")).unwrap();
         older.apply(vec![(object, Change::Remove)]).unwrap();
         older.close().unwrap();
-        one.restart(0, rows);
+        cluster.restart(0, rows);
         simulation.sleep(SETTLE_TIME).await;
-        assert_eq!(one.usage(0).await, exact(249, 996, 0));
-        one.put(0, "object 3", &Bytes::from_static(b"longer body"))
+        assert_eq!(cluster.usage(0).await, exact(249, 996, 0));
+        cluster
+            .put(0, "object 3", &Bytes::from_static(b"longer body"))
             .await
             .unwrap();
-        assert_eq!(one.usage(0).await, exact(249, 1_003, 0));
+        assert_eq!(cluster.usage(0).await, exact(249, 1_003, 0));
     });
 }
 
@@ -102,21 +104,23 @@ fn changes_by_an_older_version_are_counted_after_the_next_start() {
 fn usage_stays_correct_while_the_bucket_moves_to_other_nodes() {
     for seed in 0..3 {
         Simulation::run(seed, |simulation| async move {
-            let four = Cluster::start(&simulation, 4, 3).await;
+            let cluster = Cluster::start(&simulation, 4, 3).await;
             for number in 0..150 {
-                four.put(0, &format!("object {number}"), &Bytes::from_static(b"body"))
+                cluster
+                    .put(0, &format!("object {number}"), &Bytes::from_static(b"body"))
                     .await
                     .unwrap();
             }
             for owners in [[2, 3, 4], [1, 2, 3]] {
-                four.change(0, &owners).await;
+                cluster.elect_owners(0, &owners).await;
                 let check = async {
                     loop {
-                        for at in 0..4 {
-                            let seen = four.usage(at).await.filter(|usage| usage.is_exact);
+                        for node in 0..4 {
+                            let exact_usage = cluster.usage(node).await.filter(|usage| usage.is_exact);
                             assert!(
-                                seen.is_none_or(|seen| (seen.objects, seen.bytes) == (150, 600)),
-                                "{seen:?}"
+                                exact_usage
+                                    .is_none_or(|exact_usage| (exact_usage.objects, exact_usage.bytes) == (150, 600)),
+                                "{exact_usage:?}"
                             );
                         }
                         simulation.sleep(Duration::from_millis(50)).await;
@@ -124,10 +128,10 @@ fn usage_stays_correct_while_the_bucket_moves_to_other_nodes() {
                 };
                 tokio::select! {
                     () = check => {}
-                    () = four.until_moved(&simulation, 0) => {}
+                    () = cluster.await_transition(&simulation, 0) => {}
                 }
                 simulation.sleep(SETTLE_TIME).await;
-                assert_eq!(four.usage(3).await, exact(150, 600, 0));
+                assert_eq!(cluster.usage(3).await, exact(150, 600, 0));
             }
         });
     }

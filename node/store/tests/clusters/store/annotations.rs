@@ -9,17 +9,17 @@ use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::store::annotations::{AnnotationDirective, AnnotationName, PutAnnotation};
 use trellis_s3api::store::{CopyObject, ObjectStore};
 
-use super::collection::{Cluster, LONG, block_hashes, bytes};
+use super::collection::{COLLECTION_TIME, Cluster, block_hashes, bytes};
 use crate::fixtures::key;
 
 impl Cluster {
-    async fn annotate(&self, of: &str, name: &str, text: &[u8]) -> Result<(), StoreError> {
+    async fn annotate(&self, object_name: &str, name: &str, text: &[u8]) -> Result<(), StoreError> {
         let put = PutAnnotation {
             name: AnnotationName::parse(name).unwrap(),
             object: WriteCondition::none(),
         };
-        let (of, text) = (key(of), Body::from_bytes(text.to_vec()));
-        let put = self.stores[0].put_annotation(&self.origin, &self.bucket, &of, put, text);
+        let (object_name, text) = (key(object_name), Body::from_bytes(text.to_vec()));
+        let put = self.stores[0].put_annotation(&self.origin, &self.bucket, &object_name, put, text);
         put.await.map(drop)
     }
 
@@ -33,8 +33,8 @@ impl Cluster {
             annotations: AnnotationDirective::Copy,
         };
         let to = key(to);
-        let copied = self.stores[1].copy_object(&self.origin, source, &self.bucket, &to, copy);
-        copied.await.map(drop)
+        let request = self.stores[1].copy_object(&self.origin, source, &self.bucket, &to, copy);
+        request.await.map(drop)
     }
 
     /// The bucket's usage in bytes.
@@ -58,14 +58,14 @@ fn space_of_replaced_or_orphaned_annotations_is_reclaimed() {
         cluster.annotate("b", "copied", &copied).await.unwrap();
         cluster.copy_to("b", "copy").await.unwrap();
         cluster.delete("b").await.unwrap();
-        cluster.sleep(LONG).await;
-        let kept = [&new[..], &copied].concat();
-        assert_eq!(cluster.stored(&[0, 1, 2]), block_hashes(&kept));
-        assert_eq!(cluster.usage_bytes().await, 2 + 4 + kept.len() as u64);
+        cluster.sleep(COLLECTION_TIME).await;
+        let live_content = [&new[..], &copied].concat();
+        assert_eq!(cluster.stored_blocks(&[0, 1, 2]), block_hashes(&live_content));
+        assert_eq!(cluster.usage_bytes().await, 2 + 4 + live_content.len() as u64);
         cluster.put("a", b"y").await.unwrap();
         cluster.delete("copy").await.unwrap();
-        cluster.sleep(LONG).await;
-        assert!(cluster.stored(&[0, 1, 2]).is_empty());
+        cluster.sleep(COLLECTION_TIME).await;
+        assert!(cluster.stored_blocks(&[0, 1, 2]).is_empty());
         assert_eq!(cluster.usage_bytes().await, 1);
     });
 }

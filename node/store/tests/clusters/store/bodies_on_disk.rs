@@ -21,11 +21,11 @@ const BLOCK_BYTES: usize = 300_000;
 /// All files below a directory that have the size of a full block.
 fn full_blocks(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    let found = entries.flat_map(|path| match path.is_dir() {
+    let files = entries.flat_map(|path| match path.is_dir() {
         true => full_blocks(&path),
         false => vec![path],
     });
-    found
+    files
         .filter(|path| fs::metadata(path).unwrap().len() == BLOCK_BYTES as u64)
         .collect()
 }
@@ -60,9 +60,9 @@ async fn ranges_are_read_correctly_and_a_corrupt_block_is_not_served() {
         Body::from_bytes(body.clone()),
     );
     put.await.unwrap();
-    let all = 0..body.len();
+    let entire_body = 0..body.len();
     for range in [
-        all.clone(),
+        entire_body.clone(),
         0..1,
         131_071..131_073,
         299_999..600_001,
@@ -76,7 +76,7 @@ async fn ranges_are_read_correctly_and_a_corrupt_block_is_not_served() {
     corrupt[200_000] ^= 1;
     fs::write(&blocks[0], corrupt).unwrap();
     assert!(
-        read(&node, &bucket, &key, all).await.is_err(),
+        read(&node, &bucket, &key, entire_body).await.is_err(),
         "the only replica is corrupt"
     );
     assert!(!blocks[0].exists(), "the corrupt block must be quarantined");

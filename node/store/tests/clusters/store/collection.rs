@@ -1,4 +1,7 @@
-//! Garbage collection reclaims all unreferenced blocks, and nothing else. Also defines the [`Cluster`] fixture.
+//! Garbage collection reclaims all unreferenced [blocks](trellis_spec::block), and nothing else. Also defines the
+//! [`Cluster`] fixture, whose helpers write through the first node and read through the second.
+//!
+//! The *manifest* of a large object lists its blocks or parts, and is stored in separate rows, its *pages*.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,8 +29,9 @@ use crate::fixtures::{get, key, member, origin};
 
 const BLOCK_BYTES: usize = 64 << 10;
 /// Longer than the upload timeout, the clock skew, the grace period and several collector rounds together.
-pub(super) const LONG: Duration = Duration::from_secs(120);
+pub(super) const COLLECTION_TIME: Duration = Duration::from_secs(120);
 
+/// Small blocks and short timeouts, so that garbage is collected within minutes.
 pub(crate) fn limits() -> Limits {
     Limits {
         inline_max_bytes: 1 << 10,
@@ -65,11 +69,11 @@ impl Cluster {
     }
 
     pub(super) async fn start_with(simulation: Simulation, limits: Limits) -> Self {
-        Cluster::of_size(simulation, limits, 3).await
+        Cluster::with_node_count(simulation, limits, 3).await
     }
 
     /// Up to six nodes, with three replicas.
-    pub(super) async fn of_size(simulation: Simulation, limits: Limits, count: usize) -> Self {
+    pub(super) async fn with_node_count(simulation: Simulation, limits: Limits, count: usize) -> Self {
         let network = SimulatedNetwork::new(&simulation, Faults::none());
         let members: Vec<Member> = (1..).take(count).map(member).collect();
         let layout = initial(members.clone(), 3, 16).unwrap();
@@ -78,9 +82,9 @@ impl Cluster {
         let rows: Vec<MemoryDisk> = (0..count).map(|_| MemoryDisk::new()).collect();
         let blocks: Vec<MemoryBlockDisk> = (0..count).map(|_| MemoryBlockDisk::new()).collect();
         let origin = origin();
-        let boot = |at: usize| {
-            let disks = (&rows[at], &blocks[at]);
-            boot(&network, &nodes[at], &limits, &layout, &members[at], disks)
+        let boot = |node: usize| {
+            let disks = (&rows[node], &blocks[node]);
+            boot(&network, &nodes[node], &limits, &layout, &members[node], disks)
         };
         let stores: Vec<ClusterStore> = (0..count).map(boot).collect();
         let name = BucketName::parse("bucket").unwrap();
@@ -100,12 +104,13 @@ impl Cluster {
         }
     }
 
-    pub(super) fn restart(&mut self, at: usize) {
-        self.nodes[at] = self.nodes[at].restart();
-        self.rows[at].crash();
-        let (node, member) = (&self.nodes[at], &self.members[at]);
-        let disks = (&self.rows[at], &self.blocks[at]);
-        self.stores[at] = boot(&self.network, node, &self.limits, &self.layout, member, disks);
+    /// Crashes a node, and starts it again from its disks.
+    pub(super) fn restart(&mut self, node_index: usize) {
+        self.nodes[node_index] = self.nodes[node_index].restart();
+        self.rows[node_index].crash();
+        let (node, member) = (&self.nodes[node_index], &self.members[node_index]);
+        let disks = (&self.rows[node_index], &self.blocks[node_index]);
+        self.stores[node_index] = boot(&self.network, node, &self.limits, &self.layout, member, disks);
     }
 
     pub(crate) async fn put(&self, name: &str, bytes: &[u8]) -> Result<(), StoreError> {
@@ -134,25 +139,25 @@ impl Cluster {
             .unwrap()
     }
 
-    pub(crate) async fn part(&self, name: &str, upload: &UploadId, number: u16, bytes: &[u8]) -> PartInfo {
+    pub(crate) async fn upload_part(&self, name: &str, upload: &UploadId, number: u16, bytes: &[u8]) -> PartInfo {
         let target = PartTarget {
             key: key(name),
             upload: upload.clone(),
             number,
         };
         let body = Incoming::from_bytes(bytes.to_vec());
-        let stored = self.stores[0].put_part(&self.origin, &self.bucket, &target, body);
-        stored.await.unwrap()
+        let request = self.stores[0].put_part(&self.origin, &self.bucket, &target, body);
+        request.await.unwrap()
     }
 
     pub(crate) async fn complete(&self, name: &str, upload: &UploadId, parts: &[PartInfo]) {
-        let named = |part: &PartInfo| NamedPart {
+        let to_named_part = |part: &PartInfo| NamedPart {
             number: part.number,
             etag: part.etag.clone(),
             checksum: None,
         };
         let completion = Completion {
-            parts: parts.iter().map(named).collect(),
+            parts: parts.iter().map(to_named_part).collect(),
             ..Completion::default()
         };
         let condition = WriteCondition::none();
@@ -163,9 +168,9 @@ impl Cluster {
     }
 
     /// The first page of an object's manifest.
-    async fn page(&self, name: &str) -> Address {
+    async fn first_manifest_page(&self, name: &str) -> Address {
         let object = self
-            .live(BucketIndex::of(&self.bucket).object(&key(name)).address)
+            .live_row(BucketIndex::of(&self.bucket).object(&key(name)).address)
             .await;
         match object {
             Some(Row::Object(Object {
@@ -176,15 +181,16 @@ impl Cluster {
         }
     }
 
-    async fn live(&self, address: Address) -> Option<Row> {
+    /// Reads a row from a quorum; `None` if it is missing or deleted.
+    async fn live_row(&self, address: Address) -> Option<Row> {
         let target = Target::of(address);
         let read = self.stores[1].coordinator.read_row(&target, Fetch::Head).await;
         read.unwrap().into_live()
     }
 
     /// The hashes of the blocks on any of these nodes' disks.
-    pub(crate) fn stored(&self, nodes: &[usize]) -> BTreeSet<BlockName> {
-        nodes.iter().flat_map(|at| self.blocks[*at].names()).collect()
+    pub(crate) fn stored_blocks(&self, nodes: &[usize]) -> BTreeSet<BlockName> {
+        nodes.iter().flat_map(|node| self.blocks[*node].names()).collect()
     }
 
     pub(crate) async fn sleep(&self, duration: Duration) {
@@ -192,6 +198,7 @@ impl Cluster {
     }
 }
 
+/// Starts a node's store with the workers that collect blocks, abort idle uploads and apply lifecycle rules.
 fn boot(
     network: &SimulatedNetwork,
     node: &SimulatedNode,
@@ -203,9 +210,10 @@ fn boot(
     let (env, store) = (node.env(), start(network, node, limits, layout, member, disks));
     let collector = Collector::new(store.coordinator.clone());
     env.spawner.spawn("collector", Box::pin(collector.run()));
-    env.spawner.spawn("uploads", Box::pin(store.clone().watch_uploads()));
     env.spawner
-        .spawn("lifecycle", Box::pin(store.clone().carry_out_lifecycles()));
+        .spawn("uploads", Box::pin(store.clone().run_upload_expiry()));
+    env.spawner
+        .spawn("lifecycle", Box::pin(store.clone().run_lifecycle_worker()));
     store
 }
 
@@ -227,20 +235,20 @@ pub(crate) fn block_hashes(bytes: &[u8]) -> BTreeSet<BlockName> {
 fn only_blocks_of_overwritten_or_deleted_objects_are_collected() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
-        let (old, new, gone) = (bytes(1, 3), bytes(2, 3), bytes(3, 2));
+        let (old, new, deleted) = (bytes(1, 3), bytes(2, 3), bytes(3, 2));
         cluster.put("a", &old).await.unwrap();
         cluster.put("a", &new).await.unwrap();
         cluster
             .put("shared", &[&old[..BLOCK_BYTES], &new[..BLOCK_BYTES]].concat())
             .await
             .unwrap();
-        cluster.put("b", &gone).await.unwrap();
+        cluster.put("b", &deleted).await.unwrap();
         cluster.delete("b").await.unwrap();
-        assert!(cluster.stored(&[0, 1, 2]).is_superset(&block_hashes(&gone)));
-        cluster.sleep(LONG).await;
+        assert!(cluster.stored_blocks(&[0, 1, 2]).is_superset(&block_hashes(&deleted)));
+        cluster.sleep(COLLECTION_TIME).await;
         let mut expected = block_hashes(&new);
         expected.extend(block_hashes(&old[..BLOCK_BYTES]));
-        assert_eq!(cluster.stored(&[0, 1, 2]), expected);
+        assert_eq!(cluster.stored_blocks(&[0, 1, 2]), expected);
         assert_eq!(cluster.get("a").await.unwrap(), new);
         cluster.get("shared").await.unwrap();
     });
@@ -255,7 +263,7 @@ fn blocks_are_not_collected_before_the_deadline_and_grace_period() {
         cluster.delete("a").await.unwrap();
         // The minimum delay: an upload timeout of 10 s plus 1 s for this size, 1 s of clock skew, and 5 s of grace.
         cluster.sleep(Duration::from_secs(14)).await;
-        assert_eq!(cluster.stored(&[0]), block_hashes(&old));
+        assert_eq!(cluster.stored_blocks(&[0]), block_hashes(&old));
     });
 }
 
@@ -269,13 +277,13 @@ fn node_that_missed_a_delete_collects_its_blocks_after_a_restart() {
         cluster.sleep(Duration::from_secs(5)).await;
         cluster.nodes[2].crash();
         cluster.delete("a").await.unwrap();
-        cluster.sleep(LONG).await;
-        assert_eq!(cluster.stored(&[0, 1]), block_hashes(&new));
-        assert!(cluster.stored(&[2]).is_superset(&block_hashes(&old)));
+        cluster.sleep(COLLECTION_TIME).await;
+        assert_eq!(cluster.stored_blocks(&[0, 1]), block_hashes(&new));
+        assert!(cluster.stored_blocks(&[2]).is_superset(&block_hashes(&old)));
         cluster.restart(2);
         // The node's stale row still refers to the object, and is only occasionally checked against a quorum.
-        cluster.sleep(LONG * 4).await;
-        assert_eq!(cluster.stored(&[2]), block_hashes(&new));
+        cluster.sleep(COLLECTION_TIME * 4).await;
+        assert_eq!(cluster.stored_blocks(&[2]), block_hashes(&new));
     });
 }
 
@@ -292,7 +300,7 @@ fn garbage_does_not_accumulate_when_it_outpaces_the_configured_rate() {
             cluster.put("again and again", &body).await.unwrap();
             cluster.sleep(Duration::from_secs(1) / PER_S).await;
         }
-        let stored = cluster.stored(&[0]).len();
+        let stored = cluster.stored_blocks(&[0]).len();
         assert!(stored < (SECONDS * PER_S) as usize, "{stored} blocks");
     });
 }
@@ -308,16 +316,16 @@ fn download_fails_if_its_blocks_are_collected_meanwhile() {
         let first = stream.next().await.unwrap().unwrap();
         assert_eq!(first[..], old[..first.len()]);
         cluster.delete("a").await.unwrap();
-        cluster.sleep(LONG).await;
+        cluster.sleep(COLLECTION_TIME).await;
         let mut received = first.len();
-        let failed = loop {
+        let failure = loop {
             match stream.next().await {
                 Some(Ok(chunk)) => received += chunk.len(),
                 Some(Err(error)) => break Some(error),
                 None => break None,
             }
         };
-        assert!(failed.is_some() && received < old.len());
+        assert!(failure.is_some() && received < old.len());
     });
 }
 
@@ -329,10 +337,10 @@ fn download_of_a_deleted_multipart_object_continues_during_the_grace_period() {
         let mut parts = Vec::new();
         for number in 1..=20_u8 {
             let part = bytes(number, 1);
-            parts.push(cluster.part("a", &upload, number.into(), &part).await);
+            parts.push(cluster.upload_part("a", &upload, number.into(), &part).await);
         }
         cluster.complete("a", &upload, &parts).await;
-        cluster.sleep(LONG).await;
+        cluster.sleep(COLLECTION_TIME).await;
         let reader = cluster.stores[1].get_object(&cluster.bucket, &key("a")).await.unwrap();
         let size = reader.info().size;
         let mut stream = reader.read(0..size);
@@ -349,46 +357,48 @@ fn download_of_a_deleted_multipart_object_continues_during_the_grace_period() {
 
 #[test]
 fn manifest_pages_are_collected_with_their_object() {
-    const MANY: usize = 70;
+    const MANY_BLOCKS: usize = 70;
     Simulation::run(7, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
-        cluster.put("whole", &bytes(1, MANY)).await.unwrap();
-        cluster.put("stays", &bytes(2, MANY)).await.unwrap();
+        cluster.put("plain", &bytes(1, MANY_BLOCKS)).await.unwrap();
+        cluster.put("stays", &bytes(2, MANY_BLOCKS)).await.unwrap();
         let upload = cluster.start_upload("in parts").await;
-        let part = cluster.part("in parts", &upload, 1, &bytes(3, MANY)).await;
+        let part = cluster
+            .upload_part("in parts", &upload, 1, &bytes(3, MANY_BLOCKS))
+            .await;
         cluster.complete("in parts", &upload, &[part]).await;
-        let of_parts = cluster.page("in parts").await;
-        let Some(Row::Page(page)) = cluster.live(of_parts.clone()).await else {
+        let parts_page = cluster.first_manifest_page("in parts").await;
+        let Some(Row::Page(page)) = cluster.live_row(parts_page.clone()).await else {
             panic!("no page");
         };
         let Manifest::Parts(parts) = page.listed else {
             panic!("no parts");
         };
-        let Some(Row::Part(part)) = cluster.live(parts[0].part.clone()).await else {
+        let Some(Row::Part(part)) = cluster.live_row(parts[0].part.clone()).await else {
             panic!("no part");
         };
-        let Body::Paged(of_part) = part.body else {
+        let Body::Paged(part_pages) = part.body else {
             panic!("the part has no manifest");
         };
         let pages = [
-            cluster.page("whole").await,
-            of_parts,
-            Address::manifest(of_part.manifest, 0),
+            cluster.first_manifest_page("plain").await,
+            parts_page,
+            Address::manifest(part_pages.manifest, 0),
         ];
-        let stays = cluster.page("stays").await;
-        cluster.sleep(LONG).await;
+        let surviving_page = cluster.first_manifest_page("stays").await;
+        cluster.sleep(COLLECTION_TIME).await;
         for page in &pages {
-            assert!(cluster.live(page.clone()).await.is_some(), "{page:?} is needed");
+            assert!(cluster.live_row(page.clone()).await.is_some(), "{page:?} is needed");
         }
-        for name in ["whole", "in parts"] {
+        for name in ["plain", "in parts"] {
             cluster.delete(name).await.unwrap();
         }
-        cluster.sleep(LONG).await;
+        cluster.sleep(COLLECTION_TIME).await;
         for page in pages {
-            assert_eq!(cluster.live(page).await, None);
+            assert_eq!(cluster.live_row(page).await, None);
         }
-        assert!(cluster.live(stays).await.is_some());
-        assert_eq!(cluster.get("stays").await.unwrap(), bytes(2, MANY));
+        assert!(cluster.live_row(surviving_page).await.is_some());
+        assert_eq!(cluster.get("stays").await.unwrap(), bytes(2, MANY_BLOCKS));
     });
 }
 
@@ -405,11 +415,11 @@ fn block_that_is_uploaded_again_during_collection_is_kept() {
                 cluster.sleep(simulation.draw_duration(Duration::from_secs(20))).await;
             }
             cluster.put("last", &content).await.unwrap();
-            cluster.sleep(LONG).await;
+            cluster.sleep(COLLECTION_TIME).await;
             assert_eq!(cluster.get("last").await.unwrap(), content, "seed {seed}");
             cluster.delete("last").await.unwrap();
-            cluster.sleep(LONG).await;
-            assert_eq!(cluster.stored(&[0, 1, 2]), BTreeSet::new(), "seed {seed}");
+            cluster.sleep(COLLECTION_TIME).await;
+            assert_eq!(cluster.stored_blocks(&[0, 1, 2]), BTreeSet::new(), "seed {seed}");
         });
     }
 }
@@ -418,29 +428,29 @@ fn block_that_is_uploaded_again_during_collection_is_kept() {
 fn parts_are_kept_until_their_upload_is_aborted_or_their_object_is_replaced() {
     Simulation::run(6, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
-        let (one, two, three_nodes) = (bytes(1, 80), bytes(2, 2), bytes(3, 2));
+        let (first_part, second_part, aborted_part) = (bytes(1, 80), bytes(2, 2), bytes(3, 2));
         let upload = cluster.start_upload("a").await;
         let parts = [
-            cluster.part("a", &upload, 1, &one).await,
-            cluster.part("a", &upload, 2, &two).await,
+            cluster.upload_part("a", &upload, 1, &first_part).await,
+            cluster.upload_part("a", &upload, 2, &second_part).await,
         ];
         let aborted = cluster.start_upload("a").await;
-        cluster.part("a", &aborted, 1, &three_nodes).await;
-        cluster.sleep(LONG).await;
-        assert_eq!(cluster.stored(&[0]).len(), 84, "open uploads keep their parts");
+        cluster.upload_part("a", &aborted, 1, &aborted_part).await;
+        cluster.sleep(COLLECTION_TIME).await;
+        assert_eq!(cluster.stored_blocks(&[0]).len(), 84, "open uploads keep their parts");
         cluster.complete("a", &upload, &parts).await;
         let (origin, bucket) = (&cluster.origin, &cluster.bucket);
         let abort = cluster.stores[0]
             .abort_upload(origin, bucket, &key("a"), &aborted)
             .await;
         abort.unwrap();
-        cluster.sleep(LONG).await;
-        let whole = [one, two].concat();
-        assert_eq!(cluster.stored(&[0, 1, 2]), block_hashes(&whole));
-        assert_eq!(cluster.get("a").await.unwrap(), whole);
+        cluster.sleep(COLLECTION_TIME).await;
+        let entire_body = [first_part, second_part].concat();
+        assert_eq!(cluster.stored_blocks(&[0, 1, 2]), block_hashes(&entire_body));
+        assert_eq!(cluster.get("a").await.unwrap(), entire_body);
         cluster.put("a", b"small").await.unwrap();
-        cluster.sleep(LONG).await;
-        assert_eq!(cluster.stored(&[0, 1, 2]), BTreeSet::new());
+        cluster.sleep(COLLECTION_TIME).await;
+        assert_eq!(cluster.stored_blocks(&[0, 1, 2]), BTreeSet::new());
     });
 }
 
@@ -459,8 +469,8 @@ fn crash_during_collection_neither_loses_nor_leaks_blocks() {
                 cluster.sleep(simulation.draw_duration(Duration::from_secs(8))).await;
                 cluster.restart(2);
             }
-            cluster.sleep(LONG * 4).await;
-            assert_eq!(cluster.stored(&[0, 1, 2]), block_hashes(&new), "seed {seed}");
+            cluster.sleep(COLLECTION_TIME * 4).await;
+            assert_eq!(cluster.stored_blocks(&[0, 1, 2]), block_hashes(&new), "seed {seed}");
             assert_eq!(cluster.get("a").await.unwrap(), new, "seed {seed}");
             assert_eq!(cluster.get("b").await.unwrap(), new, "seed {seed}");
         });

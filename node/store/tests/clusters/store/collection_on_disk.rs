@@ -13,7 +13,7 @@ use trellis_link::{Lane, LinkError, Message, Network, PeerId};
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
 use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject, read_whole};
+use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject, read_as_body};
 use trellis_spec::layout::{Knowledge, initial};
 use trellis_spec::peer::Peer;
 use trellis_storage::{BlockFiles, BlockSetup, DataFolder, DiskRows, RowsConfig};
@@ -132,11 +132,11 @@ async fn collection_resumes_after_the_process_is_killed() {
     assert_eq!(node.collector.round().await, CollectionCounts::default(), "too early");
 
     ahead_us.fetch_add(HOUR_US, Ordering::Relaxed);
-    let dropped = CollectionCounts {
+    let expected_counts = CollectionCounts {
         references: 3,
         ..CollectionCounts::default()
     };
-    assert_eq!(node.collector.round().await, dropped);
+    assert_eq!(node.collector.round().await, expected_counts);
     assert_eq!(files(&blocks), 5, "blocks stay during the grace period");
     // There is no clean shutdown, so the next start rebuilds its state from the log.
     drop(node);
@@ -149,6 +149,6 @@ async fn collection_resumes_after_the_process_is_killed() {
     assert_eq!(files(&blocks), 3);
     let reader = node.store.get_object(&bucket, &key("kept")).await.unwrap();
     assert_eq!(reader.info().size, 3 * BLOCK_BYTES as u64);
-    let mut body = read_whole(reader, None);
+    let mut body = read_as_body(reader, None);
     while let trellis_s3api::body::BodyItem::Data(_) = body.next().await.unwrap() {}
 }

@@ -32,7 +32,7 @@ impl Cluster {
 }
 
 /// A body that panics if it is read.
-fn unread() -> Body {
+fn unreadable_body() -> Body {
     let stream = stream::once(async { panic!("the body must not be read") });
     Body::from_stream(Box::pin(stream), BODY_BYTES as u64)
 }
@@ -43,16 +43,16 @@ fn write_with_a_failing_condition_is_rejected_before_its_body_is_read() {
         let cluster = Cluster::start_with(simulation, Limits::default()).await;
         let (create, body) = (WriteCondition::create(), Bytes::from(vec![7; BODY_BYTES]));
         let other = WriteCondition::replace(Etag::parse("0123456789abcdef0123456789abcdef"));
-        let missing = cluster.put_if("first", &other, unread()).await;
+        let missing = cluster.put_if("first", &other, unreadable_body()).await;
         assert_eq!(missing, Err(StoreError::NoSuchKey));
-        let written = cluster.put_if("first", &create, Body::from_bytes(body.clone())).await;
+        let first_result = cluster.put_if("first", &create, Body::from_bytes(body.clone())).await;
         for condition in [&create, &other] {
-            let rejected = cluster.put_if("second", condition, unread()).await;
+            let rejected = cluster.put_if("second", condition, unreadable_body()).await;
             assert_eq!(rejected, Err(StoreError::PreconditionFailed));
         }
         // The client missed the successful response, and retries.
-        let again = cluster.put_if("first", &create, Body::from_bytes(body)).await;
-        assert!(written.is_ok());
-        assert_eq!(again, written);
+        let retry = cluster.put_if("first", &create, Body::from_bytes(body)).await;
+        assert!(first_result.is_ok());
+        assert_eq!(retry, first_result);
     });
 }

@@ -1,4 +1,7 @@
-//! Authenticated encryption: what the rows reveal, and what happens when they are altered.
+//! Authenticated encryption: rows reveal nothing about the content, and altered rows are rejected.
+//!
+//! An object is *sealed* if it has its own key, which is stored in wrapped form in its headers. Its *envelope* is the
+//! header that authenticates its metadata.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -25,7 +28,7 @@ use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{Address, Blob, BlockName, Body, Manifest, PartRef, Row};
 use trellis_storage::Change;
 use trellis_store::body::parts::stored_parts;
-use trellis_store::common::ids::upload_id;
+use trellis_store::common::ids::parse_upload_id;
 use trellis_store::common::index::BucketIndex;
 use trellis_store::common::support::CoordinatorExt;
 
@@ -48,13 +51,13 @@ fn bytes(size: usize, seed: u8) -> Vec<u8> {
 }
 
 pub(super) fn completion(parts: &[PartInfo]) -> Completion {
-    let named = |part: &PartInfo| NamedPart {
+    let to_named_part = |part: &PartInfo| NamedPart {
         number: part.number,
         etag: part.etag.clone(),
         checksum: part.checksums.first().copied(),
     };
     Completion {
-        parts: parts.iter().map(named).collect(),
+        parts: parts.iter().map(to_named_part).collect(),
         ..Completion::default()
     }
 }
@@ -70,7 +73,7 @@ impl Cluster {
         };
         let (seal, key) = Seal::with_scheme(&self.stores[0], scheme, method, &wrapping);
         let metadata = Metadata {
-            beside: seal.to_beside(),
+            beside: seal.to_internal_metadata(),
             ..Metadata::default()
         };
         (metadata, key)
@@ -92,13 +95,15 @@ impl Cluster {
     }
 
     async fn put_with_customer_key(&self, name: &str, bytes: &[u8]) -> ObjectInfo {
-        let how = (Scheme::Gcm, customer_method());
-        self.put_sealed(name, how, WriteCondition::none(), bytes).await.unwrap()
+        let encryption = (Scheme::Gcm, customer_method());
+        self.put_sealed(name, encryption, WriteCondition::none(), bytes)
+            .await
+            .unwrap()
     }
 
     async fn get_with_customer_key(&self, name: &str) -> Result<(ObjectInfo, Vec<u8>), StoreError> {
         let mut reader = self.stores[1].get_object(&self.bucket, &key(name)).await?;
-        let seal = Seal::of(&reader.info().metadata).unwrap().unwrap();
+        let seal = Seal::from_metadata(&reader.info().metadata).unwrap().unwrap();
         reader.try_unlock(seal.open(&self.stores[1], Some(&customer())).await.unwrap())?;
         let info = reader.info().clone();
         let chunks: Vec<_> = reader.read(0..info.size).try_collect().await?;
@@ -112,9 +117,9 @@ impl Cluster {
         checksum: Option<(Algorithm, ChecksumKind)>,
     ) -> UploadId {
         let (metadata, _) = self.seal(scheme, customer_method()).await;
-        let new = NewUpload { metadata, checksum };
+        let new_upload = NewUpload { metadata, checksum };
         self.stores[0]
-            .create_upload(&self.origin, &self.bucket, &key(name), new)
+            .create_upload(&self.origin, &self.bucket, &key(name), new_upload)
             .await
             .unwrap()
     }
@@ -125,10 +130,10 @@ impl Cluster {
             upload: upload.clone(),
             number,
         };
-        let body = Incoming::from_bytes(bytes.to_vec()).asking_for(Some(Algorithm::Crc32));
+        let body = Incoming::from_bytes(bytes.to_vec()).with_checksum_algorithm(Some(Algorithm::Crc32));
         let body = body.with_customer_key(Some(customer()));
-        let stored = self.stores[0].put_part(&self.origin, &self.bucket, &target, body);
-        stored.await.unwrap()
+        let request = self.stores[0].put_part(&self.origin, &self.bucket, &target, body);
+        request.await.unwrap()
     }
 
     async fn complete_sealed(
@@ -165,10 +170,10 @@ impl Cluster {
     /// Replaces a row on every replica, as someone with access to the disks could.
     async fn overwrite(&self, address: &Address, row: Row) {
         let (store, target) = (&self.stores[2], Target::of(address.clone()));
-        let written = store
+        let request = store
             .coordinator
             .write_row(&target, store.coordinator.fresh_op(), Content::Value(row), u64::MAX);
-        written.await.unwrap();
+        request.await.unwrap();
     }
 }
 
@@ -181,17 +186,17 @@ fn rows_hold_no_checksum_etag_or_key_digest() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
         assert_eq!(cluster.stores[0].scheme().await, Scheme::Gcm);
-        let named = Method::Named {
+        let named_key = Method::Named {
             id: DEFAULT_KEY.to_owned(),
             bucket_key: false,
             context: None,
         };
-        for method in [Method::Cluster, named, customer_method()] {
+        for method in [Method::Cluster, named_key, customer_method()] {
             let customer_key = method.key_name().is_none().then(customer);
             let put = cluster.put_sealed("a", (Scheme::Gcm, method), WriteCondition::none(), b"1234");
             let info = put.await.unwrap();
             let checksum = Checksum::of(Algorithm::Crc64Nvme, b"1234");
-            assert_eq!(info.checksum.map(|sum| sum.value), Some(checksum));
+            assert_eq!(info.checksum.map(|stored| stored.value), Some(checksum));
             let row = format!("{:?}", cluster.row(&cluster.address("a")).await);
             for secret in [&checksum.to_base64()[..], info.etag.as_str(), customer().md5()] {
                 assert!(!row.contains(secret), "{secret} in {row}");
@@ -215,10 +220,10 @@ fn listings_and_conditions_use_the_plaintext_etag() {
             from: Bound::Unbounded,
             limit: 10,
         };
-        let listed = cluster.stores[1].scan(&cluster.bucket, scan).await.unwrap().entries;
+        let entries = cluster.stores[1].scan(&cluster.bucket, scan).await.unwrap().entries;
         let checksum = Some((Algorithm::Crc64Nvme, ChecksumKind::FullObject));
         assert_eq!(
-            (&listed[0].etag, listed[0].size, listed[0].checksum),
+            (&entries[0].etag, entries[0].size, entries[0].checksum),
             (&etag, 5, checksum)
         );
         let if_match = |etag| WriteCondition {
@@ -295,8 +300,8 @@ fn a_chunk_that_fails_authentication_is_read_from_another_replica() {
             cluster.sealed_part("parts", &upload, 1, &large).await,
             cluster.sealed_part("parts", &upload, 2, &small).await,
         ];
-        let completed = cluster.complete_sealed("parts", &upload, &parts, Some(customer()));
-        completed.await.unwrap();
+        let request = cluster.complete_sealed("parts", &upload, &parts, Some(customer()));
+        request.await.unwrap();
         cluster.sleep(Duration::from_secs(1)).await;
 
         // The reading node has altered inline bodies and no blocks, and one of its peers alters blocks.
@@ -310,17 +315,17 @@ fn a_chunk_that_fails_authentication_is_read_from_another_replica() {
         for name in cluster.blocks[1].names() {
             cluster.blocks[1].lose(name);
         }
-        let serve = |at: usize, alters: bool| {
-            let service = ReplicaService::new(cluster.stores[at].coordinator.replica.clone());
+        let serve = |node: usize, alters: bool| {
+            let service = ReplicaService::new(cluster.stores[node].coordinator.replica.clone());
             let service: Arc<dyn Service> = match alters {
                 true => Arc::new(AlteringService(service)),
                 false => Arc::new(service),
             };
-            let id = PeerId(cluster.members[at].key);
-            cluster.network.attach(&cluster.nodes[at], id, service)
+            let id = PeerId(cluster.members[node].key);
+            cluster.network.attach(&cluster.nodes[node], id, service)
         };
         for altering in [0, 2] {
-            let _endpoints = [0, 2].map(|at| serve(at, at == altering));
+            let _endpoints = [0, 2].map(|node| serve(node, node == altering));
             let both = [&large[..], &small].concat();
             for (name, expected) in [("inline", &small), ("blocks", &large), ("parts", &both)] {
                 assert!(
@@ -329,7 +334,7 @@ fn a_chunk_that_fails_authentication_is_read_from_another_replica() {
                 );
             }
         }
-        let _endpoints = [0, 2].map(|at| serve(at, true));
+        let _endpoints = [0, 2].map(|node| serve(node, true));
         assert!(cluster.get_with_customer_key("blocks").await.is_err());
 
         // The reads have listed the altered inline bodies for repair.
@@ -349,7 +354,7 @@ fn parts_cannot_be_reordered_dropped_or_replaced_by_an_earlier_upload() {
         for customer_key in [Some(customer()), None] {
             let upload = cluster.start_sealed_upload("a", Scheme::Gcm, None).await;
             cluster.sealed_part("a", &upload, 1, &bytes(100, 0)).await;
-            let stored = stored_parts(&cluster.stores[0].coordinator, upload_id(&upload).unwrap(), 0, 10).await;
+            let stored = stored_parts(&cluster.stores[0].coordinator, parse_upload_id(&upload).unwrap(), 0, 10).await;
             let earlier = stored.unwrap().0.remove(&1).unwrap().remove(0);
             let earlier_row = cluster.row(&earlier.address).await;
             let first = cluster.sealed_part("a", &upload, 1, &bytes(100, 1)).await;
@@ -370,22 +375,22 @@ fn parts_cannot_be_reordered_dropped_or_replaced_by_an_earlier_upload() {
             let Row::Page(page) = cluster.row(&address).await else {
                 panic!("a manifest has pages")
             };
-            let Manifest::Parts(listed) = page.listed.clone() else {
+            let Manifest::Parts(entries) = page.listed.clone() else {
                 panic!("the page lists parts")
             };
-            let [first, second] = <[PartRef; 2]>::try_from(listed).unwrap();
+            let [first, second] = <[PartRef; 2]>::try_from(entries).unwrap();
             let replaced = PartRef {
                 part: earlier.address,
                 op: earlier.op,
                 ..first.clone()
             };
-            for listed in [
+            for entries in [
                 vec![second.clone(), first.clone()],
                 vec![first.clone()],
                 vec![replaced, second],
             ] {
                 let mut page = page.clone();
-                page.listed = Manifest::Parts(listed);
+                page.listed = Manifest::Parts(entries);
                 cluster.overwrite(&address, Row::Page(page)).await;
                 assert!(is_rejected(&cluster.get_with_customer_key("a").await));
             }
@@ -402,29 +407,29 @@ fn multipart_checksums_need_the_customer_key_in_both_schemes() {
         let cluster = Cluster::start(simulation).await;
         let content = [bytes(140_000, 1), bytes(10, 2)];
         for scheme in [Scheme::Ctr, Scheme::Gcm] {
-            let agreed = Some((Algorithm::Crc32, ChecksumKind::FullObject));
-            let upload = cluster.start_sealed_upload("a", scheme, agreed).await;
+            let upload_checksum = Some((Algorithm::Crc32, ChecksumKind::FullObject));
+            let upload = cluster.start_sealed_upload("a", scheme, upload_checksum).await;
             let parts = [
                 cluster.sealed_part("a", &upload, 1, &content[0]).await,
                 cluster.sealed_part("a", &upload, 2, &content[1]).await,
             ];
             for customer_key in [Some(customer()), None] {
                 let (store, name) = (&cluster.stores[1], key("a"));
-                let listed = store.list_parts_with_key(&cluster.bucket, &name, &upload, 0, 10, customer_key.as_ref());
-                let listed = listed.await.unwrap().parts;
-                assert_eq!(listed[1].etag, parts[1].etag);
+                let request = store.list_parts_with_key(&cluster.bucket, &name, &upload, 0, 10, customer_key.as_ref());
+                let entries = request.await.unwrap().parts;
+                assert_eq!(entries[1].etag, parts[1].etag);
                 let is_readable = scheme == Scheme::Ctr || customer_key.is_some();
                 let expected = is_readable.then(|| Checksum::of(Algorithm::Crc32, &content[1]));
-                assert_eq!(listed[1].checksum(Algorithm::Crc32), expected);
+                assert_eq!(entries[1].checksum(Algorithm::Crc32), expected);
             }
-            for wrong in [None, Some(CustomerKey::new([1; 32]))] {
-                let rejected = cluster.complete_sealed("a", &upload, &parts, wrong).await;
+            for wrong_key in [None, Some(CustomerKey::new([1; 32]))] {
+                let rejected = cluster.complete_sealed("a", &upload, &parts, wrong_key).await;
                 assert!(matches!(rejected, Err(StoreError::InvalidRequest(_))), "{rejected:?}");
             }
             let complete = || cluster.complete_sealed("a", &upload, &parts, Some(customer()));
             let info = complete().await.unwrap();
             let checksum = Checksum::of(Algorithm::Crc32, &content.concat());
-            assert_eq!(info.checksum.map(|sum| sum.value), Some(checksum));
+            assert_eq!(info.checksum.map(|stored| stored.value), Some(checksum));
             assert_eq!(info.parts[1].checksum, parts[1].checksum(Algorithm::Crc32));
             assert_eq!(complete().await.as_ref(), Ok(&info), "a retry");
             assert!(cluster.get_with_customer_key("a").await == Ok((info, content.concat())));

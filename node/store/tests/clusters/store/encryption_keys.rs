@@ -26,22 +26,22 @@ fn every_node_has_all_versions_of_a_key_until_it_is_deleted() {
     Simulation::run(1, |simulation| async move {
         let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
         assert_eq!(key(&stores[0], "office", None).await, None);
-        stores[0].create_secret("office").await.unwrap();
-        let again = stores[1].create_secret("office").await;
-        assert!(matches!(again, Err(SecretError::Exists(_))));
+        stores[0].create_encryption_key("office").await.unwrap();
+        let duplicate = stores[1].create_encryption_key("office").await;
+        assert!(matches!(duplicate, Err(SecretError::Exists(_))));
         let first = key(&stores[1], "office", None).await;
         assert_eq!(first.as_ref().map(|(version, _)| *version), Some(1));
 
-        assert_eq!(stores[2].rotate_secret("office").await.unwrap().version, 2);
+        assert_eq!(stores[2].rotate_encryption_key("office").await.unwrap().version, 2);
         // A node that has cached only the old version must still find the new one.
         let second = key(&stores[1], "office", Some(2)).await;
         assert!(second.is_some() && second == key(&stores[0], "office", None).await);
         assert_eq!(key(&stores[2], "office", Some(1)).await, first);
 
-        stores[0].delete_secret("office").await.unwrap();
+        stores[0].delete_encryption_key("office").await.unwrap();
         assert_eq!(key(&stores[0], "office", Some(1)).await, None);
-        let gone = stores[0].rotate_secret("office").await;
-        assert!(matches!(gone, Err(SecretError::NoSuchKey(_))));
+        let result = stores[0].rotate_encryption_key("office").await;
+        assert!(matches!(result, Err(SecretError::NoSuchKey(_))));
     });
 }
 
@@ -52,19 +52,22 @@ fn default_key_can_be_rotated_but_not_deleted() {
         let first = key(&stores[0], DEFAULT_KEY, None).await;
         assert_eq!(first.as_ref().map(|(version, _)| *version), Some(1));
         assert!(matches!(
-            stores[0].delete_secret(DEFAULT_KEY).await,
+            stores[0].delete_encryption_key(DEFAULT_KEY).await,
             Err(SecretError::IsDefault)
         ));
-        assert_eq!(stores[0].rotate_secret(DEFAULT_KEY).await.unwrap().version, 2);
-        assert_eq!(stores[0].rotate_secret(DEFAULT_KEY).await.unwrap().version, 3);
+        assert_eq!(stores[0].rotate_encryption_key(DEFAULT_KEY).await.unwrap().version, 2);
+        assert_eq!(stores[0].rotate_encryption_key(DEFAULT_KEY).await.unwrap().version, 3);
         assert_eq!(key(&stores[1], DEFAULT_KEY, Some(1)).await, first);
         assert_eq!(
             key(&stores[1], DEFAULT_KEY, None).await.map(|(version, _)| version),
             Some(3)
         );
-        let listed = stores[2].list_secrets().await.unwrap();
+        let summaries = stores[2].list_encryption_keys().await.unwrap();
         assert_eq!(
-            listed.iter().map(|key| (&*key.name, key.version)).collect::<Vec<_>>(),
+            summaries
+                .iter()
+                .map(|key| (&*key.name, key.version))
+                .collect::<Vec<_>>(),
             [(DEFAULT_KEY, 3)]
         );
     });
@@ -84,7 +87,7 @@ async fn rows_under(store: &ClusterStore, name: &str) -> [Content<Row>; 2] {
         modified_ms: 0,
         size: 0,
         etag: String::new(),
-        headers: seal.to_beside(),
+        headers: seal.to_internal_metadata(),
         body: Body::Inline(Inline {
             digest: BlockName::default(),
             bytes: None,
@@ -110,14 +113,14 @@ async fn admit(store: &ClusterStore, row: &Content<Row>) -> Result<(), StoreErro
 fn other_nodes_admit_no_write_with_a_key_once_its_deletion_has_started() {
     Simulation::run(3, |simulation| async move {
         let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
-        stores[0].create_secret("office").await.unwrap();
+        stores[0].create_encryption_key("office").await.unwrap();
         let rows = rows_under(&stores[1], "office").await;
         for row in &rows {
             admit(&stores[1], row).await.unwrap();
         }
 
         // The deletion waits for nodes that still have the key cached.
-        let mut deletion = pin!(stores[0].delete_secret("office"));
+        let mut deletion = pin!(stores[0].delete_encryption_key("office"));
         let ttl = Duration::from_millis(Limits::default().control_cache_ms);
         let clock = stores[1].coordinator.env.clock.clone();
         tokio::select! {
@@ -131,15 +134,15 @@ fn other_nodes_admit_no_write_with_a_key_once_its_deletion_has_started() {
         assert!(key(&stores[1], "office", None).await.is_none());
         // Existing objects stay readable until the deletion finishes.
         assert!(key(&stores[1], "office", Some(1)).await.is_some());
-        let listed = stores[2].list_secrets().await.unwrap();
-        assert!(listed.iter().any(|key| key.name == "office" && key.is_being_deleted));
-        let rotated = stores[2].rotate_secret("office").await;
+        let summaries = stores[2].list_encryption_keys().await.unwrap();
+        assert!(summaries.iter().any(|key| key.name == "office" && key.is_being_deleted));
+        let rotated = stores[2].rotate_encryption_key("office").await;
         assert!(matches!(rotated, Err(SecretError::BeingDeleted(_))));
         deletion.await.unwrap();
         assert!(key(&stores[1], "office", Some(1)).await.is_none());
 
         // A new key with the same name does not admit rows that were encrypted with the old one.
-        stores[2].create_secret("office").await.unwrap();
+        stores[2].create_encryption_key("office").await.unwrap();
         for row in &rows {
             assert!(admit(&stores[1], row).await.is_err());
         }

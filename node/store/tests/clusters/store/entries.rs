@@ -15,11 +15,16 @@ fn entry_is_changed_only_if_it_is_unchanged_since_it_was_read() {
         assert!(stores[1].change_entry("token-2", "b", None, text("3")).await.unwrap());
 
         let first = stores[1].entry("token", "a").await.unwrap().unwrap();
-        let made_by = Some(first.made_by);
-        assert!(stores[1].change_entry("token", "a", made_by, text("4")).await.unwrap());
-        assert!(!stores[2].change_entry("token", "a", made_by, None).await.unwrap());
-        let listed = stores[2].entries("token").await.unwrap();
-        assert_eq!(listed, [("a".to_owned(), b"4".as_slice().into())]);
+        let expected_op = Some(first.made_by);
+        assert!(
+            stores[1]
+                .change_entry("token", "a", expected_op, text("4"))
+                .await
+                .unwrap()
+        );
+        assert!(!stores[2].change_entry("token", "a", expected_op, None).await.unwrap());
+        let entries = stores[2].entries("token").await.unwrap();
+        assert_eq!(entries, [("a".to_owned(), b"4".as_slice().into())]);
 
         let second = stores[2].entry("token", "a").await.unwrap().unwrap();
         assert!(

@@ -10,7 +10,7 @@ use trellis_link::simulated::{Faults, SimulatedNetwork};
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::object::condition::WriteCondition;
-use trellis_s3api::object::{BesideChange, Metadata};
+use trellis_s3api::object::{InternalMetadataChange, Metadata};
 use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart};
@@ -88,22 +88,22 @@ fn each_change_to_an_object_has_its_event_type() {
             }],
             ..Completion::default()
         };
-        let completed = store.complete_upload(&origin, &bucket, &a, &upload, completion, WriteCondition::none());
-        completed.await.unwrap();
+        let request = store.complete_upload(&origin, &bucket, &a, &upload, completion, WriteCondition::none());
+        request.await.unwrap();
         for (header, value) in [
             (tags::HEADER, Some("a=b")),
             (tags::HEADER, None),
             ("x-amz-acl", Some("private")),
             ("x-other", Some("has no event")),
         ] {
-            let change = BesideChange::from([(header.to_owned(), value.map(str::to_owned))]);
+            let change = InternalMetadataChange::from([(header.to_owned(), value.map(str::to_owned))]);
             store.change_beside(&origin, &bucket, &a, change).await.unwrap();
         }
         store
             .delete_object(&origin, &bucket, &a, WriteCondition::none())
             .await
             .unwrap();
-        let lifecycle = Box::pin(store.clone().carry_out_lifecycles());
+        let lifecycle = Box::pin(store.clone().run_lifecycle_worker());
         coordinator.env.spawner.spawn("lifecycle", lifecycle);
         simulation.sleep(Duration::from_millis(3 * DAY_MS)).await;
 
@@ -136,8 +136,8 @@ fn lifecycle_and_upload_expiry_are_listed_from_the_start_and_report_their_runs()
             .await
             .unwrap();
         let spawner = &store.coordinator.env.spawner;
-        spawner.spawn("lifecycle", Box::pin(store.clone().carry_out_lifecycles()));
-        spawner.spawn("uploads", Box::pin(store.clone().watch_uploads()));
+        spawner.spawn("lifecycle", Box::pin(store.clone().run_lifecycle_worker()));
+        spawner.spawn("uploads", Box::pin(store.clone().run_upload_expiry()));
         simulation.sleep(Duration::from_millis(1)).await;
         for worker in [Worker::Lifecycle, Worker::UploadExpiry] {
             assert_eq!(report(store, worker), WorkerReport::idle(worker));

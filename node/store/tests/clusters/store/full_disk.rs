@@ -12,10 +12,10 @@ const BLOCK_BYTES: usize = 64 << 10;
 const OBJECT_BLOCKS: usize = 2;
 /// Space for two objects.
 const DISK_BYTES: u64 = 2 * (OBJECT_BLOCKS * BLOCK_BYTES) as u64;
-const FOREVER: Duration = Duration::from_secs(3600);
-const PAUSE: Duration = Duration::from_secs(5);
+const MAX_WAIT: Duration = Duration::from_secs(3600);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The time that the collector needs in addition to the mandatory delays.
-const ROUNDS: Duration = Duration::from_secs(30);
+const COLLECTOR_DELAY: Duration = Duration::from_secs(30);
 
 /// Small blocks, with the default timeouts.
 fn limits() -> Limits {
@@ -39,7 +39,7 @@ async fn write(cluster: &Cluster, method: WriteMethod, name: &str, body: &[u8]) 
         WriteMethod::Put => cluster.put(name, body).await.unwrap(),
         WriteMethod::Parts => {
             let upload = cluster.start_upload(name).await;
-            let part = cluster.part(name, &upload, 1, body).await;
+            let part = cluster.upload_part(name, &upload, 1, body).await;
             cluster.complete(name, &upload, &[part]).await;
         }
     }
@@ -63,16 +63,17 @@ fn time_until_writable(method: WriteMethod, age: Duration) -> (Duration, Option<
         let mut waited = Duration::ZERO;
         let (coordinator, mut predicted_us) = (&cluster.stores[0].coordinator, None);
         while cluster.put("new", &new).await.is_err() {
-            cluster.sleep(PAUSE).await;
-            waited += PAUSE;
-            assert!(waited < FOREVER, "writes are never accepted again");
-            if waited == ROUNDS {
-                let returning = coordinator.repairs().reclaimable.by_time();
-                predicted_us = returning.keys().next().copied();
+            cluster.sleep(RETRY_INTERVAL).await;
+            waited += RETRY_INTERVAL;
+            assert!(waited < MAX_WAIT, "writes are never accepted again");
+            if waited == COLLECTOR_DELAY {
+                let reclaimable = coordinator.repairs().reclaimable.by_time();
+                predicted_us = reclaimable.keys().next().copied();
             }
         }
-        let off = |predicted_us| Duration::from_micros(coordinator.env.clock.wall_us().abs_diff(predicted_us));
-        (waited, predicted_us.map(off))
+        let prediction_error =
+            |predicted_us| Duration::from_micros(coordinator.env.clock.wall_us().abs_diff(predicted_us));
+        (waited, predicted_us.map(prediction_error))
     })
 }
 
@@ -80,11 +81,11 @@ fn time_until_writable(method: WriteMethod, age: Duration) -> (Duration, Option<
 fn full_disk_accepts_writes_after_the_short_grace_period() {
     let grace = Duration::from_millis(limits().collect_grace_full_ms);
     for method in [WriteMethod::Put, WriteMethod::Parts] {
-        let (waited, off) = time_until_writable(method, Duration::from_secs(700));
-        assert!((grace..grace + ROUNDS).contains(&waited), "{waited:?}");
+        let (waited, prediction_error) = time_until_writable(method, Duration::from_secs(700));
+        assert!((grace..grace + COLLECTOR_DELAY).contains(&waited), "{waited:?}");
         assert!(
-            off.is_some_and(|off| off < ROUNDS),
-            "the predicted time is off by {off:?}"
+            prediction_error.is_some_and(|prediction_error| prediction_error < COLLECTOR_DELAY),
+            "the predicted time is off by {prediction_error:?}"
         );
     }
 }
@@ -93,10 +94,10 @@ fn full_disk_accepts_writes_after_the_short_grace_period() {
 fn grace_period_of_new_objects_overlaps_their_proposal_deadline() {
     let limits = limits();
     let skew = Duration::from_millis(limits.clock_skew_max_ms);
-    let proposed = Duration::from_secs(limits.upload_least_s) + 2 * skew;
+    let proposal_deadline = Duration::from_secs(limits.upload_least_s) + 2 * skew;
     for method in [WriteMethod::Put, WriteMethod::Parts] {
         let (waited, _) = time_until_writable(method, Duration::ZERO);
-        assert!(waited < proposed + ROUNDS, "{waited:?}");
+        assert!(waited < proposal_deadline + COLLECTOR_DELAY, "{waited:?}");
     }
 }
 
@@ -104,7 +105,7 @@ fn grace_period_of_new_objects_overlaps_their_proposal_deadline() {
 fn client_receives_the_storage_fault_of_other_replicas() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::start_with(simulation, limits()).await;
-        cluster.blocks[1..].iter().for_each(|disk| disk.set_away(true));
+        cluster.blocks[1..].iter().for_each(|disk| disk.set_offline(true));
         let error = cluster.put("new", &bytes(1, 1)).await.unwrap_err();
         let names_cause = matches!(&error, StoreError::Unavailable(text) if text.ends_with("a disk is missing"));
         assert!(names_cause, "{error}");

@@ -15,31 +15,32 @@ use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
 use trellis_s3api::store::scan::UploadId;
 use trellis_s3api::store::{ObjectStore, PartTarget};
 
-use super::collection::{Cluster, LONG, block_hashes, bytes, limits};
+use super::collection::{COLLECTION_TIME, Cluster, block_hashes, bytes, limits};
 use crate::fixtures::key;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 impl Cluster {
-    /// Sends one completion request to the node `at`.
-    async fn try_to_complete(&self, at: usize, upload: &UploadId, part: &PartInfo) -> Result<(), StoreError> {
-        let named = NamedPart {
+    /// Sends one completion request to the node `node`.
+    async fn try_to_complete(&self, node: usize, upload: &UploadId, part: &PartInfo) -> Result<(), StoreError> {
+        let named_part = NamedPart {
             number: part.number,
             etag: part.etag.clone(),
             checksum: None,
         };
         let completion = Completion {
-            parts: vec![named],
+            parts: vec![named_part],
             ..Completion::default()
         };
         let (key, condition) = (key("a"), WriteCondition::none());
-        let made = self.stores[at].complete_upload(&self.origin, &self.bucket, &key, upload, completion, condition);
-        made.await.map(drop)
+        let request =
+            self.stores[node].complete_upload(&self.origin, &self.bucket, &key, upload, completion, condition);
+        request.await.map(drop)
     }
 
-    async fn delete_bucket(&self, at: usize) -> Result<(), StoreError> {
-        self.stores[at].delete_bucket(&self.origin, &self.bucket).await
+    async fn delete_bucket(&self, node: usize) -> Result<(), StoreError> {
+        self.stores[node].delete_bucket(&self.origin, &self.bucket).await
     }
 
     async fn is_open(&self, upload: &UploadId) -> bool {
@@ -68,13 +69,13 @@ fn parts_are_collected_when_their_bucket_is_deleted() {
         let cluster = Cluster::start(simulation).await;
         let upload = cluster.start_upload("a").await;
         // A short part, and one whose block list needs manifest pages.
-        cluster.part("a", &upload, 1, &bytes(1, 2)).await;
-        cluster.part("a", &upload, 2, &bytes(2, 70)).await;
-        cluster.sleep(LONG).await;
-        assert_eq!(cluster.stored(&[0]).len(), 72);
+        cluster.upload_part("a", &upload, 1, &bytes(1, 2)).await;
+        cluster.upload_part("a", &upload, 2, &bytes(2, 70)).await;
+        cluster.sleep(COLLECTION_TIME).await;
+        assert_eq!(cluster.stored_blocks(&[0]).len(), 72);
         cluster.delete_bucket(1).await.unwrap();
-        cluster.sleep(LONG).await;
-        assert_eq!(cluster.stored(&[0, 1, 2]), BTreeSet::new());
+        cluster.sleep(COLLECTION_TIME).await;
+        assert_eq!(cluster.stored_blocks(&[0, 1, 2]), BTreeSet::new());
     });
 }
 
@@ -85,14 +86,15 @@ fn exactly_one_of_a_completion_and_a_bucket_deletion_succeeds() {
         let exists = Simulation::run(seed, |simulation| async move {
             let cluster = Cluster::start(simulation.clone()).await;
             let (upload, content) = (cluster.start_upload("a").await, bytes(1, 2));
-            let part = cluster.part("a", &upload, 1, &content).await;
-            let [sooner, later] = [0, 1].map(|_| simulation.draw_duration(Duration::from_millis(20)));
+            let part = cluster.upload_part("a", &upload, 1, &content).await;
+            let [completion_delay, deletion_delay] =
+                [0, 1].map(|_| simulation.draw_duration(Duration::from_millis(20)));
             let complete = async {
-                simulation.sleep(sooner).await;
+                simulation.sleep(completion_delay).await;
                 retry_until_decided(async || cluster.try_to_complete(0, &upload, &part).await).await
             };
             let delete = async {
-                simulation.sleep(later).await;
+                simulation.sleep(deletion_delay).await;
                 retry_until_decided(async || cluster.delete_bucket(1).await).await
             };
             match join(complete, delete).await {
@@ -101,8 +103,8 @@ fn exactly_one_of_a_completion_and_a_bucket_deletion_succeeds() {
                     true
                 }
                 (Err(StoreError::NoSuchBucket | StoreError::NoSuchUpload), Ok(())) => {
-                    cluster.sleep(LONG).await;
-                    assert_eq!(cluster.stored(&[0, 1, 2]), BTreeSet::new(), "seed {seed}");
+                    cluster.sleep(COLLECTION_TIME).await;
+                    assert_eq!(cluster.stored_blocks(&[0, 1, 2]), BTreeSet::new(), "seed {seed}");
                     false
                 }
                 result => panic!("seed {seed}: {result:?}"),
@@ -134,22 +136,22 @@ pub(super) fn default_upload_limits() -> Limits {
 fn upload_is_aborted_after_a_week_without_writes() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::start_with(simulation, default_upload_limits()).await;
-        let (left, used) = (cluster.start_upload("a").await, cluster.start_upload("a").await);
-        cluster.part("a", &left, 1, &bytes(1, 2)).await;
+        let (idle_upload, active_upload) = (cluster.start_upload("a").await, cluster.start_upload("a").await);
+        cluster.upload_part("a", &idle_upload, 1, &bytes(1, 2)).await;
         for _ in 0..13 {
             cluster.sleep(DAY / 2).await;
-            assert!(cluster.is_open(&left).await, "the upload was aborted too early");
+            assert!(cluster.is_open(&idle_upload).await, "the upload was aborted too early");
         }
-        let part = cluster.part("a", &used, 1, &bytes(2, 1)).await;
-        let seen = cluster.stores[2].unfinished_uploads().unwrap();
-        assert_eq!((seen.count, seen.bytes), (2, bytes(1, 2).len() as u64));
+        let part = cluster.upload_part("a", &active_upload, 1, &bytes(2, 1)).await;
+        let totals = cluster.stores[2].unfinished_uploads().unwrap();
+        assert_eq!((totals.count, totals.bytes), (2, bytes(1, 2).len() as u64));
         cluster.sleep(DAY).await;
-        assert!(!cluster.is_open(&left).await && cluster.is_open(&used).await);
+        assert!(!cluster.is_open(&idle_upload).await && cluster.is_open(&active_upload).await);
         cluster.sleep(2 * DAY).await;
-        assert_eq!(cluster.stored(&[0, 1, 2]), block_hashes(&bytes(2, 1)));
-        let seen = cluster.stores[2].unfinished_uploads().unwrap();
-        assert_eq!((seen.count, seen.bytes), (1, part.size));
-        cluster.complete("a", &used, &[part]).await;
+        assert_eq!(cluster.stored_blocks(&[0, 1, 2]), block_hashes(&bytes(2, 1)));
+        let totals = cluster.stores[2].unfinished_uploads().unwrap();
+        assert_eq!((totals.count, totals.bytes), (1, part.size));
+        cluster.complete("a", &active_upload, &[part]).await;
     });
 }
 
@@ -165,7 +167,7 @@ fn upload_is_not_aborted_while_a_part_is_in_flight() {
             .chunks(size / 12)
             .map(Bytes::copy_from_slice)
             .collect::<Vec<_>>();
-        let slowly = stream::unfold((chunks.into_iter(), clock), |(mut chunks, clock)| async move {
+        let slow_stream = stream::unfold((chunks.into_iter(), clock), |(mut chunks, clock)| async move {
             clock.sleep(HOUR).await;
             chunks.next().map(|chunk| (Ok(chunk), (chunks, clock)))
         });
@@ -174,7 +176,7 @@ fn upload_is_not_aborted_while_a_part_is_in_flight() {
             upload: upload.clone(),
             number: 1,
         };
-        let body = Incoming::from_stream(Box::pin(slowly), size as u64);
+        let body = Incoming::from_stream(Box::pin(slow_stream), size as u64);
         let part = cluster.stores[0]
             .put_part(&cluster.origin, &cluster.bucket, &target, body)
             .await;
@@ -187,11 +189,11 @@ fn upload_is_not_aborted_while_a_part_is_in_flight() {
 #[test]
 fn idle_uploads_are_kept_if_expiry_is_disabled() {
     Simulation::run(4, |simulation| async move {
-        let never = Limits {
+        let no_expiry = Limits {
             upload_idle_s: 0,
             ..default_upload_limits()
         };
-        let cluster = Cluster::start_with(simulation, never).await;
+        let cluster = Cluster::start_with(simulation, no_expiry).await;
         let upload = cluster.start_upload("a").await;
         cluster.sleep(20 * DAY).await;
         assert!(cluster.is_open(&upload).await);

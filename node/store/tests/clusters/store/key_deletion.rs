@@ -1,4 +1,7 @@
 //! A writer that pauses while its encryption key is deleted.
+//!
+//! Each write records an *intent*, with which a [deletion](trellis_spec::key_deletion) makes sure that the write has
+//! either taken effect or never will.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -34,7 +37,7 @@ enum Outcome {
     NeverApplied,
 }
 
-fn office() -> Method {
+fn office_key_method() -> Method {
     Method::Named {
         id: "office".to_owned(),
         bucket_key: false,
@@ -44,17 +47,17 @@ fn office() -> Method {
 
 impl Cluster {
     async fn put_with_office_key(&self, condition: WriteCondition) -> Result<(), StoreError> {
-        let (metadata, body_key) = self.seal(Scheme::Gcm, office()).await;
+        let (metadata, body_key) = self.seal(Scheme::Gcm, office_key_method()).await;
         let (put, body) = (PutObject { metadata, condition }, Body::from_bytes("new"));
         let body = body.encrypted(Some(&body_key));
-        let written = self.stores[0]
+        let result = self.stores[0]
             .put_object(&self.origin, &self.bucket, &key("a"), put, body)
             .await;
-        written.map(drop)
+        result.map(drop)
     }
 
     /// The ETag of the object and the number of its annotations.
-    async fn visible(&self) -> (Etag, usize) {
+    async fn visible_state(&self) -> (Etag, usize) {
         let (store, name) = (&self.stores[1], key("a"));
         let annotations = store.list_annotations(&self.bucket, &name, AnnotationScan::first(10));
         let count = annotations.await.unwrap().entries.len();
@@ -69,17 +72,17 @@ fn pause_writer(write: Write, polls: usize) -> Outcome {
         let cluster = Cluster::start(simulation).await;
         let (store, name) = (&cluster.stores[0], key("a"));
         let (origin, bucket) = (&cluster.origin, &cluster.bucket);
-        store.create_secret("office").await.unwrap();
+        store.create_encryption_key("office").await.unwrap();
         match write {
             Write::Annotate => cluster.put_with_office_key(WriteCondition::none()).await.unwrap(),
             Write::Put | Write::ConditionalPut | Write::Complete => cluster.put("a", b"old").await.unwrap(),
         }
-        let (metadata, _) = cluster.seal(Scheme::Gcm, office()).await;
+        let (metadata, _) = cluster.seal(Scheme::Gcm, office_key_method()).await;
         let checksum = None;
         let upload = store.create_upload(origin, bucket, &name, NewUpload { metadata, checksum });
         let upload = upload.await.unwrap();
-        let parts = [cluster.part("a", &upload, 1, b"new").await];
-        let initial = cluster.visible().await;
+        let parts = [cluster.upload_part("a", &upload, 1, b"new").await];
+        let initial = cluster.visible_state().await;
 
         let mut writer = pin!(async {
             let none = WriteCondition::none();
@@ -90,42 +93,42 @@ fn pause_writer(write: Write, polls: usize) -> Outcome {
                     cluster.put_with_office_key(WriteCondition { if_match, ..none }).await
                 }
                 Write::Complete => {
-                    let completed = store.complete_upload(origin, bucket, &name, &upload, completion(&parts), none);
-                    completed.await.map(drop)
+                    let request = store.complete_upload(origin, bucket, &name, &upload, completion(&parts), none);
+                    request.await.map(drop)
                 }
                 Write::Annotate => {
                     let put = PutAnnotation {
                         name: AnnotationName::parse("note").unwrap(),
                         object: none,
                     };
-                    let written = store.put_annotation(origin, bucket, &name, put, Body::from_bytes("new"));
-                    written.await.map(drop)
+                    let request = store.put_annotation(origin, bucket, &name, put, Body::from_bytes("new"));
+                    request.await.map(drop)
                 }
             }
         });
-        let mut left = polls;
+        let mut remaining_polls = polls;
         let until_pause = poll_fn(|context| match writer.as_mut().poll(context) {
             Poll::Ready(result) => Poll::Ready(Some(result)),
-            Poll::Pending if left == 0 => Poll::Ready(None),
+            Poll::Pending if remaining_polls == 0 => Poll::Ready(None),
             Poll::Pending => {
-                left -= 1;
+                remaining_polls -= 1;
                 Poll::Pending
             }
         });
         if let Some(result) = until_pause.await {
             assert_eq!(result, Ok(()));
-            assert_ne!(cluster.visible().await, initial);
+            assert_ne!(cluster.visible_state().await, initial);
             return Outcome::NotPaused;
         }
 
         let paused_at = cluster.simulation.now();
-        cluster.stores[1].delete_secret("office").await.unwrap();
-        let at_deletion = cluster.visible().await;
+        cluster.stores[1].delete_encryption_key("office").await.unwrap();
+        let at_deletion = cluster.visible_state().await;
         let pause = cluster.simulation.now() - paused_at;
         cluster.nodes[0].jump_clock(-i64::try_from(pause.as_micros()).unwrap());
         let result = writer.await;
         cluster.simulation.sleep(Duration::from_secs(1)).await;
-        assert_eq!(cluster.visible().await, at_deletion, "{write:?}, {polls} polls");
+        assert_eq!(cluster.visible_state().await, at_deletion, "{write:?}, {polls} polls");
         if at_deletion != initial {
             return Outcome::AppliedBeforeDeletion;
         }
@@ -155,12 +158,12 @@ fn consecutive_writes_share_one_intent_and_deletion_removes_it() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
         let store = &cluster.stores[1];
-        store.create_secret("office").await.unwrap();
+        store.create_encryption_key("office").await.unwrap();
         for _ in 0..3 {
             cluster.put_with_office_key(WriteCondition::none()).await.unwrap();
         }
         assert_eq!(store.encryption_keys.list_intents("office").await.unwrap().len(), 1);
-        store.delete_secret("office").await.unwrap();
+        store.delete_encryption_key("office").await.unwrap();
         assert_eq!(store.encryption_keys.list_intents("office").await.unwrap(), []);
     });
 }
@@ -170,15 +173,15 @@ fn a_paused_deletion_spares_a_new_key_of_the_same_name() {
     Simulation::run(3, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
         let store = &cluster.stores[1];
-        store.create_secret("office").await.unwrap();
-        let mut paused = pin!(cluster.stores[0].delete_secret("office"));
+        store.create_encryption_key("office").await.unwrap();
+        let mut paused = pin!(cluster.stores[0].delete_encryption_key("office"));
         tokio::select! {
             biased;
             _ = &mut paused => panic!("the deletion did not wait"),
             () = cluster.simulation.sleep(Duration::from_secs(1)) => {}
         }
-        store.delete_secret("office").await.unwrap();
-        store.create_secret("office").await.unwrap();
+        store.delete_encryption_key("office").await.unwrap();
+        store.create_encryption_key("office").await.unwrap();
         assert!(paused.await.is_err());
         cluster.put_with_office_key(WriteCondition::none()).await.unwrap();
     });

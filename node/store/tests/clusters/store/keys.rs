@@ -1,4 +1,6 @@
 //! Rotating the secrets of access keys, and the limits that child keys inherit.
+//!
+//! A *child key* is one that the owner of a bucket has created for that bucket.
 
 use std::time::Duration;
 
@@ -28,7 +30,7 @@ fn rotation_changes_only_the_secret_of_a_key() {
             assert_eq!(secret(store, &old.id).await, old.secret);
         }
 
-        let (key, new) = stores[1].renew_key(old.id.as_str()).await.unwrap();
+        let (key, new) = stores[1].rotate_key(old.id.as_str()).await.unwrap();
         assert_ne!(new, old.secret);
         assert_eq!(secret(&stores[1], &old.id).await, new, "on the rotating node");
         let ttl = Duration::from_millis(Limits::default().control_cache_ms);
@@ -49,20 +51,20 @@ fn only_one_of_two_concurrent_rotations_succeeds_and_its_secret_is_valid() {
             let id = stores[0].create_key("backups", true).await.unwrap().id;
             // Let the key reach the replica that was not part of the write quorum.
             simulation.sleep(Duration::from_secs(1)).await;
-            let renewals = tokio::join!(stores[0].renew_key(id.as_str()), stores[1].renew_key(id.as_str()));
-            let shown = match renewals {
-                (Ok((_, shown)), Err(KeyError::RenewedMeanwhile(_))) => shown,
-                (Err(KeyError::RenewedMeanwhile(_)), Ok((_, shown))) => shown,
+            let rotations = tokio::join!(stores[0].rotate_key(id.as_str()), stores[1].rotate_key(id.as_str()));
+            let new_secret = match rotations {
+                (Ok((_, new_secret)), Err(KeyError::RenewedMeanwhile(_))) => new_secret,
+                (Err(KeyError::RenewedMeanwhile(_)), Ok((_, new_secret))) => new_secret,
                 others => panic!("{others:?} under seed {seed}"),
             };
-            assert_eq!(secret(&stores[2], &id).await, shown, "seed {seed}");
+            assert_eq!(secret(&stores[2], &id).await, new_secret, "seed {seed}");
         });
     }
 }
 
 #[test]
 fn key_deletion_that_loses_a_race_with_a_rotation_reports_failure() {
-    let met = (1..=40).filter(|seed| {
+    let rotation_wins = (1..=40).filter(|seed| {
         Simulation::run(*seed, |simulation| async move {
             let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
             let id = stores[0].create_key("leaked", true).await.unwrap().id;
@@ -73,17 +75,17 @@ fn key_deletion_that_loses_a_race_with_a_rotation_reports_failure() {
                     .await;
                 stores[1].delete_key(id.as_str()).await
             };
-            let (renewed, deleted) = tokio::join!(stores[0].renew_key(id.as_str()), delete);
+            let (rotation, deleted) = tokio::join!(stores[0].rotate_key(id.as_str()), delete);
             let exists = stores[2].credential(&id).await.unwrap().is_some();
             match deleted {
                 Ok(()) => assert!(!exists),
-                Err(KeyError::RenewedMeanwhile(_)) => assert!(exists && renewed.is_ok()),
+                Err(KeyError::RenewedMeanwhile(_)) => assert!(exists && rotation.is_ok()),
                 Err(other) => panic!("{other:?}"),
             }
             exists
         })
     });
-    assert!(met.count() > 0, "the rotation never won the race");
+    assert!(rotation_wins.count() > 0, "the rotation never won the race");
 }
 
 #[test]
@@ -105,12 +107,12 @@ fn rotation_with_an_unknown_outcome_can_be_retried() {
                 network.cut(PeerId(member(1).key), PeerId(member(other).key));
             }
         };
-        let (renewed, ()) = tokio::join!(stores[0].renew_key(id.as_str()), cut);
-        assert!(matches!(renewed, Err(KeyError::RenewalUnknown { .. })), "{renewed:?}");
+        let (rotation, ()) = tokio::join!(stores[0].rotate_key(id.as_str()), cut);
+        assert!(matches!(rotation, Err(KeyError::RenewalUnknown { .. })), "{rotation:?}");
 
         network.heal();
-        let (_, shown) = stores[0].renew_key(id.as_str()).await.unwrap();
-        assert_eq!(secret(&stores[1], &id).await, shown);
+        let (_, new_secret) = stores[0].rotate_key(id.as_str()).await.unwrap();
+        assert_eq!(secret(&stores[1], &id).await, new_secret);
     });
 }
 
@@ -137,7 +139,7 @@ fn child_key_follows_every_restriction_of_its_parent_on_all_nodes() {
                 .await;
             for store in &stores {
                 assert_eq!(rate(store).await, local);
-                assert_eq!(store.key_now(&child).await.unwrap().map(|key| key.rate), local);
+                assert_eq!(store.key_uncached(&child).await.unwrap().map(|key| key.rate), local);
             }
             local
         };
@@ -147,17 +149,20 @@ fn child_key_follows_every_restriction_of_its_parent_on_all_nodes() {
             requests: Some(5),
             bytes: None,
         };
-        store.limit_key(parent.as_str(), limit).await.unwrap();
+        store.set_key_rate_limit(parent.as_str(), limit).await.unwrap();
         assert_eq!(child_rate().await, Some(limit));
 
-        store.end_key(child.as_str(), Some(86_400)).await.unwrap();
-        store.end_key(parent.as_str(), Some(0)).await.unwrap();
+        store.set_key_expiry(child.as_str(), Some(86_400)).await.unwrap();
+        store.set_key_expiry(parent.as_str(), Some(0)).await.unwrap();
         assert_eq!(child_rate().await, None, "the earlier expiry applies");
-        store.end_key(parent.as_str(), None).await.unwrap();
+        store.set_key_expiry(parent.as_str(), None).await.unwrap();
         assert_eq!(child_rate().await, Some(limit));
 
         let successor = AccessKey("successor".to_owned());
-        store.change_right(&name, &successor, RightChange::Own).await.unwrap();
+        store
+            .change_permission(&name, &successor, RightChange::Own)
+            .await
+            .unwrap();
         assert_eq!(child_rate().await, None, "the parent no longer owns the bucket");
         store.delete_key(parent.as_str()).await.unwrap();
         assert_eq!(child_rate().await, None);

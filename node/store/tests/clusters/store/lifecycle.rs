@@ -17,11 +17,11 @@ impl Cluster {
     pub(super) async fn set_rules(&self, rules: Option<&str>) {
         let document = rules.map(|rules| format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>"));
         let change = SettingsChange::from([(Setting::Lifecycle, document)]);
-        let set = self.stores[0].change_settings(&self.origin, &self.bucket, change);
-        set.await.unwrap();
+        let request = self.stores[0].change_settings(&self.origin, &self.bucket, change);
+        request.await.unwrap();
     }
 
-    pub(super) async fn has(&self, name: &str) -> bool {
+    pub(super) async fn has_object(&self, name: &str) -> bool {
         match self.get(name).await {
             Ok(_) => true,
             Err(StoreError::NoSuchKey) => false,
@@ -42,24 +42,24 @@ fn due_objects_and_uploads_expire_and_an_overwrite_resets_the_age() {
                  </AbortIncompleteMultipartUpload></Rule>"
             )))
             .await;
-        let (old, kept) = (bytes(1, 2), bytes(2, 2));
-        for (name, content) in [("logs/old", &old), ("logs/new", &kept), ("else", &kept)] {
+        let (old, surviving) = (bytes(1, 2), bytes(2, 2));
+        for (name, content) in [("logs/old", &old), ("logs/new", &surviving), ("else", &surviving)] {
             cluster.put(name, content).await.unwrap();
         }
         let upload = cluster.start_upload("logs/upload").await;
-        cluster.part("logs/upload", &upload, 1, &bytes(3, 1)).await;
+        cluster.upload_part("logs/upload", &upload, 1, &bytes(3, 1)).await;
         cluster.sleep(DAY + DAY / 2).await;
-        assert!(cluster.has("logs/old").await && cluster.has("logs/new").await);
+        assert!(cluster.has_object("logs/old").await && cluster.has_object("logs/new").await);
         // Overwriting an object with the same content resets its age.
-        cluster.put("logs/new", &kept).await.unwrap();
+        cluster.put("logs/new", &surviving).await.unwrap();
 
         cluster.sleep(DAY + DAY / 2 + 2 * HOUR).await;
-        assert!(!cluster.has("logs/old").await && cluster.has("logs/new").await);
+        assert!(!cluster.has_object("logs/old").await && cluster.has_object("logs/new").await);
         cluster.sleep(2 * DAY).await;
-        assert!(!cluster.has("logs/new").await && cluster.has("else").await);
+        assert!(!cluster.has_object("logs/new").await && cluster.has_object("else").await);
         assert_eq!(
-            cluster.stored(&[0, 1, 2]),
-            block_hashes(&kept),
+            cluster.stored_blocks(&[0, 1, 2]),
+            block_hashes(&surviving),
             "the upload must be aborted too"
         );
     });
@@ -75,9 +75,9 @@ fn removed_rules_expire_nothing() {
         cluster.sleep(DAY / 2).await;
         cluster.set_rules(None).await;
         cluster.sleep(3 * DAY).await;
-        assert!(cluster.has("a").await);
+        assert!(cluster.has_object("a").await);
         cluster.set_rules(Some(rule)).await;
         cluster.sleep(2 * HOUR).await;
-        assert!(!cluster.has("a").await);
+        assert!(!cluster.has_object("a").await);
     });
 }

@@ -1,4 +1,4 @@
-//! Lifecycle rules in versioned buckets, and transitions. All three nodes run the worker.
+//! Lifecycle rules in versioned buckets, and transitions between storage classes. All three nodes run the worker.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -34,14 +34,19 @@ const EXPIRE_NONCURRENT: &str =
     "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>";
 const TRANSITION: &str = "<Transition><Days>1</Days><StorageClass>GLACIER</StorageClass></Transition>";
 
-pub(super) async fn set(store: &ClusterStore, bucket: &BucketInfo, setting: Setting, document: Option<String>) {
+pub(super) async fn change_setting(
+    store: &ClusterStore,
+    bucket: &BucketInfo,
+    setting: Setting,
+    document: Option<String>,
+) {
     let change = SettingsChange::from([(setting, document)]);
     store.change_settings(&origin(), bucket, change).await.unwrap();
 }
 
 pub(super) async fn enable_object_lock(store: &ClusterStore, bucket: &BucketInfo) {
-    set(store, bucket, Setting::Versioning, Versioning::Enabled.document()).await;
-    set(
+    change_setting(store, bucket, Setting::Versioning, Versioning::Enabled.document()).await;
+    change_setting(
         store,
         bucket,
         Setting::ObjectLock,
@@ -56,19 +61,19 @@ async fn set_rule(store: &ClusterStore, bucket: &BucketInfo, actions: &str) {
         "<LifecycleConfiguration><Rule><Status>Enabled</Status>\
          <Filter><ObjectSizeLessThan>1000000</ObjectSizeLessThan></Filter>{actions}</Rule></LifecycleConfiguration>"
     );
-    set(store, bucket, Setting::Lifecycle, Some(document)).await;
+    change_setting(store, bucket, Setting::Lifecycle, Some(document)).await;
 }
 
 async fn versions(store: &ClusterStore, bucket: &BucketInfo) -> Vec<ListedVersion> {
-    let (mut all, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
+    let (mut entries, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
     while let Some(from) = next {
         let (prefix, limit) = (String::new(), 1000);
         let page = store.scan_versions(bucket, VersionScan { prefix, from, limit });
         let page = page.await.unwrap();
-        all.extend(page.entries);
+        entries.extend(page.entries);
         next = page.resume;
     }
-    all
+    entries
 }
 
 /// The size of each version, newest first; `None` for a delete marker.
@@ -86,7 +91,7 @@ async fn put(store: &ClusterStore, bucket: &BucketInfo, name: &str, size: usize)
 fn spawn_worker(store: &ClusterStore) {
     let worker = store.clone().with_lifecycle_day(SHORT_DAY.as_millis() as u64);
     let spawner = &store.coordinator.env.spawner;
-    spawner.spawn("lifecycle", Box::pin(worker.carry_out_lifecycles()));
+    spawner.spawn("lifecycle", Box::pin(worker.run_lifecycle_worker()));
 }
 
 fn spawn_repairer(store: &ClusterStore) {
@@ -96,12 +101,12 @@ fn spawn_repairer(store: &ClusterStore) {
 }
 
 /// Three nodes without workers, and a bucket with versioning.
-async fn versioned(simulation: &Simulation) -> (SimulatedNetwork, Vec<ClusterStore>, BucketInfo) {
+async fn three_nodes_with_versioning(simulation: &Simulation) -> (SimulatedNetwork, Vec<ClusterStore>, BucketInfo) {
     let network = SimulatedNetwork::new(simulation, Faults::none());
     let stores = three_nodes(simulation, &network);
     let name = BucketName::parse("bucket").unwrap();
     let bucket = stores[0].create_bucket(&origin(), &name).await.unwrap();
-    set(&stores[0], &bucket, Setting::Versioning, Versioning::Enabled.document()).await;
+    change_setting(&stores[0], &bucket, Setting::Versioning, Versioning::Enabled.document()).await;
     (network, stores, bucket)
 }
 
@@ -109,9 +114,9 @@ async fn versioned(simulation: &Simulation) -> (SimulatedNetwork, Vec<ClusterSto
 fn concurrent_workers_create_one_delete_marker() {
     for (seed, state) in (1..=6).zip([Versioning::Enabled, Versioning::Suspended].into_iter().cycle()) {
         Simulation::run(seed, |simulation| async move {
-            let (_network, stores, bucket) = versioned(&simulation).await;
+            let (_network, stores, bucket) = three_nodes_with_versioning(&simulation).await;
             put(&stores[0], &bucket, "a", 1).await;
-            set(&stores[0], &bucket, Setting::Versioning, state.document()).await;
+            change_setting(&stores[0], &bucket, Setting::Versioning, state.document()).await;
             put(&stores[0], &bucket, "a", 2).await;
             set_rule(&stores[0], &bucket, EXPIRE).await;
             stores.iter().for_each(spawn_worker);
@@ -132,9 +137,9 @@ fn versions_and_then_the_marker_expire_and_their_space_is_reclaimed() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start_with(simulation, default_upload_limits()).await;
         let (store, bucket) = (&cluster.stores[0], &cluster.bucket);
-        let (legacy, newer) = (bytes(1, 1), bytes(2, 2));
-        cluster.put("a", &legacy).await.unwrap();
-        set(store, bucket, Setting::Versioning, Versioning::Enabled.document()).await;
+        let (unversioned, newer) = (bytes(1, 1), bytes(2, 2));
+        cluster.put("a", &unversioned).await.unwrap();
+        change_setting(store, bucket, Setting::Versioning, Versioning::Enabled.document()).await;
         set_rule(store, bucket, EXPIRE_NONCURRENT).await;
         cluster.sleep(2 * DAY).await;
         // The age of the first version counts from here.
@@ -143,12 +148,12 @@ fn versions_and_then_the_marker_expire_and_their_space_is_reclaimed() {
         assert_eq!(sizes(store, bucket).await.len(), 2);
         cluster.sleep(DAY + 6 * HOUR).await;
         assert_eq!(sizes(store, bucket).await, [Some(newer.len() as u64)]);
-        assert_eq!(cluster.stored(&[0, 1, 2]), block_hashes(&newer));
+        assert_eq!(cluster.stored_blocks(&[0, 1, 2]), block_hashes(&newer));
 
         set_rule(store, bucket, &format!("{EXPIRE}{EXPIRE_NONCURRENT}")).await;
         cluster.sleep(2 * DAY + 6 * HOUR).await;
         assert_eq!(sizes(store, bucket).await, []);
-        assert_eq!(cluster.stored(&[0, 1, 2]), block_hashes(&[]));
+        assert_eq!(cluster.stored_blocks(&[0, 1, 2]), block_hashes(&[]));
     });
 }
 
@@ -162,7 +167,7 @@ fn newest_noncurrent_versions_are_retained_when_a_key_spans_pages() {
         let cluster = Cluster::start_with(simulation, limits).await;
         let (store, bucket) = (&cluster.stores[0], &cluster.bucket);
         put(store, bucket, "b", 1).await;
-        set(store, bucket, Setting::Versioning, Versioning::Enabled.document()).await;
+        change_setting(store, bucket, Setting::Versioning, Versioning::Enabled.document()).await;
         for (name, size) in [("a", 20), ("c", 30)]
             .into_iter()
             .chain((2..=9).map(|size| ("b", size)))
@@ -175,7 +180,7 @@ fn newest_noncurrent_versions_are_retained_when_a_key_spans_pages() {
             <Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>";
         let rule = format!("<Rule><Status>Enabled</Status><Filter/>{actions}</Rule>");
         let document = format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>");
-        set(store, bucket, Setting::Lifecycle, Some(document)).await;
+        change_setting(store, bucket, Setting::Lifecycle, Some(document)).await;
         cluster.sleep(2 * DAY + 3 * HOUR).await;
         let expected = [20, 9, 8, 7, 6, 5].map(Some).into_iter().chain([None, Some(30)]);
         assert_eq!(sizes(store, bucket).await, expected.collect::<Vec<_>>());
@@ -185,7 +190,7 @@ fn newest_noncurrent_versions_are_retained_when_a_key_spans_pages() {
 #[test]
 fn delete_markers_do_not_displace_retained_versions() {
     Simulation::run(4, |simulation| async move {
-        let (_network, stores, bucket) = versioned(&simulation).await;
+        let (_network, stores, bucket) = three_nodes_with_versioning(&simulation).await;
         let (store, origin, name) = (&stores[0], origin(), key("a"));
         for size in 1..=3 {
             put(store, &bucket, "a", size).await;
@@ -208,7 +213,7 @@ fn delete_markers_do_not_displace_retained_versions() {
 #[test]
 fn locked_versions_are_skipped_without_writes_until_their_locks_end() {
     Simulation::run(3, |simulation| async move {
-        let (_network, stores, bucket) = versioned(&simulation).await;
+        let (_network, stores, bucket) = three_nodes_with_versioning(&simulation).await;
         let (store, origin, name) = (&stores[0], origin(), key("a"));
         enable_object_lock(store, &bucket).await;
         let until = Timestamp::from_ms(store.coordinator.now_ms() + 5 * SHORT_DAY.as_millis() as u64);
@@ -236,7 +241,7 @@ fn locked_versions_are_skipped_without_writes_until_their_locks_end() {
 #[test]
 fn a_version_that_becomes_current_after_the_listing_is_kept() {
     Simulation::run(4, |simulation| async move {
-        let (_network, stores, bucket) = versioned(&simulation).await;
+        let (_network, stores, bucket) = three_nodes_with_versioning(&simulation).await;
         let store = &stores[0];
         for size in 1..=40 {
             put(store, &bucket, "a", size).await;
@@ -245,7 +250,7 @@ fn a_version_that_becomes_current_after_the_listing_is_kept() {
         set_rule(store, &bucket, EXPIRE_NONCURRENT).await;
         spawn_worker(store);
         // The worker deletes the oldest version first.
-        let deleted = &store.lifecycle_work().ended;
+        let deleted = &store.lifecycle_counters().expirations;
         while deleted.load(std::sync::atomic::Ordering::Relaxed) == 0 {
             simulation.sleep(Duration::from_millis(20)).await;
         }
@@ -265,7 +270,7 @@ fn a_version_that_becomes_current_after_the_listing_is_kept() {
 #[test]
 fn transitions_change_only_the_storage_class() {
     Simulation::run(5, |simulation| async move {
-        let (_network, stores, versioned) = versioned(&simulation).await;
+        let (_network, stores, versioned) = three_nodes_with_versioning(&simulation).await;
         let (store, name) = (&stores[0], BucketName::parse("plain").unwrap());
         let plain = store.create_bucket(&origin(), &name).await.unwrap();
         let noncurrent = "<NoncurrentVersionTransition><NoncurrentDays>1</NoncurrentDays>\
@@ -281,8 +286,8 @@ fn transitions_change_only_the_storage_class() {
         }
         stores.iter().for_each(spawn_worker);
         simulation.sleep(3 * SHORT_DAY).await;
-        let found = [versions(store, &plain).await, versions(store, &versioned).await];
-        assert_eq!(found.concat(), expected);
+        let actual = [versions(store, &plain).await, versions(store, &versioned).await];
+        assert_eq!(actual.concat(), expected);
         for bucket in [&plain, &versioned] {
             assert_eq!(get(&stores[1], bucket, "a").await.unwrap(), [7, 7]);
         }
@@ -292,7 +297,7 @@ fn transitions_change_only_the_storage_class() {
 #[test]
 fn each_lifecycle_action_has_its_event_type() {
     Simulation::run(6, |simulation| async move {
-        let (_network, stores, bucket) = versioned(&simulation).await;
+        let (_network, stores, bucket) = three_nodes_with_versioning(&simulation).await;
         let coordinator = &stores[0].coordinator;
         // No sender runs, so the events stay queued.
         let webhook = WebhookConfig::parse("audit=http://127.0.0.1:1/").unwrap();
@@ -301,7 +306,7 @@ fn each_lifecycle_action_has_its_event_type() {
         let notification = "<NotificationConfiguration><QueueConfiguration><Id>all</Id>\
             <Queue>arn:trellis:sqs::audit:webhook</Queue><Event>s3:LifecycleExpiration:*</Event>\
             <Event>s3:LifecycleTransition</Event></QueueConfiguration></NotificationConfiguration>";
-        set(&store, &bucket, Setting::Notification, Some(notification.to_owned())).await;
+        change_setting(&store, &bucket, Setting::Notification, Some(notification.to_owned())).await;
         put(&store, &bucket, "a", 1).await;
         let expire = "<Expiration><Days>2</Days></Expiration>";
         set_rule(&store, &bucket, &format!("{TRANSITION}{expire}{EXPIRE_NONCURRENT}")).await;

@@ -10,7 +10,7 @@ use trellis_s3api::body::Body;
 use trellis_s3api::encryption::{Method, Scheme};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::lock::{Bypass, LockChange, Mode, Retention};
-use trellis_s3api::object::{BesideChange, Timestamp};
+use trellis_s3api::object::{InternalMetadataChange, Timestamp};
 use trellis_s3api::store::{ObjectStore, PutObject};
 use trellis_store::common::support::CoordinatorExt;
 use trellis_store::{PublicObjects, SecretError};
@@ -24,7 +24,7 @@ const HOLD: LockChange = LockChange::LegalHold(true);
 /// A bucket with Object Lock, whose object `a` is encrypted with the key `office`.
 async fn start(simulation: Simulation) -> Cluster {
     let cluster = Cluster::start(simulation).await;
-    cluster.stores[0].create_secret("office").await.unwrap();
+    cluster.stores[0].create_encryption_key("office").await.unwrap();
     enable_object_lock(&cluster.stores[0], &cluster.bucket).await;
     put_encrypted(&cluster, "office").await.unwrap();
     cluster
@@ -42,19 +42,19 @@ async fn put_encrypted(cluster: &Cluster, encryption_key: &str) -> Result<(), St
         ..PutObject::default()
     };
     let (name, body) = (key("a"), Body::from_bytes("text").encrypted(Some(&body_key)));
-    let written = cluster.stores[0].put_object(&cluster.origin, &cluster.bucket, &name, put, body);
-    written.await.map(drop)
+    let request = cluster.stores[0].put_object(&cluster.origin, &cluster.bucket, &name, put, body);
+    request.await.map(drop)
 }
 
 /// Changes the lock of the current version of `a`.
 async fn lock(cluster: &Cluster, change: LockChange) -> Result<(), StoreError> {
     let name = key("a");
-    let changed = cluster.stores[0].change_lock(&cluster.origin, &cluster.bucket, &name, None, change);
-    changed.await.map(drop)
+    let request = cluster.stores[0].change_lock(&cluster.origin, &cluster.bucket, &name, None, change);
+    request.await.map(drop)
 }
 
 async fn rejection(cluster: &Cluster) -> String {
-    match cluster.stores[1].delete_secret("office").await {
+    match cluster.stores[1].delete_encryption_key("office").await {
         Err(error @ SecretError::Locked(..)) => error.to_string(),
         other => panic!("the deletion was not rejected: {other:?}"),
     }
@@ -81,7 +81,7 @@ fn the_key_of_a_retained_noncurrent_version_is_kept_until_retention_and_clock_sk
             cluster
                 .sleep(Duration::from_millis(coordinator.limits.clock_skew_max_ms))
                 .await;
-            cluster.stores[1].delete_secret("office").await.unwrap();
+            cluster.stores[1].delete_encryption_key("office").await.unwrap();
         });
     }
 }
@@ -91,9 +91,9 @@ fn a_legal_hold_protects_only_the_key_of_its_version() {
     Simulation::run(2, |simulation| async move {
         let cluster = start(simulation).await;
         lock(&cluster, HOLD).await.unwrap();
-        cluster.stores[0].create_secret("other").await.unwrap();
+        cluster.stores[0].create_encryption_key("other").await.unwrap();
         put_encrypted(&cluster, "other").await.unwrap();
-        cluster.stores[1].delete_secret("other").await.unwrap();
+        cluster.stores[1].delete_encryption_key("other").await.unwrap();
         assert!(rejection(&cluster).await.contains("has a legal hold"));
         put_encrypted(&cluster, "office").await.unwrap();
     });
@@ -106,12 +106,16 @@ fn a_lock_that_races_with_the_deletion_either_keeps_the_key_or_fails() {
     for polls in 0.. {
         let is_locked = Simulation::run(3, |simulation| async move {
             let cluster = start(simulation).await;
-            let mut deletion = pin!(cluster.stores[1].delete_secret("office"));
-            let mut left = polls;
+            let mut deletion = pin!(cluster.stores[1].delete_encryption_key("office"));
+            let mut remaining_polls = polls;
             poll_fn(|context| {
                 assert!(deletion.as_mut().poll(context).is_pending());
-                left -= 1;
-                if left < 0 { Poll::Ready(()) } else { Poll::Pending }
+                remaining_polls -= 1;
+                if remaining_polls < 0 {
+                    Poll::Ready(())
+                } else {
+                    Poll::Pending
+                }
             })
             .await;
             let is_locked = lock(&cluster, HOLD).await.is_ok();
@@ -148,7 +152,7 @@ fn a_noncurrent_version_keeps_its_bucket_and_its_public_acl_is_found() {
         let cluster = start(simulation).await;
         let (store, origin, bucket) = (&cluster.stores[0], &cluster.origin, &cluster.bucket);
         assert_eq!(store.find_public_object(bucket).await, Ok(PublicObjects::None));
-        let public = BesideChange::from([("x-amz-acl".to_owned(), Some("public-read".to_owned()))]);
+        let public = InternalMetadataChange::from([("x-amz-acl".to_owned(), Some("public-read".to_owned()))]);
         store.change_beside(origin, bucket, &key("a"), public).await.unwrap();
         cluster.delete("a").await.unwrap();
         let found = store.find_public_object(bucket).await;

@@ -20,7 +20,7 @@ const BLOCK_BYTES: usize = 1 << 18;
 const BLOCKS: u8 = 6;
 
 /// The number of blocks that an upload reads before the first is on disk, if the node has memory for `memory_blocks`.
-fn read_at_once(memory_blocks: usize) -> usize {
+fn blocks_read_ahead(memory_blocks: usize) -> usize {
     Simulation::run(1, |simulation| async move {
         let limits = Limits {
             block_bytes: BLOCK_BYTES,
@@ -35,15 +35,15 @@ fn read_at_once(memory_blocks: usize) -> usize {
         let bucket = store.create_bucket(&origin, &name).await.unwrap();
 
         let times = Arc::new(Mutex::new(Vec::new()));
-        let noted = times.clone();
+        let read_times = times.clone();
         let blocks = stream::iter(0..BLOCKS).map(move |number| {
-            noted.lock().unwrap().push(simulation.now());
+            read_times.lock().unwrap().push(simulation.now());
             Ok(Bytes::from(vec![number; BLOCK_BYTES]))
         });
         let size = u64::from(BLOCKS) * BLOCK_BYTES as u64;
         let (key, body) = (key("large"), Body::from_stream(Box::pin(blocks), size));
-        let stored = store.put_object(&origin, &bucket, &key, PutObject::default(), body);
-        assert_eq!(stored.await.unwrap().size, size);
+        let request = store.put_object(&origin, &bucket, &key, PutObject::default(), body);
+        assert_eq!(request.await.unwrap().size, size);
 
         let times = times.lock().unwrap();
         times.iter().filter(|time| **time == times[0]).count()
@@ -52,5 +52,5 @@ fn read_at_once(memory_blocks: usize) -> usize {
 
 #[test]
 fn upload_stops_reading_while_block_memory_is_exhausted() {
-    assert_eq!([1, 2, 64].map(read_at_once), [1, 2, usize::from(BLOCKS)]);
+    assert_eq!([1, 2, 64].map(blocks_read_ahead), [1, 2, usize::from(BLOCKS)]);
 }

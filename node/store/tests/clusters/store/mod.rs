@@ -1,5 +1,7 @@
 //! Tests of the object store on deterministic in-memory clusters: the conformance suite here, and one module for each
 //! feature.
+//!
+//! `docs/concepts/glossary.md` defines the terms.
 
 mod annotations;
 mod bodies_on_disk;
@@ -85,11 +87,15 @@ fn three_nodes(simulation: &Simulation, network: &SimulatedNetwork) -> Vec<Clust
 fn three_nodes_with(simulation: &Simulation, network: &SimulatedNetwork, limits: &Limits) -> Vec<ClusterStore> {
     let members: Vec<Member> = (1..=3).map(member).collect();
     let layout = initial(members.clone(), 3, 16).unwrap();
-    let fresh = |(name, member)| {
+    let start_empty = |(name, member)| {
         let disks = (&MemoryDisk::new(), &MemoryBlockDisk::new());
         start(network, &simulation.node(name), limits, &layout, member, disks)
     };
-    ["one", "two", "three"].into_iter().zip(&members).map(fresh).collect()
+    ["one", "two", "three"]
+        .into_iter()
+        .zip(&members)
+        .map(start_empty)
+        .collect()
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn permission_changes_reach_all_nodes_within_the_cache_ttl() {
         for store in &stores {
             assert_eq!(access_of(store, "anna").await, Access::None);
         }
-        let change = async |name: &str, change| stores[1].change_right(&photos(), &key(name), change).await;
+        let change = async |name: &str, change| stores[1].change_permission(&photos(), &key(name), change).await;
         let steps = [
             (RightChange::AllowRead, Access::Read),
             (RightChange::AllowWrite, Access::ReadWrite),
@@ -52,11 +52,11 @@ fn permission_changes_reach_all_nodes_within_the_cache_ttl() {
             (RightChange::DenyAll, Access::None),
             (RightChange::DenyWrite, Access::None),
         ];
-        for (step, then) in steps {
+        for (step, expected) in steps {
             change("anna", step).await.unwrap();
             assert_eq!(
                 access_of(&stores[1], "anna").await,
-                then,
+                expected,
                 "on the node that made the change: {step:?}"
             );
             simulation
@@ -65,7 +65,7 @@ fn permission_changes_reach_all_nodes_within_the_cache_ttl() {
             for store in &stores {
                 assert_eq!(
                     access_of(store, "anna").await,
-                    then,
+                    expected,
                     "on all nodes after the cache TTL: {step:?}"
                 );
             }
@@ -100,10 +100,10 @@ fn concurrent_permission_change_does_not_revive_a_deleted_bucket() {
                     .sleep(Duration::from_micros(400) * u32::try_from(seed).unwrap())
                     .await;
                 stores[1]
-                    .change_right(&photos(), &key("anna"), RightChange::AllowRead)
+                    .change_permission(&photos(), &key("anna"), RightChange::AllowRead)
                     .await
             };
-            let (deleted, changed) = tokio::join!(stores[0].delete_bucket(&origin, &bucket), change);
+            let (deleted, change_result) = tokio::join!(stores[0].delete_bucket(&origin, &bucket), change);
             simulation
                 .sleep(Duration::from_millis(Limits::default().control_cache_ms))
                 .await;
@@ -114,10 +114,13 @@ fn concurrent_permission_change_does_not_revive_a_deleted_bucket() {
                     "{found:?} under seed {seed}"
                 ),
                 // The deletion lost the race, and can be retried.
-                Err(StoreError::SlowDown) => assert!(changed.is_ok() && found.is_ok(), "{changed:?} under seed {seed}"),
+                Err(StoreError::SlowDown) => assert!(
+                    change_result.is_ok() && found.is_ok(),
+                    "{change_result:?} under seed {seed}"
+                ),
                 Err(other) => panic!("{other:?} under seed {seed}"),
             }
-            (deleted.is_ok(), changed.is_ok())
+            (deleted.is_ok(), change_result.is_ok())
         })
     });
     let outcomes: Vec<(bool, bool)> = outcomes.collect();
@@ -134,7 +137,7 @@ fn permission_to_create_buckets_can_be_granted_without_changing_the_secret() {
         let anna = stores[0].create_key("anna", false).await.unwrap();
         let creation = async |store: &ClusterStore| store.credential(&anna.id).await.unwrap().unwrap().bucket_creation;
         assert_eq!(creation(&stores[0]).await, BucketCreation::Denied);
-        let key = stores[0].let_create_buckets(anna.id.as_str(), true).await.unwrap();
+        let key = stores[0].set_creates_buckets(anna.id.as_str(), true).await.unwrap();
         assert!(key.creates_buckets);
         assert_eq!(creation(&stores[0]).await, BucketCreation::Allowed);
         assert_eq!(
@@ -152,16 +155,19 @@ fn pages_list_exactly_the_buckets_of_the_caller() {
         let [many, few, none] = ["many", "few", "none"].map(|id| AccessKey(id.to_owned()));
         for number in 0..150 {
             let caller = if [0, 149].contains(&number) { &few } else { &many }.clone();
-            let (origin, own) = (
+            let (origin, bucket_name) = (
                 Origin {
                     caller,
                     invocation: None,
                 },
                 name(format!("b{number:03}")),
             );
-            let bucket = store.create_bucket(&origin, &own).await.unwrap();
+            let bucket = store.create_bucket(&origin, &bucket_name).await.unwrap();
             if number % 50 == 1 {
-                store.add_alias(&bucket, &name(format!("{own}-alias"))).await.unwrap();
+                store
+                    .add_alias(&bucket, &name(format!("{bucket_name}-alias")))
+                    .await
+                    .unwrap();
             }
         }
         let scan = |prefix: &str, limit| BucketScan {
@@ -174,7 +180,7 @@ fn pages_list_exactly_the_buckets_of_the_caller() {
             assert_eq!(page.map(|page| page.buckets.len()), Some(1), "the first names suffice");
         }
         for caller in [&many, &few, &none] {
-            let all = store.buckets_of(caller).await.unwrap();
+            let all_buckets = store.buckets_of(caller).await.unwrap();
             for mut scan in [
                 scan("", 7),
                 scan("", 10_000),
@@ -186,18 +192,18 @@ fn pages_list_exactly_the_buckets_of_the_caller() {
                     limit: usize::MAX,
                     ..scan.clone()
                 }
-                .page_of(all.clone());
-                let mut listed = Vec::new();
+                .page_of(all_buckets.clone());
+                let mut listed_buckets = Vec::new();
                 loop {
                     let page = store.buckets.buckets_page(caller, &scan).await.unwrap();
                     assert!(page.buckets.len() <= scan.limit);
                     scan.after = page.buckets.last().map(|bucket| bucket.name.to_string());
-                    listed.extend(page.buckets);
+                    listed_buckets.extend(page.buckets);
                     if page.rest == Rest::End {
                         break;
                     }
                 }
-                assert_eq!(listed, expected.buckets, "{caller} {scan:?}");
+                assert_eq!(listed_buckets, expected.buckets, "{caller} {scan:?}");
             }
         }
     });

@@ -67,28 +67,28 @@ fn parts_of_all_uploads_count_until_their_upload_is_aborted() {
             let store = &stores[0];
             let bucket = bucket_with(store, bytes_quota(5 * PART as u64)).await;
             put(store, &bucket, "object", PART).await.unwrap();
-            let (one, other) = (
+            let (first, second) = (
                 create_upload(store, &bucket, "one").await,
                 create_upload(store, &bucket, "other").await,
             );
-            assert!(put_part(store, &bucket, &one, 1, PART).await);
-            let racing = join_all((1..=8).map(|number| put_part(store, &bucket, &other, number, PART))).await;
-            assert_eq!(racing.iter().filter(|stored| **stored).count(), 3, "{racing:?}");
+            assert!(put_part(store, &bucket, &first, 1, PART).await);
+            let results = join_all((1..=8).map(|number| put_part(store, &bucket, &second, number, PART))).await;
+            assert_eq!(results.iter().filter(|stored| **stored).count(), 3, "{results:?}");
 
             for store in &stores {
-                assert!(!put_part(store, &bucket, &one, 2, 1).await);
+                assert!(!put_part(store, &bucket, &first, 2, 1).await);
                 assert!(put(store, &bucket, "more", 1).await.is_err());
             }
             assert!(
-                put_part(store, &bucket, &one, 1, PART).await,
+                put_part(store, &bucket, &first, 1, PART).await,
                 "a retried part counts once"
             );
             store
-                .abort_upload(&origin(), &bucket, &other.key, &other.upload)
+                .abort_upload(&origin(), &bucket, &second.key, &second.upload)
                 .await
                 .unwrap();
-            assert!(put_part(store, &bucket, &one, 2, 3 * PART).await);
-            assert!(!put_part(store, &bucket, &one, 3, 1).await);
+            assert!(put_part(store, &bucket, &first, 2, 3 * PART).await);
+            assert!(!put_part(store, &bucket, &first, 3, 1).await);
         });
     }
 }
@@ -119,20 +119,20 @@ fn concurrent_writes_fill_a_bucket_without_exceeding_its_quota() {
             };
             let bucket = bucket_with(&store, quota).await;
             let names: Vec<String> = (0..WRITES).map(|number| format!("object {number}")).collect();
-            let written = join_all(names.iter().map(|name| put(&store, &bucket, name, 100))).await;
-            assert_eq!(written.iter().filter(|put| put.is_ok()).count(), 10, "{written:?}");
+            let results = join_all(names.iter().map(|name| put(&store, &bucket, name, 100))).await;
+            assert_eq!(results.iter().filter(|put| put.is_ok()).count(), 10, "{results:?}");
             let full = Err(StoreError::QuotaExceeded(ExceededQuota::Bytes(1_000)));
-            assert!(written.iter().all(|put| put.is_ok() || *put == full), "{written:?}");
+            assert!(results.iter().all(|put| put.is_ok() || *put == full), "{results:?}");
 
-            let there = &names[written.iter().position(Result::is_ok).unwrap()];
+            let existing_key = &names[results.iter().position(Result::is_ok).unwrap()];
             assert_eq!(
-                put(&store, &bucket, there, 100).await,
+                put(&store, &bucket, existing_key, 100).await,
                 Ok(()),
                 "a replacement of equal size must fit"
             );
-            assert_eq!(put(&store, &bucket, there, 101).await, full);
+            assert_eq!(put(&store, &bucket, existing_key, 101).await, full);
             store
-                .delete_object(&origin(), &bucket, &key(there), WriteCondition::none())
+                .delete_object(&origin(), &bucket, &key(existing_key), WriteCondition::none())
                 .await
                 .unwrap();
             assert_eq!(put(&store, &bucket, "instead", 100).await, Ok(()));
@@ -164,20 +164,20 @@ fn multipart_upload_is_checked_against_the_quota_on_completion() {
         }
         store.set_quota(&bucket, &bytes_quota(PART as u64 + 1)).await.unwrap();
         let complete = |parts: &[PartInfo]| {
-            let named = |part: &PartInfo| NamedPart {
+            let to_named_part = |part: &PartInfo| NamedPart {
                 number: part.number,
                 etag: part.etag.clone(),
                 checksum: None,
             };
             let completion = Completion {
-                parts: parts.iter().map(named).collect(),
+                parts: parts.iter().map(to_named_part).collect(),
                 ..Completion::default()
             };
             let (store, bucket, upload, origin, name) = (&store, &bucket, &upload, &origin, &name);
             async move {
                 let condition = WriteCondition::none();
-                let completed = store.complete_upload(origin, bucket, name, upload, completion, condition);
-                completed.await.map(|object| object.size)
+                let request = store.complete_upload(origin, bucket, name, upload, completion, condition);
+                request.await.map(|object| object.size)
             }
         };
         let full = StoreError::QuotaExceeded(ExceededQuota::Bytes(PART as u64 + 1));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join;
 use trellis_cluster::Limits;
 use trellis_env::simulation::Simulation;
-use trellis_s3api::object::BesideChange;
+use trellis_s3api::object::InternalMetadataChange;
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::tags::HEADER as TAGS;
 
@@ -20,10 +20,10 @@ impl Cluster {
     async fn set_header(&self, node: usize, name: &str, value: &str) {
         let (key, change) = (
             key("object"),
-            BesideChange::from([(name.to_owned(), Some(value.to_owned()))]),
+            InternalMetadataChange::from([(name.to_owned(), Some(value.to_owned()))]),
         );
-        let changed = self.stores[node].change_beside(&self.origin, &self.bucket, &key, change);
-        assert_eq!(changed.await.unwrap().metadata.beside[name], value);
+        let request = self.stores[node].change_beside(&self.origin, &self.bucket, &key, change);
+        assert_eq!(request.await.unwrap().metadata.beside[name], value);
     }
 
     async fn header(&self, name: &str) -> Option<String> {

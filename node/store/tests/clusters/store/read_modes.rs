@@ -1,4 +1,7 @@
 //! Local reads on three nodes: their cost, their guarantees on a lagging replica, and a site without a quorum.
+//!
+//! A [local read](trellis_spec::local) is served by one replica, without a quorum, within a bound on its staleness.
+//! With a session *token*, it is no older than the client's previous request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +24,7 @@ use crate::fixtures::key;
 
 const ROUND_TRIP: Duration = Duration::from_millis(100);
 /// Long enough for messages and a due anti-entropy repair, and well within the staleness bound.
-const MOMENT: Duration = Duration::from_secs(5);
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 const MAX_STALE: Duration = Duration::from_secs(120);
 /// The node that serves the reads. Node 0 serves the writes.
 const SITE: usize = 2;
@@ -43,14 +46,14 @@ impl Cluster {
         });
         cluster.put("old", b"from before").await.unwrap();
         for (node, store) in cluster.nodes.iter().zip(&cluster.stores) {
-            let movers = Migrator::new(store.coordinator.clone(), Arc::new(store.clone()));
-            let repairer = Repairer::new(store.coordinator.clone(), &movers);
+            let migrator = Migrator::new(store.coordinator.clone(), Arc::new(store.clone()));
+            let repairer = Repairer::new(store.coordinator.clone(), &migrator);
             node.env().spawner.spawn("repairer", Box::pin(repairer.run()));
         }
         let change = consistency.change(&Settings::default());
-        let changed = cluster.stores[0].change_settings(&cluster.origin, &cluster.bucket, change);
-        changed.await.unwrap();
-        cluster.sleep(MOMENT).await;
+        let request = cluster.stores[0].change_settings(&cluster.origin, &cluster.bucket, change);
+        request.await.unwrap();
+        cluster.sleep(SETTLE_TIME).await;
         cluster
     }
 
@@ -117,19 +120,19 @@ fn a_local_read_takes_no_round_trip_and_a_write_takes_one() {
             if versioning == Versioning::Enabled {
                 cluster.configure(versioning, None).await;
                 // The site's replica receives the gate.
-                cluster.sleep(MOMENT).await;
+                cluster.sleep(SETTLE_TIME).await;
             }
             assert_local(&cluster.read_at_site("old", Guarantee::Bounded).await, b"from before");
 
             let started = cluster.simulation.now();
             let token = cluster.write_in_session(SITE, "new", b"content").await;
-            let written = cluster.simulation.now();
-            assert!(written - started < ROUND_TRIP * 3 / 2);
+            let written_at = cluster.simulation.now();
+            assert!(written_at - started < ROUND_TRIP * 3 / 2);
             cluster.sleep(Duration::from_millis(1)).await;
             for guarantee in [Guarantee::Bounded, Guarantee::Session(Some(token))] {
                 assert_local(&cluster.read_at_site("new", guarantee).await, b"content");
             }
-            assert!(cluster.simulation.now() - written < ROUND_TRIP / 2);
+            assert!(cluster.simulation.now() - written_at < ROUND_TRIP / 2);
 
             let linearizable = cluster.read_at_site("new", Guarantee::Linearizable).await;
             assert_eq!((linearizable.staleness, linearizable.token), (None, token));
@@ -180,12 +183,12 @@ fn a_site_without_a_quorum_serves_until_its_limits() {
         };
         let cluster = Cluster::with_local_reads(simulation, consistency).await;
         let (content, upload) = (bytes(1, 3), cluster.start_upload("parts").await);
-        let part = cluster.part("parts", &upload, 1, &content).await;
+        let part = cluster.upload_part("parts", &upload, 1, &content).await;
         cluster.complete("parts", &upload, &[part]).await;
-        cluster.sleep(MOMENT).await;
+        cluster.sleep(SETTLE_TIME).await;
         cluster.disconnect(&[0, 1]);
 
-        cluster.sleep(MOMENT).await;
+        cluster.sleep(SETTLE_TIME).await;
         assert_local(
             &cluster.read_at_site("old", Guarantee::Session(None)).await,
             b"from before",
@@ -216,7 +219,7 @@ fn signed_requests_are_served_offline_only_if_the_bucket_allows_it() {
             };
             let cluster = Cluster::with_local_reads(simulation, consistency).await;
             cluster.disconnect(&[0, 1]);
-            cluster.sleep(MOMENT).await;
+            cluster.sleep(SETTLE_TIME).await;
             let lookup = async {
                 offline::mark_signed();
                 cluster.stores[SITE].bucket(&cluster.bucket.name).await
@@ -233,7 +236,7 @@ fn a_bucket_without_local_reads_is_always_read_from_a_quorum() {
         let cluster = Cluster::with_local_reads(simulation, Consistency::default()).await;
         assert_eq!(cluster.read_at_site("old", Guarantee::Bounded).await.staleness, None);
         cluster.disconnect(&[0, 1]);
-        cluster.sleep(MOMENT).await;
+        cluster.sleep(SETTLE_TIME).await;
         assert_unavailable(&cluster.read_at_site("old", Guarantee::Bounded).await);
     });
 }
@@ -243,7 +246,7 @@ fn time_in_suspend_counts_towards_the_staleness_bound() {
     Simulation::run(7, |simulation| async move {
         let cluster = Cluster::with_local_reads(simulation, bounded()).await;
         cluster.disconnect(&[0, 1]);
-        cluster.sleep(MOMENT).await;
+        cluster.sleep(SETTLE_TIME).await;
         let read = || cluster.read_at_site("old", Guarantee::Bounded);
         assert_local(&read().await, b"from before");
         cluster.nodes[SITE].resume_after(MAX_STALE);
@@ -259,7 +262,7 @@ fn cached_bucket_expires_during_a_suspend() {
         lookup().await.unwrap();
         cluster.disconnect(&[0, 1]);
         lookup().await.unwrap();
-        cluster.nodes[SITE].resume_after(MOMENT);
+        cluster.nodes[SITE].resume_after(SETTLE_TIME);
         assert!(lookup().await.is_err());
     });
 }

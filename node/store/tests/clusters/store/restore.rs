@@ -56,17 +56,17 @@ impl Cluster {
 
     /// Requests all remaining pages, and merges them.
     async fn restore_all(&self, request: &RestoreRequest) -> RestorePage {
-        let (mut all, mut request) = (RestorePage::default(), request.clone());
+        let (mut merged, mut request) = (RestorePage::default(), request.clone());
         loop {
             let page = self.stores[2]
                 .restore_page_of(&self.bucket, &request, PAGE_VERSIONS)
                 .await
                 .unwrap();
-            all.totals.add(page.totals);
-            all.failures.extend(page.failures);
+            merged.totals.add(page.totals);
+            merged.failures.extend(page.failures);
             request.cursor = page.cursor;
             if request.cursor.is_none() {
-                return all;
+                return merged;
             }
         }
     }
@@ -148,21 +148,24 @@ fn restore_makes_the_earlier_state_current_and_removes_no_version() {
         assert_eq!(preview.totals.unchanged, group(3, &["p/same"]));
         assert_eq!(cluster.every_version().await, before);
 
-        let kept = cluster
+        let keeping_restore = cluster
             .restore_all(&RestoreRequest {
                 keep_newer: true,
                 ..request.clone()
             })
             .await;
-        assert_eq!((kept.totals.changes(), &kept.totals.keep), (3, &preview.totals.hide));
+        assert_eq!(
+            (keeping_restore.totals.changes(), &keeping_restore.totals.keep),
+            (3, &preview.totals.hide)
+        );
         for name in ["p/deleted", "p/overwritten", "p/same", "p/unversioned"] {
             assert_eq!(cluster.get(name).await.unwrap(), b"old", "{name}");
         }
         assert_eq!(cluster.get("p/created").await.unwrap(), b"newer");
 
-        let hidden = cluster.restore_all(&request).await;
+        let hiding_restore = cluster.restore_all(&request).await;
         assert_eq!(
-            (hidden.totals.changes(), &hidden.totals.hide),
+            (hiding_restore.totals.changes(), &hiding_restore.totals.hide),
             (2, &preview.totals.hide)
         );
         assert!(matches!(
@@ -211,8 +214,11 @@ fn keys_whose_versions_span_pages_are_restored_once() {
                 "{name}"
             );
         }
-        let again = cluster.restore_all(&request).await;
-        assert_eq!((again.totals.changes(), again.totals.unchanged.objects), (0, 4));
+        let repetition = cluster.restore_all(&request).await;
+        assert_eq!(
+            (repetition.totals.changes(), repetition.totals.unchanged.objects),
+            (0, 4)
+        );
     });
 }
 
@@ -227,7 +233,7 @@ fn version_with_the_same_etag_is_restored_only_if_its_metadata_differs() {
             cluster.put(name, b"same").await.unwrap();
         }
         let upload = cluster.start_upload("multipart").await;
-        let part = cluster.part("multipart", &upload, 1, &bytes(1, 3)).await;
+        let part = cluster.upload_part("multipart", &upload, 1, &bytes(1, 3)).await;
         cluster.complete("multipart", &upload, &[part]).await;
         let request = cluster.restore_point().await;
         cluster
@@ -241,12 +247,12 @@ fn version_with_the_same_etag_is_restored_only_if_its_metadata_differs() {
         cluster.put_body("retyped", metadata, Body::from_bytes("same")).await;
         cluster.put("identical", b"same").await.unwrap();
         cluster.put("multipart", b"short").await.unwrap();
-        let blocks = cluster.stored(&[0, 1, 2]);
+        let blocks = cluster.stored_blocks(&[0, 1, 2]);
 
         let restored = cluster.restore_all(&request).await;
         assert_eq!(restored.totals.roll_back.sample, ["multipart", "retyped"]);
         assert_eq!(cluster.get("multipart").await.unwrap(), bytes(1, 3));
-        assert_eq!(cluster.stored(&[0, 1, 2]), blocks);
+        assert_eq!(cluster.stored_blocks(&[0, 1, 2]), blocks);
         assert_eq!(cluster.restore_all(&request).await.totals.unchanged.objects, 3);
     });
 }
@@ -284,7 +290,7 @@ fn write_of_a_client_during_a_restore_is_never_replaced() {
 fn failed_key_is_reported_and_does_not_stop_the_others() {
     Simulation::run(4, |simulation| async move {
         let cluster = Cluster::with_restorable_bucket(simulation).await;
-        cluster.stores[0].create_secret("office").await.unwrap();
+        cluster.stores[0].create_encryption_key("office").await.unwrap();
         let (id, bucket_key, context) = ("office".to_owned(), false, None);
         let (metadata, body_key) = cluster
             .seal(
@@ -304,7 +310,7 @@ fn failed_key_is_reported_and_does_not_stop_the_others() {
         for name in ["a", "b"] {
             cluster.put(name, b"new").await.unwrap();
         }
-        cluster.stores[0].delete_secret("office").await.unwrap();
+        cluster.stores[0].delete_encryption_key("office").await.unwrap();
 
         let restored = cluster.restore_all(&request).await;
         let [failure] = &restored.failures[..] else {
@@ -419,8 +425,8 @@ fn restore_reports_the_lifecycle_rules_that_will_expire_its_result() {
                 ..request.clone()
             };
             let expiring = cluster.restore_all(&request).await.totals.expiring;
-            let found: Vec<_> = expiring.iter().map(|expiry| (&*expiry.rule, expiry.objects)).collect();
-            assert_eq!(found, [("prefix", 3), ("tag", 1)]);
+            let actual: Vec<_> = expiring.iter().map(|expiry| (&*expiry.rule, expiry.objects)).collect();
+            assert_eq!(actual, [("prefix", 3), ("tag", 1)]);
             assert!(
                 expiring
                     .iter()

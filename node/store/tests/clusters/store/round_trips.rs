@@ -23,7 +23,7 @@ use trellis_s3api::store::versions::{DeleteObject, VersionBound, VersionScan};
 use trellis_s3api::store::{NewUpload, ObjectReader, ObjectStore, Origin, PartTarget, PutObject};
 use trellis_spec::row::{Body as RowBody, Completion, Object, PageRef, UploadState};
 use trellis_spec::stamp::Stamp;
-use trellis_store::common::ids::upload_id;
+use trellis_store::common::ids::parse_upload_id;
 use trellis_store::common::support::CoordinatorExt;
 use trellis_store::uploads::assembly::fingerprint;
 
@@ -76,7 +76,7 @@ impl Client {
     }
 
     /// Runs an operation, and returns its number of round trips with its result.
-    async fn cost<T>(&self, operation: impl Future<Output = Result<T, StoreError>>) -> (u128, T) {
+    async fn count_round_trips<T>(&self, operation: impl Future<Output = Result<T, StoreError>>) -> (u128, T) {
         let before = self.simulation.now();
         let result = operation.await.unwrap();
         let elapsed = self.simulation.now() - before;
@@ -89,7 +89,7 @@ impl Client {
             ..PutObject::default()
         };
         let body = Body::from_bytes(bytes(length));
-        self.cost(
+        self.count_round_trips(
             self.store()
                 .put_object(&self.origin, &self.bucket, &key(name), put, body),
         )
@@ -108,7 +108,7 @@ impl Client {
             }
             Ok(length)
         };
-        self.cost(read).await
+        self.count_round_trips(read).await
     }
 
     async fn upload(&self, name: &str) -> (UploadId, CompletionBody) {
@@ -171,7 +171,7 @@ fn basic_operations_take_the_minimum_number_of_round_trips() {
             limit: 1_000,
         };
         let list = client.store().scan(&client.bucket, scan);
-        let (cost, page) = client.cost(list).await;
+        let (cost, page) = client.count_round_trips(list).await;
         assert_eq!((cost, page.entries.len()), (1, 3), "LIST");
 
         let name = key("small");
@@ -179,7 +179,7 @@ fn basic_operations_take_the_minimum_number_of_round_trips() {
         let delete = client
             .store()
             .delete_object(&client.origin, &client.bucket, &name, condition);
-        assert_eq!(client.cost(delete).await.0, 1, "DELETE");
+        assert_eq!(client.count_round_trips(delete).await.0, 1, "DELETE");
     });
 }
 
@@ -211,12 +211,16 @@ fn list_after_tombstones(deleted: u32, key_bytes: usize, round_trips: u128) {
             from: Bound::Unbounded,
             limit: 1_000,
         };
-        let (cost, page) = client.cost(client.store().scan(&client.bucket, scan.clone())).await;
+        let (cost, page) = client
+            .count_round_trips(client.store().scan(&client.bucket, scan.clone()))
+            .await;
         assert_eq!((cost, page.entries.len()), (round_trips, 1));
-        let again = format!("{:0key_bytes$}", deleted / 2);
-        client.put(&again, 1, WriteCondition::none()).await;
-        let (cost, page) = client.cost(client.store().scan(&client.bucket, scan)).await;
-        assert_eq!((cost, &page.entries[0].key), (round_trips, &key(&again)));
+        let rewritten_key = format!("{:0key_bytes$}", deleted / 2);
+        client.put(&rewritten_key, 1, WriteCondition::none()).await;
+        let (cost, page) = client
+            .count_round_trips(client.store().scan(&client.bucket, scan))
+            .await;
+        assert_eq!((cost, &page.entries[0].key), (round_trips, &key(&rewritten_key)));
     });
 }
 
@@ -225,11 +229,11 @@ fn completing_an_upload_costs_four_round_trips() {
     with_client(2, |client| async move {
         let (upload, request) = client.upload("film").await;
         let complete = client.complete("film", &upload, &request, WriteCondition::none());
-        assert_eq!(client.cost(complete).await.0, 4);
+        assert_eq!(client.count_round_trips(complete).await.0, 4);
 
         let (upload, request) = client.upload("song").await;
         let complete = client.complete("song", &upload, &request, if_absent());
-        assert_eq!(client.cost(complete).await.0, 5);
+        assert_eq!(client.count_round_trips(complete).await.0, 5);
     });
 }
 
@@ -266,11 +270,12 @@ fn upload_is_reopened_if_its_claim_has_no_manifest() {
     });
 }
 
-/// Creates the state that a coordinator leaves if it crashes after its claim, but before storing the manifest.
+/// Creates the state that a coordinator leaves if it crashes after it has claimed an upload for completion, but before
+/// it has stored the manifest, which lists the parts.
 async fn claim_without_a_manifest(client: &Client, upload: &UploadId, request: &CompletionBody) {
     let store = client.store();
-    let id = upload_id(upload).unwrap();
-    let found = store
+    let id = parse_upload_id(upload).unwrap();
+    let stored_upload = store
         .uploads
         .stored_upload(&client.bucket, &key("film"), id)
         .await
@@ -295,11 +300,11 @@ async fn claim_without_a_manifest(client: &Client, upload: &UploadId, request: &
         until: stamp.time + 10_000_000,
     };
     let state = UploadState::Completing(completion);
-    let moved = store
+    let result = store
         .uploads
-        .change_state(&found, store.coordinator.fresh_op(), state)
+        .change_state(&stored_upload, store.coordinator.fresh_op(), state)
         .await;
-    assert!(moved.unwrap().is_some());
+    assert!(result.unwrap().is_some());
 }
 
 #[test]
@@ -336,15 +341,19 @@ fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
         assert_eq!(client.put("large", 1 << 20, WriteCondition::none()).await, 3);
         assert_eq!(client.put("new", 10, WriteCondition::create()).await, 3);
         let (key, marker) = (key("a"), DeleteObject::default());
-        let (cost, marker) = client.cost(store.delete(origin, bucket, &key, marker)).await;
+        let (cost, marker) = client
+            .count_round_trips(store.delete(origin, bucket, &key, marker))
+            .await;
         assert_eq!(cost, 1);
 
         let (prefix, from, limit) = (String::new(), Bound::Unbounded, 100);
-        let (cost, objects) = client.cost(store.scan(bucket, Scan { prefix, from, limit })).await;
+        let (cost, objects) = client
+            .count_round_trips(store.scan(bucket, Scan { prefix, from, limit }))
+            .await;
         assert_eq!((cost, objects.entries.len()), (1, 3));
         let (prefix, from) = (String::new(), VersionBound::Key(Bound::Unbounded));
         let (cost, versions) = client
-            .cost(store.scan_versions(bucket, VersionScan { prefix, from, limit }))
+            .count_round_trips(store.scan_versions(bucket, VersionScan { prefix, from, limit }))
             .await;
         assert_eq!((cost, versions.entries.len()), (1, 6));
 
@@ -352,10 +361,16 @@ fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
             version: marker.version,
             ..DeleteObject::default()
         };
-        assert_eq!(client.cost(store.delete(origin, bucket, &key, by_id)).await.0, 2);
+        assert_eq!(
+            client
+                .count_round_trips(store.delete(origin, bucket, &key, by_id))
+                .await
+                .0,
+            2
+        );
 
         let (upload, parts) = client.upload("film").await;
         let completion = client.complete("film", &upload, &parts, WriteCondition::none());
-        assert_eq!(client.cost(completion).await.0, 7);
+        assert_eq!(client.count_round_trips(completion).await.0, 7);
     });
 }

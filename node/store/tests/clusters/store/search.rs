@@ -1,4 +1,7 @@
 //! Searches with lagging replicas, failed writes, versions and older nodes.
+//!
+//! Replicas evaluate the filter of a [search](trellis_spec::search) on *sections* of a key range. A section on whose
+//! rows no majority agrees is *disputed*, and is read and repaired as in a listing.
 
 use std::time::Duration;
 
@@ -6,7 +9,7 @@ use trellis_env::simulation::Simulation;
 use trellis_link::{PeerId, SINCE_SEARCH};
 use trellis_s3api::body::Body;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::object::BesideChange;
+use trellis_s3api::object::InternalMetadataChange;
 use trellis_s3api::query::Filter;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::search::Search;
@@ -18,7 +21,7 @@ use trellis_store::common::index::BucketIndex;
 use super::collection::Cluster;
 use crate::fixtures::key;
 
-const MOON: &str = "tags.project = 'moon'";
+const MOON_FILTER: &str = "tags.project = 'moon'";
 
 pub(super) fn tagged(project: &str) -> PutObject {
     let mut put = PutObject::default();
@@ -29,14 +32,14 @@ pub(super) fn tagged(project: &str) -> PutObject {
 
 impl Cluster {
     /// The keys of the project `moon`, searched in pages of `limit`.
-    pub(super) async fn found(&self, node: usize, prefix: &str, limit: usize) -> Vec<String> {
+    pub(super) async fn search_keys(&self, node: usize, prefix: &str, limit: usize) -> Vec<String> {
         let (mut keys, mut next) = (Vec::new(), Some(String::new()));
         while let Some(from) = next {
             let search = Search {
                 prefix: prefix.to_owned(),
                 from,
                 limit,
-                filter: Some(Filter::parse(MOON).unwrap()),
+                filter: Some(Filter::parse(MOON_FILTER).unwrap()),
             };
             let page = self.stores[node].search(&self.bucket, search).await.unwrap();
             assert!(page.objects.len() <= limit);
@@ -51,7 +54,7 @@ impl Cluster {
         let range = BucketIndex::of(&self.bucket).keys(GateState::default(), "", Vec::new(), 1000);
         let sections = self.stores[node]
             .coordinator
-            .search(&range, MOON)
+            .search(&range, MOON_FILTER)
             .await
             .unwrap()?
             .sections;
@@ -67,9 +70,9 @@ impl Cluster {
 
     async fn retag(&self, name: &str, project: &str) {
         let (key, tag) = (key(name), Some(format!("project={project}")));
-        let change = BesideChange::from([(tags::HEADER.to_owned(), tag)]);
-        let changed = self.stores[0].change_beside(&self.origin, &self.bucket, &key, change);
-        changed.await.unwrap();
+        let change = InternalMetadataChange::from([(tags::HEADER.to_owned(), tag)]);
+        let request = self.stores[0].change_beside(&self.origin, &self.bucket, &key, change);
+        request.await.unwrap();
     }
 
     /// Waits until no request is being retried, and then disconnects only this node.
@@ -110,7 +113,7 @@ fn a_lagging_replica_changes_no_result() {
             }
             assert_eq!(cluster.sections(2).await.is_none(), has_old_node);
             for limit in [1000, 1] {
-                assert_eq!(cluster.found(2, "", limit).await, ["legacy", "new", "promoted"]);
+                assert_eq!(cluster.search_keys(2, "", limit).await, ["legacy", "new", "promoted"]);
             }
         });
     }
@@ -132,7 +135,7 @@ fn a_failed_write_on_one_replica_does_not_hide_an_object_from_only_one_search() 
             assert_eq!(failed, Err(StoreError::OutcomeUnknown));
             for (isolated, node) in [(1, 0), (0, 1)] {
                 cluster.isolate_only(isolated).await;
-                assert_eq!(cluster.found(node, "", 1000).await, [""; 0]);
+                assert_eq!(cluster.search_keys(node, "", 1000).await, [""; 0]);
             }
         });
     }
@@ -157,10 +160,10 @@ fn only_the_chunk_that_differs_is_read_and_repaired() {
             .filter(|number| *number != 700)
             .map(name)
             .collect();
-        assert_eq!(cluster.found(2, "", 1000).await, expected);
+        assert_eq!(cluster.search_keys(2, "", 1000).await, expected);
         assert_eq!(cluster.sections(2).await, Some((sections, 0)));
-        assert_eq!(cluster.found(2, "", 4).await, expected);
-        assert_eq!(cluster.found(2, "1", 4).await, expected[9..]);
+        assert_eq!(cluster.search_keys(2, "", 4).await, expected);
+        assert_eq!(cluster.search_keys(2, "1", 4).await, expected[9..]);
     });
 }
 
@@ -171,8 +174,8 @@ fn deleting_the_current_version_makes_the_previous_one_match() {
         cluster.configure(Versioning::Enabled, None).await;
         cluster.put_tagged("key", "moon").await.unwrap();
         let untagged = cluster.put_via(0, "key", b"newer").await;
-        assert_eq!(cluster.found(1, "", 1000).await, [""; 0]);
+        assert_eq!(cluster.search_keys(1, "", 1000).await, [""; 0]);
         cluster.delete_by_id("key", &untagged).await.unwrap();
-        assert_eq!(cluster.found(1, "", 1000).await, ["key"]);
+        assert_eq!(cluster.search_keys(1, "", 1000).await, ["key"]);
     });
 }

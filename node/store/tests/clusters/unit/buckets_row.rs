@@ -1,8 +1,9 @@
 //! Tests of `buckets::row`.
 
-use proptest::prelude::{prop_assert_eq, proptest};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use proptest::prelude::{prop_assert_eq, proptest};
 use trellis_s3api::settings::Settings;
 use trellis_spec::register::Value as _;
 use trellis_spec::row::{Blob, Bucket};
@@ -16,13 +17,13 @@ proptest! {
         fields in any_value::<BTreeMap<u16, Blob>>(),
     ) {
         let row = BucketRow { bucket, settings: Arc::new(settings), fields };
-        let written = row.clone().write();
-        prop_assert_eq!(BucketRow::read(&written), Some(row.clone()));
+        let encoded = row.clone().write();
+        prop_assert_eq!(BucketRow::read(&encoded), Some(row.clone()));
         let is_plain = row.settings.is_empty() && row.fields.is_empty();
-        prop_assert_eq!(written.extended().is_none(), is_plain);
+        prop_assert_eq!(encoded.extended().is_none(), is_plain);
         // A listing omits the settings. Such a row identifies its bucket, but must not decode as one without settings.
-        let head = written.head();
-        prop_assert_eq!(head.bucket(), Some(&row.bucket));
-        prop_assert_eq!(BucketRow::read(&head).is_some(), row.settings.is_empty());
+        let without_settings = encoded.head();
+        prop_assert_eq!(without_settings.bucket(), Some(&row.bucket));
+        prop_assert_eq!(BucketRow::read(&without_settings).is_some(), row.settings.is_empty());
     }
 }

@@ -1,7 +1,8 @@
 //! Tests of `keys::row`.
 
-use proptest::prelude::{prop_assert_eq, proptest};
 use std::collections::BTreeMap;
+
+use proptest::prelude::{prop_assert_eq, proptest};
 use trellis_s3api::bucket::Rate;
 use trellis_spec::row::{AccessKey, Blob};
 use trellis_store::keys::Provenance;
@@ -20,10 +21,10 @@ proptest! {
         if row.exceeds_child() {
             row.provenance.parent = None;
         }
-        let written = row.clone().write();
-        prop_assert_eq!(KeyRow::read(&written), Some(row.clone()));
+        let encoded = row.clone().write();
+        prop_assert_eq!(KeyRow::read(&encoded), Some(row.clone()));
         let is_plain = row.expires_ms.is_none() && !is_operator && rate == Rate::default() && row.fields.is_empty();
-        prop_assert_eq!(written.extended().is_none(), is_plain && row.provenance == Provenance::default());
+        prop_assert_eq!(encoded.extended().is_none(), is_plain && row.provenance == Provenance::default());
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Tests of `restore::cursor`.
 
 use std::ops::Bound;
+
 use trellis_s3api::object::Timestamp;
 use trellis_s3api::object::version::VersionId;
 use trellis_s3api::store::versions::VersionBound;

@@ -17,19 +17,19 @@ fn upload_expires_only_if_it_is_idle_and_no_part_can_be_in_flight() {
     );
     assert!(!periods.has_expired(now, now + DAY_US, 0), "the clock was set back");
     // A part that started just before the row needed renewal can be in flight for a day.
-    let hour = Limits {
+    let one_hour_timeout = Limits {
         upload_idle_s: 3600,
         ..Limits::default()
     };
-    let periods = IdlePeriods::of(&hour).unwrap();
+    let periods = IdlePeriods::of(&one_hour_timeout).unwrap();
     assert!(!periods.has_expired(now, now - DAY_US, 0) && periods.has_expired(now, now - 2 * DAY_US, 0));
 }
 
 #[test]
 fn zero_idle_timeout_disables_expiry() {
-    let off = Limits {
+    let no_expiry = Limits {
         upload_idle_s: 0,
         ..Limits::default()
     };
-    assert_eq!(IdlePeriods::of(&off), None);
+    assert_eq!(IdlePeriods::of(&no_expiry), None);
 }

@@ -136,7 +136,7 @@ fn hint(error: &io::Error) -> &'static str {
 impl CertificateFiles {
     /// Reads the current metadata of both files, following symbolic links.
     pub(super) fn fingerprint(&self) -> Fingerprint {
-        [&self.certificate, &self.key].map(|path| fs::metadata(path).ok().map(|found| fingerprint(&found)))
+        [&self.certificate, &self.key].map(|path| fs::metadata(path).ok().map(|metadata| fingerprint(&metadata)))
     }
 
     pub(super) fn read(&self) -> Result<CertifiedKey, UnusableCertificate> {
@@ -147,9 +147,9 @@ impl CertificateFiles {
         };
         let paired = pair_with_key(chain.clone());
         // Chains that are assembled by hand are often in reverse order.
-        let is_later = |place: usize| pair_with_key(chain[place..].to_vec()).is_ok();
+        let matches_from = |index: usize| pair_with_key(chain[index..].to_vec()).is_ok();
         match paired {
-            Err(UnusableCertificate::Mismatch { .. }) if (1..chain.len()).any(is_later) => {
+            Err(UnusableCertificate::Mismatch { .. }) if (1..chain.len()).any(matches_from) => {
                 Err(UnusableCertificate::Order {
                     path: self.certificate.clone(),
                 })
@@ -161,11 +161,11 @@ impl CertificateFiles {
     fn chain(&self) -> Result<Vec<CertificateDer<'static>>, UnusableCertificate> {
         let path = &self.certificate;
         let text = read_pem(path)?;
-        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-        let chain = found.map_err(|error| corrupt(path, &pem_problem(&error)))?;
+        let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+        let chain = parsed.map_err(|error| corrupt(path, &pem_problem(&error)))?;
         if chain.is_empty() {
-            let other = other_format(path, &text, &NOT_CERTIFICATES);
-            return Err(other.unwrap_or_else(|| missing_section(path, "certificate", "CERTIFICATE")));
+            let format_error = other_format(path, &text, &NOT_CERTIFICATES);
+            return Err(format_error.unwrap_or_else(|| missing_section(path, "certificate", "CERTIFICATE")));
         }
         Ok(chain)
     }
@@ -177,8 +177,8 @@ impl CertificateFiles {
             Ok(key) => Ok(key),
             Err(_) if is_encrypted(&text) => Err(UnusableCertificate::Locked { path: path.clone() }),
             Err(pem::Error::NoItemsFound) => {
-                let other = other_format(path, &text, &NOT_KEYS);
-                Err(other.unwrap_or_else(|| missing_section(path, "private key", "PRIVATE KEY")))
+                let format_error = other_format(path, &text, &NOT_KEYS);
+                Err(format_error.unwrap_or_else(|| missing_section(path, "private key", "PRIVATE KEY")))
             }
             Err(error) => Err(corrupt(path, &pem_problem(&error))),
         }
@@ -202,20 +202,20 @@ impl CertificateFiles {
 }
 
 #[cfg(unix)]
-fn fingerprint(found: &Metadata) -> FileFingerprint {
+fn fingerprint(metadata: &Metadata) -> FileFingerprint {
     use std::os::unix::fs::MetadataExt as _;
     (
-        found.len(),
-        found.modified().unwrap_or(SystemTime::UNIX_EPOCH),
-        found.ino(),
-        (found.ctime(), found.ctime_nsec()),
+        metadata.len(),
+        metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH),
+        metadata.ino(),
+        (metadata.ctime(), metadata.ctime_nsec()),
     )
 }
 
 #[cfg(not(unix))]
-fn fingerprint(found: &Metadata) -> FileFingerprint {
-    let written = found.modified().unwrap_or(SystemTime::UNIX_EPOCH);
-    (found.len(), written, 0, (0, 0))
+fn fingerprint(metadata: &Metadata) -> FileFingerprint {
+    let modified = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH);
+    (metadata.len(), modified, 0, (0, 0))
 }
 
 /// Reads a PEM file into the strict form that the parser requires.

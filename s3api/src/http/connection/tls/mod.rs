@@ -59,9 +59,9 @@ struct Shared {
 /// The results of previous checks of the files.
 struct WatchState {
     /// The metadata of the files when they were last loaded.
-    read: Vec<Fingerprint>,
+    loaded: Vec<Fingerprint>,
     /// The metadata of the files at the last check.
-    last: Vec<Fingerprint>,
+    last_polled: Vec<Fingerprint>,
     /// The validity of each certificate at the last check, so that each warning is logged once.
     reported: Vec<Validity>,
     /// Why the latest reload failed.
@@ -76,7 +76,7 @@ impl Certificates {
     pub fn load(files: Vec<CertificateFiles>) -> Result<Certificates, UnusableCertificate> {
         // Take the metadata first, so that a file that changes while it is read is reloaded later.
         let fingerprints = fingerprints(&files);
-        let keys = Arc::new(Keys(Mutex::new(Arc::new(read(&files)?))));
+        let keys = Arc::new(Keys(Mutex::new(Arc::new(read_all(&files)?))));
         let provider = Arc::new(ring::default_provider());
         let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let mut config = builder
@@ -89,8 +89,8 @@ impl Certificates {
         }
         Ok(Certificates(Arc::new(Shared {
             state: Mutex::new(WatchState {
-                read: fingerprints.clone(),
-                last: fingerprints,
+                loaded: fingerprints.clone(),
+                last_polled: fingerprints,
                 reported: vec![Validity::Valid; files.len()],
                 failure: None,
             }),
@@ -104,7 +104,7 @@ impl Certificates {
     pub fn warnings(&self, now: WallTime) -> Vec<String> {
         let keys = self.0.keys.get();
         let pairs = self.0.files.iter().zip(keys.iter());
-        let warnings = pairs.filter_map(|(files, key)| validity::of(key, now).warning(files));
+        let warnings = pairs.filter_map(|(files, key)| validity::at_time(key, now).warning(files));
         warnings.collect()
     }
 
@@ -124,7 +124,7 @@ impl Certificates {
     /// Reads the files now and logs the result. If they are unusable, the previous certificates remain in use. Blocks.
     pub fn reload(&self) {
         let mut state = self.state();
-        state.last = fingerprints(&self.0.files);
+        state.last_polled = fingerprints(&self.0.files);
         state.failure = None;
         self.replace_keys(&mut state);
     }
@@ -143,18 +143,18 @@ impl Certificates {
     /// atomically.
     fn reload_if_changed(&self) {
         let mut state = self.state();
-        let now = fingerprints(&self.0.files);
-        let is_stable = now == state.last;
-        state.last.clone_from(&now);
+        let current = fingerprints(&self.0.files);
+        let is_stable = current == state.last_polled;
+        state.last_polled.clone_from(&current);
         // A failure is retried, because its cause may be outside the files, such as a shortage of file descriptors.
-        if is_stable && (now != state.read || state.failure.is_some()) {
+        if is_stable && (current != state.loaded || state.failure.is_some()) {
             self.replace_keys(&mut state);
         }
     }
 
     fn replace_keys(&self, state: &mut WatchState) {
-        state.read.clone_from(&state.last);
-        match read(&self.0.files) {
+        state.loaded.clone_from(&state.last_polled);
+        match read_all(&self.0.files) {
             Ok(keys) => {
                 self.0.keys.set(keys);
                 state.reported.fill(Validity::Valid);
@@ -175,7 +175,7 @@ impl Certificates {
         let keys = self.0.keys.get();
         let mut state = self.state();
         for ((files, key), reported) in self.0.files.iter().zip(keys.iter()).zip(&mut state.reported) {
-            let validity = validity::of(key, now);
+            let validity = validity::at_time(key, now);
             if let Some(warning) = validity.warning(files).filter(|_| validity != *reported) {
                 warn!("{warning}");
             }
@@ -218,7 +218,7 @@ fn fingerprints(files: &[CertificateFiles]) -> Vec<Fingerprint> {
     files.iter().map(CertificateFiles::fingerprint).collect()
 }
 
-fn read(files: &[CertificateFiles]) -> Result<Vec<Arc<CertifiedKey>>, UnusableCertificate> {
+fn read_all(files: &[CertificateFiles]) -> Result<Vec<Arc<CertifiedKey>>, UnusableCertificate> {
     files.iter().map(|files| files.read().map(Arc::new)).collect()
 }
 
@@ -243,7 +243,7 @@ impl Keys {
     fn choose(&self, name: Option<&str>, schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let keys = self.get();
         let usable = || keys.iter().filter(|key| key.key.choose_scheme(schemes).is_some());
-        let named = name.and_then(|name| usable().find(|key| is_for(key, name)));
+        let named = name.and_then(|name| usable().find(|key| is_valid_for_name(key, name)));
         named.or_else(|| usable().next()).cloned()
     }
 }
@@ -254,7 +254,7 @@ impl ResolvesServerCert for Keys {
     }
 }
 
-fn is_for(key: &CertifiedKey, name: &str) -> bool {
+fn is_valid_for_name(key: &CertifiedKey, name: &str) -> bool {
     let certificate = key.end_entity_cert().and_then(ParsedCertificate::try_from);
     let (Ok(certificate), Ok(name)) = (certificate, ServerName::try_from(name)) else {
         return false;

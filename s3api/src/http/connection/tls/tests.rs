@@ -28,12 +28,12 @@ fn write(directory: &Path, (certificate, key): &(String, String)) -> Certificate
     files
 }
 
-fn problem(files: &CertificateFiles) -> String {
+fn load_error(files: &CertificateFiles) -> String {
     Certificates::load(vec![files.clone()]).unwrap_err().to_string()
 }
 
 /// The certificate that a client receives for this server name.
-fn chosen(certificates: &Certificates, name: &str) -> Vec<u8> {
+fn selected_certificate(certificates: &Certificates, name: &str) -> Vec<u8> {
     certificates.0.keys.choose(Some(name), &SCHEMES).unwrap().cert[0].to_vec()
 }
 
@@ -49,11 +49,11 @@ fn certificate_is_selected_by_server_name() {
         .zip(names)
         .map(|(directory, names)| write(directory.path(), &pair(&names)));
     let certificates = Certificates::load(files.collect()).unwrap();
-    let [first, second] = ["s3.example.org", "www.example.net"].map(|name| chosen(&certificates, name));
+    let [first, second] = ["s3.example.org", "www.example.net"].map(|name| selected_certificate(&certificates, name));
     assert_ne!(first, second);
-    assert_eq!(chosen(&certificates, "bucket.s3.example.org"), first);
-    assert_eq!(chosen(&certificates, "Example.net"), second);
-    assert_eq!(chosen(&certificates, "elsewhere.example"), first);
+    assert_eq!(selected_certificate(&certificates, "bucket.s3.example.org"), first);
+    assert_eq!(selected_certificate(&certificates, "Example.net"), second);
+    assert_eq!(selected_certificate(&certificates, "elsewhere.example"), first);
     assert!(certificates.0.keys.choose(None, &SCHEMES).is_some());
     assert!(certificates.0.keys.choose(None, &[]).is_none());
 }
@@ -65,23 +65,23 @@ fn errors_for_unusable_files_state_the_cause_and_remedy() {
     let files = write(directory.path(), &good);
     assert!(Certificates::load(vec![files.clone()]).is_ok());
     let chain = format!("{}{}", other.0, good.0);
-    let locked = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n".to_owned();
+    let encrypted_key = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n".to_owned();
     let corrupt = good.0.replace("\nMII", "\nMIII");
     for (bad, expected) in [
         ((good.0.clone(), other.1.clone()), "does not belong to the certificate"),
         ((chain, good.1.clone()), "must come first"),
         ((good.1.clone(), good.1.clone()), "contains no certificate"),
         ((good.0.clone(), good.0.clone()), "contains no private key"),
-        ((good.0.clone(), locked), "openssl pkey"),
+        ((good.0.clone(), encrypted_key), "openssl pkey"),
         ((corrupt, good.1.clone()), "is corrupt"),
     ] {
-        let error = problem(&write(directory.path(), &bad));
+        let error = load_error(&write(directory.path(), &bad));
         assert!(error.contains(expected), "{error}");
     }
     fs::remove_file(&files.key).unwrap();
     write(directory.path(), &good);
     fs::remove_file(&files.certificate).unwrap();
-    assert!(problem(&files).contains("check that the path is correct"));
+    assert!(load_error(&files).contains("check that the path is correct"));
 }
 
 #[test]
@@ -108,8 +108,8 @@ fn complete_chain_is_read_despite_encoding_and_line_breaks() {
         utf16(&chain),
     ] {
         fs::write(&files.certificate, &saved).unwrap();
-        let found = files.read().unwrap().cert;
-        assert_eq!(found, expected, "{}", String::from_utf8_lossy(&saved));
+        let actual = files.read().unwrap().cert;
+        assert_eq!(actual, expected, "{}", String::from_utf8_lossy(&saved));
     }
 }
 
@@ -119,7 +119,7 @@ fn file_in_another_format_is_rejected_with_its_cause() {
     let (certificate, key) = pair(&["a.example"]);
     let section = |label: &str, body: &str| format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n");
     let traditional = "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\nAAAA";
-    let headless = format!("{certificate}{}", certificate.replacen("-----", "", 1));
+    let without_begin_line = format!("{certificate}{}", certificate.replacen("-----", "", 1));
     for (bad, cause) in [
         (
             (certificate.clone(), section("RSA PRIVATE KEY", traditional)),
@@ -129,33 +129,33 @@ fn file_in_another_format_is_rejected_with_its_cause() {
         ((section("CERTIFICATE REQUEST", "AAAA"), key.clone()), "signing request"),
         ((section("PKCS7", "AAAA"), key.clone()), "openssl pkcs7"),
         ((section("CERTIFICATE", "A?AA"), key.clone()), "Base64"),
-        ((headless, key.clone()), "BEGIN or END line is missing"),
+        ((without_begin_line, key.clone()), "BEGIN or END line is missing"),
     ] {
-        let error = problem(&write(directory.path(), &bad));
+        let error = load_error(&write(directory.path(), &bad));
         assert!(error.contains(cause), "{error}");
     }
     let files = write(directory.path(), &(certificate, key));
     fs::write(&files.certificate, &files.read().unwrap().cert[0]).unwrap();
-    assert!(problem(&files).contains("binary file"));
+    assert!(load_error(&files).contains("binary file"));
 }
 
 /// certbot replaces the two symbolic links one after the other.
 #[test]
-fn renewed_certificates_are_used_once_both_files_are_there() {
+fn renewed_certificates_are_used_once_both_files_are_replaced() {
     let directory = tempfile::tempdir().unwrap();
-    let at = |name: &str| directory.path().join(name);
+    let path_of = |name: &str| directory.path().join(name);
     let versions = ["1", "2"].map(|version| {
-        fs::create_dir(at(version)).unwrap();
-        write(&at(version), &pair(&["a.example"]))
+        fs::create_dir(path_of(version)).unwrap();
+        write(&path_of(version), &pair(&["a.example"]))
     });
     let live = CertificateFiles {
-        certificate: at("fullchain.pem"),
-        key: at("privkey.pem"),
+        certificate: path_of("fullchain.pem"),
+        key: path_of("privkey.pem"),
     };
     symlink(&versions[0].certificate, &live.certificate).unwrap();
     symlink(&versions[0].key, &live.key).unwrap();
     let certificates = Certificates::load(vec![live.clone()]).unwrap();
-    let old = chosen(&certificates, "a.example");
+    let old = selected_certificate(&certificates, "a.example");
     let link = |to: &Path, from: &Path| {
         fs::remove_file(from).unwrap();
         symlink(to, from).unwrap();
@@ -164,24 +164,24 @@ fn renewed_certificates_are_used_once_both_files_are_there() {
     certificates.reload_if_changed();
     certificates.reload_if_changed();
     assert_eq!(
-        chosen(&certificates, "a.example"),
+        selected_certificate(&certificates, "a.example"),
         old,
         "the new certificate has no key yet"
     );
     link(&versions[1].key, &live.key);
     certificates.reload_if_changed();
     assert_eq!(
-        chosen(&certificates, "a.example"),
+        selected_certificate(&certificates, "a.example"),
         old,
         "the files may still be changing"
     );
     certificates.reload_if_changed();
-    let new = chosen(&certificates, "a.example");
+    let new = selected_certificate(&certificates, "a.example");
     assert_ne!(new, old);
     fs::remove_file(&live.key).unwrap();
     certificates.reload_if_changed();
     certificates.reload_if_changed();
-    assert_eq!(chosen(&certificates, "a.example"), new);
+    assert_eq!(selected_certificate(&certificates, "a.example"), new);
 }
 
 /// Fixing the permissions of an unreadable key changes neither its content nor its modification time.
@@ -190,14 +190,14 @@ fn files_are_read_again_when_their_permissions_change() {
     let directory = tempfile::tempdir().unwrap();
     let files = write(directory.path(), &pair(&["a.example"]));
     let (before, other) = (files.fingerprint(), directory.path().join("other"));
-    let changed = |path: &Path| {
-        let found = fs::metadata(path).unwrap();
-        (found.ctime(), found.ctime_nsec())
+    let change_time = |path: &Path| {
+        let metadata = fs::metadata(path).unwrap();
+        (metadata.ctime(), metadata.ctime_nsec())
     };
     // File timestamps are coarse, so wait until they have advanced.
     while {
         fs::write(&other, "").unwrap();
-        changed(&other) == changed(&files.key)
+        change_time(&other) == change_time(&files.key)
     } {}
     fs::set_permissions(&files.key, Permissions::from_mode(0o400)).unwrap();
     assert_ne!(files.fingerprint(), before);
@@ -248,14 +248,14 @@ fn short_lived_certificate_is_reported_only_when_its_renewal_is_overdue() {
 fn reload_applies_new_files_at_once_and_reports_unusable_ones() {
     let directory = tempfile::tempdir().unwrap();
     let certificates = Certificates::load(vec![write(directory.path(), &pair(&["a.example"]))]).unwrap();
-    let old = chosen(&certificates, "a.example");
+    let old = selected_certificate(&certificates, "a.example");
     let renewed = pair(&["a.example"]);
     write(directory.path(), &(renewed.0.clone(), pair(&["a.example"]).1));
     certificates.reload();
-    assert_eq!(chosen(&certificates, "a.example"), old);
+    assert_eq!(selected_certificate(&certificates, "a.example"), old);
     assert!(certificates.reload_failure().unwrap().contains("does not belong"));
     write(directory.path(), &renewed);
     certificates.reload();
-    assert_ne!(chosen(&certificates, "a.example"), old);
+    assert_ne!(selected_certificate(&certificates, "a.example"), old);
     assert_eq!(certificates.reload_failure(), None);
 }

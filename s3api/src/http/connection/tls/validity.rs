@@ -7,35 +7,35 @@ use super::files::CertificateFiles;
 use crate::http::clock::WallTime;
 
 const DAY_SECONDS: i64 = 86_400;
-/// Renewal is overdue a week before the expiry. ACME clients renew when a third of the validity period is left, so a short-lived
-/// certificate is reported only in the last quarter of its period.
+/// Renewal is overdue a week before the expiry. ACME clients renew when a third of the validity period is left, so a
+/// short-lived certificate is reported only in the last quarter of its period.
 const OVERDUE_SECONDS: i64 = 7 * DAY_SECONDS;
 
 /// The state of a certificate at some time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Validity {
-    /// It is valid, or its period cannot be parsed.
+    /// The certificate is valid, or its period cannot be parsed.
     Valid,
-    /// Its renewal is overdue, and this many full days are left.
+    /// The certificate's renewal is overdue, and this many full days are left.
     Expiring(i64),
-    /// It has expired.
+    /// The certificate has expired.
     Expired,
-    /// It is not valid yet.
+    /// The certificate is not valid yet.
     NotYetValid,
 }
 
 /// The state of the server certificate at this time.
-pub(super) fn of(key: &CertifiedKey, now: WallTime) -> Validity {
+pub(super) fn at_time(key: &CertifiedKey, now: WallTime) -> Validity {
     let Some((start, end)) = period(key) else {
         return Validity::Valid;
     };
-    let left = end.seconds() - now.seconds();
+    let remaining_s = end.seconds() - now.seconds();
     if now < start {
         Validity::NotYetValid
-    } else if left < 0 {
+    } else if remaining_s < 0 {
         Validity::Expired
-    } else if left < OVERDUE_SECONDS.min((end.seconds() - start.seconds()) / 4) {
-        Validity::Expiring(left / DAY_SECONDS)
+    } else if remaining_s < OVERDUE_SECONDS.min((end.seconds() - start.seconds()) / 4) {
+        Validity::Expiring(remaining_s / DAY_SECONDS)
     } else {
         Validity::Valid
     }

@@ -1,6 +1,6 @@
 //! The entries of an object listing.
 //!
-//! Their elements are in the same order as on S3, because some programs search the text of a listing for a key and the
+//! Their elements are in the same order as on S3, because some clients search the text of a listing for a key and the
 //! elements that follow it.
 
 use super::write_common_prefixes;
@@ -16,7 +16,7 @@ const ENTRY_BYTES: usize = 384;
 
 /// An entry of a listing.
 pub(super) trait XmlEntry: listing::Listed {
-    /// The name of its element.
+    /// The name of the entry's XML element.
     fn element(&self) -> &'static str;
 
     /// Writes the elements between `Key` and `ETag`.
@@ -49,7 +49,8 @@ impl XmlEntry for ListedVersion {
         }
     }
 
-    /// SDKs return versions and delete markers in separate lists, which clients merge by time. It therefore has milliseconds.
+    /// SDKs return versions and delete markers in separate lists, which clients merge by time. The time therefore has
+    /// milliseconds.
     fn write_details(&self, writer: &mut Writer) {
         writer
             .text("VersionId", self.version.as_str())

@@ -19,10 +19,10 @@ use crate::store::scan::UploadBound;
 use crate::store::versions::{VersionBound, list_version_page};
 use entries::ListingPage;
 
-pub(crate) async fn version_1(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn list_objects_v1(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
     let (query, encoding) = (
-        query(&request.query, request.query.text("marker"))?,
+        parse_query(&request.query, request.query.text("marker"))?,
         encoding(&request.query)?,
     );
     let limit = query.limit;
@@ -58,14 +58,14 @@ pub(crate) async fn version_1(server: &ServerState, request: S3Request) -> Resul
     Ok(S3Response::xml(page.finish(writer)))
 }
 
-pub(crate) async fn version_2(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn list_objects_v2(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
     let filter = search::filter(&request)?;
     let is_search = filter.is_some();
     let token = request.query.text("continuation-token").filter(|_| !is_search);
     let resume = token.map(decode_token).transpose()?;
     let start = resume.as_deref().or(request.query.text("start-after"));
-    let (query, encoding) = (query(&request.query, start)?, encoding(&request.query)?);
+    let (query, encoding) = (parse_query(&request.query, start)?, encoding(&request.query)?);
     let limit = query.limit;
     let (listing, next) = if let Some(filter) = filter {
         Box::pin(search::page(server, &request, &bucket, filter, limit)).await?
@@ -116,7 +116,7 @@ pub(crate) async fn versions(server: &ServerState, request: S3Request) -> Result
         request.query.text("key-marker"),
         request.query.text("version-id-marker"),
     );
-    let (mut query, encoding) = (query(&request.query, key_marker)?, encoding(&request.query)?);
+    let (mut query, encoding) = (parse_query(&request.query, key_marker)?, encoding(&request.query)?);
     if let Some(version) = version_marker {
         let text = "A version-id marker cannot be specified without a key marker.";
         let key = key_marker.ok_or_else(|| S3Error::argument("version-id-marker", version, text))?;
@@ -155,7 +155,7 @@ pub(crate) async fn versions(server: &ServerState, request: S3Request) -> Result
     Ok(S3Response::xml(page.finish(writer)))
 }
 
-fn query(parameters: &Parameters, start: Option<&str>) -> Result<Query, S3Error> {
+fn parse_query(parameters: &Parameters, start: Option<&str>) -> Result<Query, S3Error> {
     let from = start.map_or(Bound::Unbounded, |start| Bound::Excluded(start.to_owned()));
     Ok(Query {
         prefix: parameters.get("prefix").unwrap_or_default().to_owned(),
@@ -209,8 +209,9 @@ pub(crate) fn decode_token(token: &str) -> Result<String, S3Error> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::{any, prop_assert_eq, proptest};
+
+    use super::*;
 
     proptest! {
         #[test]

@@ -2,7 +2,8 @@
 //!
 //! A match reveals an attribute that a listing does not show, and so does the point at which a page ends. The store
 //! therefore gets the filter only if the caller may read the queried attributes of every object under the prefix.
-//! Otherwise it returns all objects, and they are filtered here, with the attributes that are denied treated as missing.
+//! Otherwise it returns all objects, and they are filtered here, with the attributes that are denied treated as
+//! missing.
 
 use std::time::Duration;
 
@@ -32,13 +33,13 @@ const GROUPS: [Protected; 2] = [Protected::Metadata, Protected::Tags];
 
 /// The filter of a request, if it has a query. An empty query is an error, since it is usually an unset variable.
 pub(super) fn filter(request: &S3Request) -> Result<Option<Filter>, S3Error> {
-    let mut given = queries(&request.query, &request.headers);
-    let Some((name, value)) = given.next() else {
+    let mut candidates = queries(&request.query, &request.headers);
+    let Some((name, value)) = candidates.next() else {
         return Ok(None);
     };
-    let echo = String::from_utf8_lossy(value.get(..QUERY_MAX_BYTES).unwrap_or(value));
-    let invalid = |message: String| S3Error::argument(name, &echo, message);
-    if let Some((other, _)) = given.find(|(_, other)| *other != value) {
+    let excerpt = String::from_utf8_lossy(value.get(..QUERY_MAX_BYTES).unwrap_or(value));
+    let invalid = |message: String| S3Error::argument(name, &excerpt, message);
+    if let Some((other, _)) = candidates.find(|(_, other)| *other != value) {
         return Err(invalid(format!(
             "The request has different queries in {name} and {other}."
         )));
@@ -142,7 +143,7 @@ fn matches_readable(request: &S3Request, bucket: &BucketInfo, filter: &Filter, o
     // Each object gets its own evaluation budget, as it would in a request for that object.
     let (authorizer, info) = (
         Authorizer::for_authorized(request, bucket),
-        subject(object.metadata.clone()),
+        placeholder_object(object.metadata.clone()),
     );
     let may_read = |group| filter.uses(group) && authorizer.may_read(action(group), &object.listed.key, &info);
     let [metadata, tags] = GROUPS.map(may_read);
@@ -157,11 +158,12 @@ fn may_read_all(request: &S3Request, bucket: &BucketInfo, group: Protected, pref
     let authorizer = Authorizer::for_authorized(request, bucket);
     let has_grant = access(&request.caller, bucket).allows(Action::Read);
     let start = format!("{}/{prefix}", bucket.name);
-    let policy = authorizer.rules().known_policy();
+    let policy = authorizer.rules().parsed_policy();
     let is_uniform = policy.is_none_or(|policy| policy.is_uniform(&request.caller, action(group), &start, has_grant));
     // An ACL can only add permissions, so an object without one stands for all.
     let sample = ObjectKey::parse(format!("{prefix}a"));
-    is_uniform && sample.is_ok_and(|key| authorizer.may_read(action(group), &key, &subject(Metadata::default())))
+    is_uniform
+        && sample.is_ok_and(|key| authorizer.may_read(action(group), &key, &placeholder_object(Metadata::default())))
 }
 
 fn action(group: Protected) -> &'static str {
@@ -171,8 +173,8 @@ fn action(group: Protected) -> &'static str {
     }
 }
 
-/// An object for authorisation, which depends only on its metadata.
-fn subject(metadata: Metadata) -> ObjectInfo {
+/// An object with only its metadata, which is all that authorisation depends on.
+fn placeholder_object(metadata: Metadata) -> ObjectInfo {
     ObjectInfo {
         size: 0,
         etag: Etag::parse(""),
@@ -183,8 +185,8 @@ fn subject(metadata: Metadata) -> ObjectInfo {
     }
 }
 
-/// Tokens are encrypted, because a page can end at the key of a deleted object, which no listing shows. The first version
-/// of the default key is the same on every node, and is never deleted.
+/// The key that encrypts continuation tokens. They are encrypted because a page can end at the key of a deleted object,
+/// which no listing shows. The first version of the default key is the same on every node, and is never deleted.
 async fn token_key(store: &AnyStore, bucket: &BucketInfo) -> Result<AttributeKey, StoreError> {
     let key = store.cluster_key(DEFAULT_KEY, Some(1)).await?;
     let key = key.ok_or_else(|| StoreError::Internal("the default encryption key is missing".to_owned()))?;

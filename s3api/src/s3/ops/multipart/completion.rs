@@ -12,7 +12,8 @@ const COMPLETION: Schema = group(
     &[group("Part", &PART).required().at_most(PART_NUMBER_MAX as usize)],
 );
 
-/// `LastModified` and `Size` are ignored. Clients that resume an upload copy them from the response of ListParts.
+/// The children of a `Part` element. `LastModified` and `Size` are ignored: clients that resume an upload copy them
+/// from the response of ListParts.
 const PART: [Schema; 4 + Algorithm::ALL.len()] = {
     let mut children = [token("ETag").required(); 4 + Algorithm::ALL.len()];
     children[1] = integer("PartNumber", 1, PART_NUMBER_MAX as i64).required();
@@ -87,22 +88,22 @@ mod tests {
         fn part_list_round_trips_through_xml(
             parts in vec((1..=PART_NUMBER_MAX, any::<[u8; 16]>(), any::<Option<(u8, Vec<u8>)>>()), 1..20),
         ) {
-            let named = |(number, md5, checksum): &PartInput| NamedPart {
+            let to_part = |(number, md5, checksum): &PartInput| NamedPart {
                 number: *number,
                 etag: Etag::parse(&hex(md5)),
                 checksum: checksum.as_ref().map(|(kind, bytes)| {
                     Checksum::of(Algorithm::ALL[usize::from(*kind) % Algorithm::ALL.len()], bytes)
                 }),
             };
-            let parts: Vec<NamedPart> = parts.iter().map(named).collect();
-            let written = |part: &NamedPart| {
+            let parts: Vec<NamedPart> = parts.iter().map(to_part).collect();
+            let to_xml = |part: &NamedPart| {
                 let checksum = part.checksum.map_or(String::new(), |checksum| {
                     let element = checksum.algorithm().element();
                     format!("<{element}>{}</{element}>", checksum.to_base64())
                 });
                 format!("<Part><ETag>{}</ETag>{checksum}<PartNumber>{}</PartNumber></Part>", part.etag, part.number)
             };
-            let text = document(&parts.iter().map(written).collect::<String>());
+            let text = document(&parts.iter().map(to_xml).collect::<String>());
             prop_assert_eq!(parse_parts(text.as_bytes()).ok(), Some(parts));
         }
     }

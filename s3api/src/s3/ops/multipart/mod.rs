@@ -11,7 +11,7 @@ use super::settings::encryption::{self, with_encryption};
 use super::settings::lifecycle::with_expiration;
 use super::{acl, content_addressing, lock, metadata};
 use crate::bucket::Action;
-use crate::checksum::{Algorithm, ChecksumKind, without_parts};
+use crate::checksum::{Algorithm, Checksum, ChecksumKind, without_parts};
 use crate::http::error::{Code, S3Error};
 use crate::http::response::S3Response;
 use crate::http::xml::Writer;
@@ -29,16 +29,16 @@ pub(crate) async fn create(server: &ServerState, request: S3Request) -> Result<S
     let (key, origin) = (request.object_key()?, request.origin()?);
     content_addressing::check_multipart(&request.context.settings())?;
     let checksum = requested_checksum(&request)?;
-    let mut new = NewUpload {
+    let mut new_upload = NewUpload {
         metadata: metadata::parse(&request.headers)?,
         checksum,
     };
-    acl::record_owner(&request, &bucket, &mut new.metadata)?;
-    lock::apply_headers(server, &request, &bucket, &mut new.metadata).await?;
-    encryption::seal(server, &request, &bucket, &mut new.metadata).await?;
-    UploadContext::record(&request.headers, &mut new.metadata);
-    let metadata = new.metadata.clone();
-    let upload = server.store.create_upload(&origin, &bucket, &key, new).await?;
+    acl::record_owner(&request, &bucket, &mut new_upload.metadata)?;
+    lock::apply_headers(server, &request, &bucket, &mut new_upload.metadata).await?;
+    encryption::seal(server, &request, &bucket, &mut new_upload.metadata).await?;
+    UploadContext::record(&request.headers, &mut new_upload.metadata);
+    let metadata = new_upload.metadata.clone();
+    let upload = server.store.create_upload(&origin, &bucket, &key, new_upload).await?;
     let mut writer = Writer::new("InitiateMultipartUploadResult");
     writer
         .text("Bucket", bucket.name.as_str())
@@ -70,7 +70,7 @@ fn requested_checksum(request: &S3Request) -> Result<Option<(Algorithm, Checksum
                 kind.name(),
                 algorithm.name().to_lowercase()
             );
-            if algorithm.offers(kind) {
+            if algorithm.supports(kind) {
                 Ok(Some((algorithm, kind)))
             } else {
                 Err(invalid(message))
@@ -103,12 +103,18 @@ pub(crate) async fn part(server: &ServerState, request: S3Request) -> Result<S3R
     let bucket = request.authorize(server, Action::Write).await?;
     let (origin, target) = (request.origin()?, target(&request)?);
     let customer_key = encryption::customer_key(server, &request, "")?;
-    let body = request.body.sized(&request.headers)?.with_customer_key(customer_key);
+    let body = request
+        .body
+        .into_sized_body(&request.headers)?
+        .with_customer_key(customer_key);
     let part = server.store.put_part(&origin, &bucket, &target, body).await?;
     let response = S3Response::empty(StatusCode::OK).header(ETAG, part.etag.to_string());
     let response = encryption::with_part_encryption(response, &part);
     Ok(match part.checksums.first() {
-        Some(sum) => response.header(HeaderName::from_static(sum.algorithm().header()), sum.to_base64()),
+        Some(checksum) => response.header(
+            HeaderName::from_static(checksum.algorithm().header()),
+            checksum.to_base64(),
+        ),
         None => response,
     })
 }
@@ -122,11 +128,14 @@ pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result
     let size = declared_size(&request)?;
     let customer_key = encryption::customer_key(server, &request, "")?;
     // The checksum headers are about the object, not about the document.
-    let mut of_document = request.headers.clone();
+    let mut document_headers = request.headers.clone();
     for algorithm in Algorithm::ALL {
-        of_document.remove(algorithm.header());
+        document_headers.remove(algorithm.header());
     }
-    let document = request.body.document(&of_document, server.config.xml_max_bytes).await?;
+    let document = request
+        .body
+        .document(&document_headers, server.config.xml_max_bytes)
+        .await?;
     let parts = parse_parts(&document)?;
     let completion = Completion {
         parts,
@@ -165,16 +174,16 @@ pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result
 }
 
 /// The expected checksum of the complete object. A composite checksum may end in `-` and the number of parts.
-fn object_checksum(request: &S3Request) -> Result<Option<crate::checksum::Checksum>, S3Error> {
-    let mut plain = request.headers.clone();
+fn object_checksum(request: &S3Request) -> Result<Option<Checksum>, S3Error> {
+    let mut bare_headers = request.headers.clone();
     for algorithm in Algorithm::ALL {
         let Some(text) = headers::text(&request.headers, algorithm.header())? else {
             continue;
         };
         let invalid = || S3Error::argument(algorithm.header(), text, "The checksum is not valid Base64.");
-        plain.insert(algorithm.header(), without_parts(text).parse().map_err(|_| invalid())?);
+        bare_headers.insert(algorithm.header(), without_parts(text).parse().map_err(|_| invalid())?);
     }
-    headers::checksum(&plain)
+    headers::checksum(&bare_headers)
 }
 
 fn declared_size(request: &S3Request) -> Result<Option<u64>, S3Error> {

@@ -5,7 +5,7 @@ use hyper::StatusCode;
 use crate::http::error::{Code, S3Error};
 use crate::http::response::S3Response;
 use crate::routing::operation::Operation;
-use crate::s3::ops::action;
+use crate::s3::ops::required_grant;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::cors::{DOCUMENT_MAX_BYTES, Rules};
@@ -17,17 +17,17 @@ pub(crate) async fn handle(
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
-    let bucket = request.authorize(server, action(operation)).await?;
+    let bucket = request.authorize(server, required_grant(operation)).await?;
     if operation.method == "GET" {
         let settings = server.store.settings(&bucket).await?;
-        let none = || S3Error::new(Code::NoSuchCORSConfiguration).field("BucketName", bucket.name.as_str());
-        let document = settings.get(Setting::Cors).ok_or_else(none)?;
+        let missing = || S3Error::new(Code::NoSuchCORSConfiguration).field("BucketName", bucket.name.as_str());
+        let document = settings.get(Setting::Cors).ok_or_else(missing)?;
         return Ok(S3Response::xml(document.to_owned()));
     }
     let origin = request.origin()?;
     let (document, status) = if operation.method == "PUT" {
-        let sent = request.body.document(&request.headers, DOCUMENT_MAX_BYTES).await?;
-        (Some(Rules::parse(&sent)?.1), StatusCode::OK)
+        let body = request.body.document(&request.headers, DOCUMENT_MAX_BYTES).await?;
+        (Some(Rules::parse(&body)?.1), StatusCode::OK)
     } else {
         (None, StatusCode::NO_CONTENT)
     };

@@ -1,4 +1,8 @@
 //! GetBucketEncryption, PutBucketEncryption, DeleteBucketEncryption, and the encryption headers of object requests.
+//!
+//! The *seal* of an object is its encryption method and its wrapped data key; see [`crate::encryption`].
+//!
+//! `Metadata::beside` is an object's internal metadata, such as its tags, ACL, lock and encryption parameters.
 
 use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
@@ -17,8 +21,8 @@ use crate::routing::headers::{CUSTOMER_ENCRYPTION, SOURCE_ENCRYPTION};
 use crate::routing::operation::Operation;
 use crate::s3::address::Address;
 use crate::s3::authorizer::Authorizer;
-use crate::s3::consistency::ModalRead;
-use crate::s3::ops::action;
+use crate::s3::consistency::ReadWithMode;
+use crate::s3::ops::required_grant;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::encryption::{DOCUMENT_MAX_BYTES, Defaults, KEY_ID_MAX_BYTES};
@@ -35,7 +39,7 @@ pub(crate) async fn handle(
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
-    let bucket = request.authorize(server, action(operation)).await?;
+    let bucket = request.authorize(server, required_grant(operation)).await?;
     if operation.method == "GET" {
         let defaults = defaults(server, &request, &bucket);
         let defaults = defaults.ok_or(Code::ServerSideEncryptionConfigurationNotFoundError)?;
@@ -43,8 +47,8 @@ pub(crate) async fn handle(
     }
     let origin = request.origin()?;
     let (text, status) = if operation.method == "PUT" {
-        let sent = request.body.document(&request.headers, DOCUMENT_MAX_BYTES).await?;
-        (Some(Defaults::parse(&sent)?.to_text()), StatusCode::OK)
+        let body = request.body.document(&request.headers, DOCUMENT_MAX_BYTES).await?;
+        (Some(Defaults::parse(&body)?.to_text()), StatusCode::OK)
     } else {
         (None, StatusCode::NO_CONTENT)
     };
@@ -56,11 +60,11 @@ pub(crate) async fn handle(
 /// The bucket's default encryption, or else the server's.
 fn defaults(server: &ServerState, request: &S3Request, bucket: &BucketInfo) -> Option<Defaults> {
     let authorizer = Authorizer::for_authorized(request, bucket);
-    let of_bucket = authorizer
+    let bucket_defaults = authorizer
         .settings
         .get(Setting::Encryption)
         .and_then(Defaults::from_stored);
-    of_bucket.or_else(|| server.config.default_encryption.clone())
+    bucket_defaults.or_else(|| server.config.default_encryption.clone())
 }
 
 /// Selects the encryption of a new object or upload, records it in the metadata, and returns the data key.
@@ -91,19 +95,19 @@ pub(crate) async fn seal_copy(
     let Some(method) = requested.or_else(|| defaults.method()) else {
         return Ok(None);
     };
-    let wrapping = match (method.key_name(), customer) {
+    let wrapping_key = match (method.key_name(), customer) {
         (Some(name), _) => {
-            let found = server.store.cluster_key(name, None).await?;
-            found.ok_or_else(|| no_such_key(name))?
+            let cluster_key = server.store.cluster_key(name, None).await?;
+            cluster_key.ok_or_else(|| no_such_key(name))?
         }
-        (None, Some(customer)) => customer.wrapping(),
+        (None, Some(customer)) => customer.into_wrapping_key(),
         (None, None) => return Err(Code::InternalError.into()),
     };
     let scheme = server.store.scheme().await;
-    let reusable =
-        source.filter(|(seal, _)| (&seal.method, seal.version, seal.scheme()) == (&method, wrapping.version, scheme));
-    let (seal, key) = reusable.unwrap_or_else(|| Seal::with_scheme(&server.store, scheme, method, &wrapping));
-    metadata.beside.append(&mut seal.to_beside());
+    let reusable = source
+        .filter(|(seal, _)| (&seal.method, seal.version, seal.scheme()) == (&method, wrapping_key.version, scheme));
+    let (seal, key) = reusable.unwrap_or_else(|| Seal::with_scheme(&server.store, scheme, method, &wrapping_key));
+    metadata.beside.append(&mut seal.to_internal_metadata());
     Ok(Some(key))
 }
 
@@ -181,9 +185,9 @@ pub(crate) fn customer_key(
         let text = "Requests specifying Server Side Encryption with Customer provided keys must be made over a secure connection.";
         return Err(S3Error::with(Code::InvalidRequest, text));
     }
-    let missing = |what: &str| {
+    let missing = |parameter: &str| {
         let text =
-            format!("Requests specifying Server Side Encryption with Customer provided keys must provide {what}.");
+            format!("Requests specifying Server Side Encryption with Customer provided keys must provide {parameter}.");
         S3Error::with(Code::InvalidArgument, text)
     };
     match algorithm {
@@ -245,10 +249,12 @@ pub(crate) async fn head_in_mode(
     server: &ServerState,
     request: &S3Request,
     address: Address<'_>,
-    modal: Option<&ModalRead>,
+    read_with_mode: Option<&ReadWithMode>,
 ) -> Result<ObjectInfo, StoreError> {
     let customer = customer_key(server, request, "").ok().flatten();
-    address.head_in_mode(&server.store, customer.as_ref(), modal).await
+    address
+        .head_in_mode(&server.store, customer.as_ref(), read_with_mode)
+        .await
 }
 
 /// Rejects a request for the metadata of an SSE-C object unless it has the right key, and a request that has a key for
@@ -271,7 +277,7 @@ pub(crate) async fn verify_customer_key(
 }
 
 fn find_seal(metadata: &Metadata, customer: Option<&CustomerKey>) -> Result<Option<Seal>, S3Error> {
-    match (Seal::of(metadata).map_err(decryption_error)?, customer) {
+    match (Seal::from_metadata(metadata).map_err(decryption_error)?, customer) {
         (None, Some(_)) => Err(decryption_error(UnsealError::NotApplicable)),
         (seal, _) => Ok(seal),
     }
@@ -295,7 +301,8 @@ pub(crate) fn with_encryption(response: S3Response, metadata: &Metadata) -> S3Re
     })
 }
 
-/// Returns the MD5 of the request's customer key in a response about an SSE-C object, because the MD5 is not always stored.
+/// Adds the MD5 of the request's customer key to a response about an SSE-C object, because the MD5 is not always
+/// stored.
 pub(crate) fn echo_key_md5(response: &mut S3Response, md5: HeaderValue) {
     if response.headers.contains_key(CUSTOMER_ALGORITHM) {
         response.headers.entry(CUSTOMER_KEY_MD5).or_insert(md5);
@@ -313,13 +320,13 @@ fn no_such_key(name: &str) -> S3Error {
     S3Error::with(Code::KmsNotFoundException, format!("The key '{name}' does not exist"))
 }
 
-fn decryption_error(locked: UnsealError) -> S3Error {
-    match locked {
-        UnsealError::NeedsKey | UnsealError::NotApplicable => S3Error::with(Code::InvalidRequest, locked.to_string()),
+fn decryption_error(error: UnsealError) -> S3Error {
+    match error {
+        UnsealError::NeedsKey | UnsealError::NotApplicable => S3Error::with(Code::InvalidRequest, error.to_string()),
         UnsealError::OtherKey => Code::AccessDenied.into(),
         UnsealError::NoSuchKey(name) => no_such_key(&name),
         UnsealError::Broken => S3Error {
-            detail: Some(locked.to_string()),
+            detail: Some(error.to_string()),
             ..S3Error::new(Code::InternalError)
         },
         UnsealError::Store(error) => error.into(),

@@ -5,7 +5,7 @@ use crate::http::error::{Code, S3Error};
 use crate::http::response::S3Response;
 use crate::http::xml::document;
 use crate::routing::operation::Operation;
-use crate::s3::ops::action;
+use crate::s3::ops::required_grant;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 
@@ -15,7 +15,7 @@ pub(crate) async fn handle(
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
-    request.authorize(server, action(operation)).await?;
+    request.authorize(server, required_grant(operation)).await?;
     constant_document(operation.name).map(S3Response::xml)
 }
 

@@ -10,7 +10,7 @@ use crate::http::{clock, headers};
 use crate::object::{ObjectInfo, ObjectKey};
 use crate::routing::headers::TRANSITION_SIZE;
 use crate::routing::operation::Operation;
-use crate::s3::ops::action;
+use crate::s3::ops::required_grant;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::lifecycle::{self, DAY_MS, Lifecycle, MinimumSize, Subject};
@@ -32,9 +32,9 @@ pub(crate) fn with_expiration(
             key: key.as_str(),
             size: info.size,
             modified: info.modified,
-            tags: &Tags::of(&info.metadata),
+            tags: &Tags::from_metadata(&info.metadata),
         };
-        let (expiration, rule) = rules.end(subject, DAY_MS)?;
+        let (expiration, rule) = rules.expiration_time(subject, DAY_MS)?;
         let id = encode(rule.id.as_bytes(), b"");
         Some(format!("expiry-date=\"{}\", rule-id=\"{id}\"", clock::http(expiration)))
     };
@@ -49,7 +49,7 @@ pub(crate) async fn handle(
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
-    let bucket = request.authorize(server, action(operation)).await?;
+    let bucket = request.authorize(server, required_grant(operation)).await?;
     let with_size = |response: S3Response, size: MinimumSize| {
         response.header(HeaderName::from_static(TRANSITION_SIZE), size.name())
     };

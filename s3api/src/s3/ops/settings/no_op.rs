@@ -8,7 +8,7 @@ use crate::http::response::S3Response;
 use crate::http::xml::schema::{choice, group, opaque};
 use crate::http::xml::{self, Schema};
 use crate::routing::operation::Operation;
-use crate::s3::ops::action;
+use crate::s3::ops::required_grant;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 
@@ -25,7 +25,7 @@ pub(crate) async fn handle(
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
-    request.authorize(server, action(operation)).await?;
+    request.authorize(server, required_grant(operation)).await?;
     if operation.method == "DELETE" {
         return Ok(S3Response::empty(StatusCode::NO_CONTENT));
     }
@@ -34,8 +34,8 @@ pub(crate) async fn handle(
         .document(&request.headers, server.config.xml_max_bytes)
         .await?;
     if !is_unchanged(operation.name, &document)? {
-        let what = format!("Changing this setting with {}", operation.name);
-        return Err(S3Error::not_implemented(&what));
+        let feature = format!("Changing this setting with {}", operation.name);
+        return Err(S3Error::not_implemented(&feature));
     }
     Ok(S3Response::empty(StatusCode::OK))
 }

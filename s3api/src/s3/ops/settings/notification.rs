@@ -6,7 +6,7 @@ use crate::http::error::S3Error;
 use crate::http::response::S3Response;
 use crate::http::xml::document;
 use crate::routing::operation::Operation;
-use crate::s3::ops::action;
+use crate::s3::ops::required_grant;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::{Setting, SettingsChange, events};
@@ -17,7 +17,7 @@ pub(crate) async fn handle(
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
-    let bucket = request.authorize(server, action(operation)).await?;
+    let bucket = request.authorize(server, required_grant(operation)).await?;
     if operation.method == "GET" {
         let settings = server.store.settings(&bucket).await?;
         let stored = settings.get(Setting::Notification).map(str::to_owned);

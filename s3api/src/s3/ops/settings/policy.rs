@@ -14,7 +14,7 @@ use crate::http::error::{Code, S3Error};
 use crate::http::response::{Content, S3Response};
 use crate::http::xml::document;
 use crate::routing::operation::Operation;
-use crate::s3::ops::action;
+use crate::s3::ops::required_grant;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::access::policy_warnings;
@@ -23,7 +23,7 @@ use crate::store::ObjectStore;
 use crate::tags::{Tag, Tags};
 
 const WARNING: HeaderName = HeaderName::from_static("x-trellis-warning");
-/// The text is fixed, because the details can exceed the header limit of a proxy.
+/// The value of the warning header. It is fixed, because the details can exceed the header limit of a proxy.
 const WARNING_TEXT: &str = "The bucket policy protects less than it appears to. With versioning, a Deny must also list version \
     actions such as s3:DeleteObjectVersion. For details, see the console or run `trellis bucket show`.";
 
@@ -32,7 +32,7 @@ pub(crate) async fn handle(
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
-    let bucket = request.authorize(server, action(operation)).await?;
+    let bucket = request.authorize(server, required_grant(operation)).await?;
     let settings = server.store.settings(&bucket).await?;
     if operation.method == "GET" {
         let text = settings.get(Setting::Policy).ok_or(Code::NoSuchBucketPolicy)?;
@@ -43,7 +43,7 @@ pub(crate) async fn handle(
         }
         let is_public = matches!(
             &settings.rules(&bucket).policy,
-            PolicyRule::Known { is_public: true, .. }
+            PolicyRule::Parsed { is_public: true, .. }
         );
         let status = format!("<IsPublic>{is_public}</IsPublic>");
         return Ok(S3Response::xml(document("PolicyStatus", &status)));
@@ -127,7 +127,8 @@ pub(crate) async fn change(
     ]))
 }
 
-/// Rejects an alias in `s3:x-amz-copy-source`, because a request could evade the condition with another name of the bucket.
+/// Rejects an alias in `s3:x-amz-copy-source`, because a request could evade the condition with another name of the
+/// bucket.
 async fn check_source_buckets(store: &impl ObjectStore, policy: &Policy) -> Result<(), S3Error> {
     for name in policy.source_buckets() {
         let Ok(name) = BucketName::parse(name) else { continue };

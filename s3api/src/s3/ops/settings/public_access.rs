@@ -8,7 +8,7 @@ use crate::http::response::S3Response;
 use crate::http::xml::schema::{boolean, group};
 use crate::http::xml::{self, Schema, document};
 use crate::routing::operation::Operation;
-use crate::s3::ops::action;
+use crate::s3::ops::required_grant;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::{Setting, SettingsChange};
@@ -29,7 +29,7 @@ pub(crate) async fn handle(
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
-    let bucket = request.authorize(server, action(operation)).await?;
+    let bucket = request.authorize(server, required_grant(operation)).await?;
     let settings = server.store.settings(&bucket).await?;
     let stored = settings.get(Setting::PublicAccessBlock);
     if operation.method == "GET" {
@@ -37,7 +37,7 @@ pub(crate) async fn handle(
         let parts = settings.rules(&bucket).block.parts();
         let parts: String = parts
             .iter()
-            .map(|(name, on)| format!("<{name}>{on}</{name}>"))
+            .map(|(name, is_enabled)| format!("<{name}>{is_enabled}</{name}>"))
             .collect();
         return Ok(S3Response::xml(document("PublicAccessBlockConfiguration", &parts)));
     }

@@ -32,7 +32,7 @@ pub(crate) async fn put_versioning(server: &ServerState, mut request: S3Request)
     let response = S3Response::empty(StatusCode::OK);
     match Versioning::parse(&document)? {
         Versioning::Unversioned => Err(xml::malformed("VersioningConfiguration", "the Status is missing")),
-        // A store without versions already behaves like this.
+        // A store without versioning already behaves like a bucket with versioning suspended.
         Versioning::Suspended if !server.store.supports_versioning() => Ok(response),
         versioning @ (Versioning::Enabled | Versioning::Suspended) => {
             require_support(server, "Versioning")?;
@@ -70,7 +70,7 @@ pub(crate) async fn put_object_lock(server: &ServerState, mut request: S3Request
 }
 
 /// The settings of a new bucket that follow from `x-amz-bucket-object-lock-enabled`.
-pub(crate) fn of_new_bucket(server: &ServerState, request_headers: &HeaderMap) -> Result<SettingsChange, S3Error> {
+pub(crate) fn for_new_bucket(server: &ServerState, request_headers: &HeaderMap) -> Result<SettingsChange, S3Error> {
     match headers::text(request_headers, LOCK_ENABLED)? {
         None => Ok(SettingsChange::new()),
         Some(value) if value.eq_ignore_ascii_case("false") => Ok(SettingsChange::new()),

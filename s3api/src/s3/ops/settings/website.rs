@@ -5,7 +5,7 @@ use hyper::StatusCode;
 use crate::http::error::{Code, S3Error};
 use crate::http::response::S3Response;
 use crate::routing::operation::Operation;
-use crate::s3::ops::action;
+use crate::s3::ops::required_grant;
 use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::website::{DOCUMENT_MAX_BYTES, Website};
@@ -17,12 +17,12 @@ pub(crate) async fn handle(
     operation: &'static Operation,
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
-    let bucket = request.authorize(server, action(operation)).await?;
+    let bucket = request.authorize(server, required_grant(operation)).await?;
     if operation.method == "GET" {
         let settings = server.store.settings(&bucket).await?;
         let document = settings.get(Setting::Website).map(str::to_owned);
-        let none = || S3Error::new(Code::NoSuchWebsiteConfiguration).field("BucketName", bucket.name.as_str());
-        return document.map(S3Response::xml).ok_or_else(none);
+        let missing = || S3Error::new(Code::NoSuchWebsiteConfiguration).field("BucketName", bucket.name.as_str());
+        return document.map(S3Response::xml).ok_or_else(missing);
     }
     let origin = request.origin()?;
     let (status, document) = match operation.method {

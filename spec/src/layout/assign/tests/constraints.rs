@@ -1,4 +1,5 @@
-//! Barred nodes and pinned partitions.
+//! Tests of the constraints on a placement: a [barred] node must not receive a partition, and a *pinned* partition must
+//! stay on its nodes.
 
 use super::*;
 
@@ -7,7 +8,7 @@ fn nodes(ids: &[u64]) -> Vec<NodeSpec> {
 }
 
 /// Requires four partitions on these nodes.
-fn small(ids: &[u64]) -> Requirements {
+fn four_partitions_on(ids: &[u64]) -> Requirements {
     Requirements {
         partitions: 4,
         ..requirements(nodes(ids))
@@ -34,7 +35,7 @@ fn barred_node_does_not_get_the_partition() {
         barred,
         ..History::default()
     };
-    let (placement, _) = solve(&[], &history, &small(&[1, 2, 4, 5]));
+    let (placement, _) = solve(&[], &history, &four_partitions_on(&[1, 2, 4, 5]));
     assert_eq!(placement.replicas[1], ids(&[1, 2, 5]));
     assert_eq!(placement.proof.left, BTreeSet::new());
 }
@@ -49,7 +50,7 @@ fn partition_without_a_legal_set_stays_unchanged() {
             .collect(),
         ..History::default()
     };
-    let mut requirements = small(&[1, 2, 3, 4]);
+    let mut requirements = four_partitions_on(&[1, 2, 3, 4]);
     requirements.nodes[0].zone = "4".to_string();
     let (placement, plan) = solve(&requirements.nodes, &history, &requirements);
     assert_eq!(placement.proof.left, BTreeSet::from([Partition(0), Partition(1)]));
@@ -65,7 +66,7 @@ fn pinned_partition_keeps_even_an_illegal_set() {
         pinned: BTreeSet::from([Partition(0)]),
         ..History::default()
     };
-    let (placement, _) = solve(&[], &history, &small(&[1, 2, 3, 4]));
+    let (placement, _) = solve(&[], &history, &four_partitions_on(&[1, 2, 3, 4]));
     assert_eq!(placement.replicas[0], ids(&[1, 2]));
     assert!(placement.replicas[1..].iter().all(|nodes| nodes.len() == 3));
 }
@@ -78,7 +79,7 @@ fn partition_that_can_neither_move_nor_stay_is_stuck() {
         ..History::default()
     };
     assert_eq!(
-        assign(&small(&[1, 2, 3]), &history),
+        assign(&four_partitions_on(&[1, 2, 3]), &history),
         Err(AssignError::Stuck(Partition(2)))
     );
     let first = History {
@@ -86,7 +87,7 @@ fn partition_that_can_neither_move_nor_stay_is_stuck() {
         ..History::default()
     };
     assert_eq!(
-        assign(&small(&[1, 2, 3]), &first),
+        assign(&four_partitions_on(&[1, 2, 3]), &first),
         Err(AssignError::Stuck(Partition(1)))
     );
 }
@@ -98,7 +99,7 @@ fn number_of_partitions_cannot_change() {
         ..History::default()
     };
     assert_eq!(
-        assign(&small(&[1, 2, 3]), &history),
+        assign(&four_partitions_on(&[1, 2, 3]), &history),
         Err(AssignError::PartitionsChanged { before: 8, now: 4 })
     );
 }

@@ -1,10 +1,11 @@
-//! Properties that hold for all requirements and histories.
+//! Property tests of placement, on generated [`Requirements`] and [histories](History).
 
-use super::brute_force::{choices, size_and_moves};
-use super::*;
 use proptest::collection::{btree_map, btree_set, vec as vectors};
 use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop_assert, prop_assert_eq, proptest};
 use proptest::sample::{Index, select, subsequence};
+
+use super::brute_force::{allowed_sets, size_and_moves};
+use super::*;
 
 /// A placement problem with enough nodes and zones.
 #[derive(Clone, Debug)]
@@ -27,7 +28,7 @@ pub(super) fn instances(
         (1..).zip(nodes).map(spec).collect::<Vec<NodeSpec>>()
     });
     let numbers = (0..=partitions_log_max, 1..=replicas_max, 0..=replicas_max);
-    let demands = (specs, numbers).prop_filter_map("too few nodes or zones", |(nodes, numbers)| {
+    let solvable = (specs, numbers).prop_filter_map("too few nodes or zones", |(nodes, numbers)| {
         let (partitions_log, replication_factor, zones) = numbers;
         let redundancy = match zones {
             0 => ZoneRedundancy::Maximum,
@@ -44,7 +45,7 @@ pub(super) fn instances(
             Err(_) => None,
         }
     });
-    demands.prop_flat_map(move |requirements| {
+    solvable.prop_flat_map(move |requirements| {
         let history = histories(nodes_max as u64, &requirements);
         (Just(requirements), history).prop_map(|(requirements, history)| Instance { requirements, history })
     })
@@ -71,7 +72,7 @@ fn histories(nodes_max: u64, requirements: &Requirements) -> impl Strategy<Value
 fn is_legal(instance: &Instance, replicas: &[Vec<NodeId>]) -> bool {
     let sets = (0..).zip(replicas);
     sets.fold(true, |legal, (partition, set)| {
-        legal && choices(instance, partition).is_some_and(|sets| sets.contains(set))
+        legal && allowed_sets(instance, partition).is_some_and(|sets| sets.contains(set))
     })
 }
 
@@ -107,9 +108,9 @@ proptest! {
     fn solving_unchanged_requirements_again_moves_nothing(instance in instances(8, 4, 3)) {
         let fresh = History::default();
         if let Ok(placement) = assign(&instance.requirements, &fresh) {
-            let again = assign(&instance.requirements, &after(&placement)).unwrap();
-            prop_assert_eq!(&again.replicas, &placement.replicas);
-            prop_assert_eq!(again.proof.partition_bytes, placement.proof.partition_bytes);
+            let resolved = assign(&instance.requirements, &history_of(&placement)).unwrap();
+            prop_assert_eq!(&resolved.replicas, &placement.replicas);
+            prop_assert_eq!(resolved.proof.partition_bytes, placement.proof.partition_bytes);
         }
     }
 
@@ -137,22 +138,22 @@ proptest! {
     }
 
     #[test]
-    fn forged_proof_is_rejected(instance in instances(6, 3, 3), less in any::<u64>(), more in any::<u64>()) {
+    fn forged_proof_is_rejected(instance in instances(6, 3, 3), decrease in any::<u64>(), increase in any::<u64>()) {
         let Ok(placement) = assign(&instance.requirements, &instance.history) else { return Ok(()) };
-        let less = 1 + less % placement.proof.partition_bytes;
+        let decrease = 1 + decrease % placement.proof.partition_bytes;
         let forgeries: [fn(&mut Placement, u64, u64); 8] = [
             |forged, _, _| forged.proof.partition_bytes -= 1,
-            |forged, less, _| forged.proof.partition_bytes -= less,
-            |forged, _, more| forged.proof.partition_bytes += 1 + more % (1 << 40),
+            |forged, decrease, _| forged.proof.partition_bytes -= decrease,
+            |forged, _, increase| forged.proof.partition_bytes += 1 + increase % (1 << 40),
             |forged, _, _| forged.proof.bottleneck.clear(),
             |forged, _, _| forged.replicas[0].clear(),
             |forged, _, _| forged.replicas.clear(),
             |forged, _, _| forged.replicas[0].extend_from_within(..1),
             |forged, _, _| forged.proof.left = BTreeSet::from_iter(forged.proof.left.is_empty().then_some(Partition(0))),
         ];
-        for (number, forged) in forgeries.iter().enumerate() {
+        for (number, forge) in forgeries.iter().enumerate() {
             let mut changed = placement.clone();
-            forged(&mut changed, less, more);
+            forge(&mut changed, decrease, increase);
             prop_assert!(check(&instance.requirements, &instance.history, &changed).is_err(), "forgery {}", number);
         }
     }

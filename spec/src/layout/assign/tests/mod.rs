@@ -1,14 +1,14 @@
-//! Worked examples, property tests on random inputs, and a comparison with a brute-force solver.
+//! Tests of placement: worked examples, property tests on random inputs, and a comparison with a brute-force solver.
 
 mod brute_force;
 mod constraints;
 mod examples;
 mod laws;
 
-use super::*;
-use alloc::format;
 use alloc::string::ToString;
-use alloc::vec;
+use alloc::{format, vec};
+
+use super::*;
 
 const TIB: u64 = 1 << 40;
 
@@ -38,7 +38,7 @@ fn requirements(nodes: Vec<NodeSpec>) -> Requirements {
     }
 }
 
-fn after(placement: &Placement) -> History {
+fn history_of(placement: &Placement) -> History {
     History {
         previous: placement.replicas.clone(),
         ..History::default()
@@ -57,7 +57,7 @@ fn solve(before: &[NodeSpec], history: &History, requirements: &Requirements) ->
 /// Solves `first` for a new cluster, and returns the solution after the requirements change to `second`.
 fn solve_change(first: &Requirements, second: &Requirements) -> (Placement, Plan) {
     let (before, _) = solve(&[], &History::default(), first);
-    solve(&first.nodes, &after(&before), second)
+    solve(&first.nodes, &history_of(&before), second)
 }
 
 /// The number of partitions that a node holds.

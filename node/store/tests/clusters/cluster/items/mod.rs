@@ -1,4 +1,7 @@
 //! K2V items on complete nodes: reads and writes, ranges, the index, quotas and the deletion of buckets.
+//!
+//! An item is a set of concurrent values. A client's *token* identifies the values that it has read, which its next
+//! write replaces ([`trellis_spec::causal`]).
 
 mod polls;
 mod repairs;
@@ -45,30 +48,30 @@ fn texts(item: &Item) -> Vec<&str> {
 }
 
 impl Cluster {
-    async fn write_items(&self, at: usize, writes: Vec<ItemWrite>) -> Result<(), StoreError> {
-        self.nodes[at].store.write_items(&self.bucket, writes).await
+    async fn write_items(&self, node: usize, writes: Vec<ItemWrite>) -> Result<(), StoreError> {
+        self.nodes[node].store.write_items(&self.bucket, writes).await
     }
 
-    async fn write_item(&self, at: usize, sort: &str, token: Option<&str>, value: Option<&str>) {
+    async fn write_item(&self, node: usize, sort: &str, token: Option<&str>, value: Option<&str>) {
         let write = write_of(item_key(INBOX, sort), token, value);
-        self.write_items(at, vec![write]).await.unwrap();
+        self.write_items(node, vec![write]).await.unwrap();
     }
 
-    async fn read_item(&self, at: usize, sort: &str) -> Option<Item> {
-        let (store, key) = (&self.nodes[at].store, item_key(INBOX, sort));
+    async fn read_item(&self, node: usize, sort: &str) -> Option<Item> {
+        let (store, key) = (&self.nodes[node].store, item_key(INBOX, sort));
         store.read_item(&self.bucket, &key).await.unwrap()
     }
 
     /// Replaces all values of an item.
-    async fn replace_item(&self, at: usize, sort: &str, value: Option<&str>) {
-        let token = self.read_item(at, sort).await.map(|item| item.token);
-        self.write_item(at, sort, token.as_deref(), value).await;
+    async fn replace_item(&self, node: usize, sort: &str, value: Option<&str>) {
+        let token = self.read_item(node, sort).await.map(|item| item.token);
+        self.write_item(node, sort, token.as_deref(), value).await;
     }
 
-    async fn sort_keys(&self, at: usize, mut range: KeyRange, limit: usize) -> Vec<String> {
+    async fn sort_keys(&self, node: usize, mut range: KeyRange, limit: usize) -> Vec<String> {
         let mut keys = Vec::new();
         loop {
-            let page = self.nodes[at].store.read_items(&self.bucket, INBOX, &range, limit);
+            let page = self.nodes[node].store.read_items(&self.bucket, INBOX, &range, limit);
             let page = page.await.unwrap();
             assert!(page.entries.len() <= limit);
             keys.extend(page.entries.into_iter().map(|(key, _)| key));
@@ -79,30 +82,30 @@ impl Cluster {
         }
     }
 
-    async fn item_index(&self, at: usize, reverse: bool, limit: usize) -> Vec<(String, PartitionCounts)> {
-        let (mut all, mut range) = (Vec::new(), KeyRange::default());
+    async fn item_index(&self, node: usize, reverse: bool, limit: usize) -> Vec<(String, PartitionCounts)> {
+        let (mut entries, mut range) = (Vec::new(), KeyRange::default());
         range.reverse = reverse;
         loop {
-            let page = self.nodes[at]
+            let page = self.nodes[node]
                 .store
                 .read_index(&self.bucket, &range, limit)
                 .await
                 .unwrap();
             assert!(page.entries.len() <= limit);
-            all.extend(page.entries);
+            entries.extend(page.entries);
             match page.next {
                 Some(next) => range.start = Some(next),
-                None => return all,
+                None => return entries,
             }
         }
     }
 
     /// Disconnects a node from all others.
-    fn isolate(&self, at: usize) {
+    fn isolate(&self, node_index: usize) {
         let peer = |node: &super::Node| PeerId(node.member.key);
         for other in self.nodes.iter().map(peer) {
-            self.world.network.cut(peer(&self.nodes[at]), other);
-            self.world.network.cut(other, peer(&self.nodes[at]));
+            self.world.network.cut(peer(&self.nodes[node_index]), other);
+            self.world.network.cut(other, peer(&self.nodes[node_index]));
         }
     }
 }
@@ -110,79 +113,84 @@ impl Cluster {
 #[test]
 fn a_write_replaces_exactly_the_values_of_its_token() {
     Simulation::run(1, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
-        assert_eq!(three.read_item(1, "k").await, None);
-        three.write_item(0, "k", None, Some("A")).await;
-        let first = three.read_item(1, "k").await.unwrap().token;
-        for (at, value, expected) in [
+        let cluster = Cluster::three_nodes(&simulation).await;
+        assert_eq!(cluster.read_item(1, "k").await, None);
+        cluster.write_item(0, "k", None, Some("A")).await;
+        let first = cluster.read_item(1, "k").await.unwrap().token;
+        for (node, value, expected) in [
             (1, Some("B"), &["B"][..]),
             (2, Some("C"), &["B", "C"]),
             (0, None, &["B", "C", "-"]),
         ] {
             simulation.sleep(SECOND).await;
-            three.write_item(at, "k", Some(&first), value).await;
-            assert_eq!(texts(&three.read_item((at + 1) % 3, "k").await.unwrap()), expected);
+            cluster.write_item(node, "k", Some(&first), value).await;
+            assert_eq!(texts(&cluster.read_item((node + 1) % 3, "k").await.unwrap()), expected);
         }
-        let second = three.read_item(0, "k").await.unwrap().token;
-        three.write_item(1, "k", None, Some("C")).await;
-        assert_eq!(texts(&three.read_item(2, "k").await.unwrap()), ["B", "C", "-"]);
+        let second = cluster.read_item(0, "k").await.unwrap().token;
+        cluster.write_item(1, "k", None, Some("C")).await;
+        assert_eq!(texts(&cluster.read_item(2, "k").await.unwrap()), ["B", "C", "-"]);
         simulation.sleep(SECOND).await;
-        three.write_item(2, "k", Some(&second), Some("D")).await;
-        assert_eq!(texts(&three.read_item(0, "k").await.unwrap()), ["C", "D"]);
-        three.replace_item(1, "k", None).await;
-        assert_eq!(texts(&three.read_item(0, "k").await.unwrap()), ["-"]);
+        cluster.write_item(2, "k", Some(&second), Some("D")).await;
+        assert_eq!(texts(&cluster.read_item(0, "k").await.unwrap()), ["C", "D"]);
+        cluster.replace_item(1, "k", None).await;
+        assert_eq!(texts(&cluster.read_item(0, "k").await.unwrap()), ["-"]);
     });
 }
 
 #[test]
 fn a_batch_with_a_malformed_token_writes_nothing() {
     Simulation::run(2, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         let writes = [("a", None), ("b", Some("AAAAAAAAAAA"))];
         let writes = writes.map(|(sort, token)| write_of(item_key(INBOX, sort), token, Some("x")));
-        let written = three.write_items(0, writes.to_vec()).await;
-        assert!(matches!(written, Err(StoreError::InvalidRequest(_))), "{written:?}");
-        assert_eq!(three.read_item(0, "a").await, None);
+        let write_result = cluster.write_items(0, writes.to_vec()).await;
+        assert!(
+            matches!(write_result, Err(StoreError::InvalidRequest(_))),
+            "{write_result:?}"
+        );
+        assert_eq!(cluster.read_item(0, "a").await, None);
     });
 }
 
 #[test]
 fn a_token_of_another_item_replaces_nothing() {
     Simulation::run(3, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         for number in 0..20 {
-            let (store, other) = (&three.nodes[0].store, item_key(&format!("other-{number}"), "k"));
-            three
+            let (store, other) = (&cluster.nodes[0].store, item_key(&format!("other-{number}"), "k"));
+            cluster
                 .write_items(0, vec![write_of(other.clone(), None, Some("x"))])
                 .await
                 .unwrap();
-            let token = store.read_item(&three.bucket, &other).await.unwrap().unwrap().token;
-            three.write_item(0, "k", Some(&token), Some(&number.to_string())).await;
+            let token = store.read_item(&cluster.bucket, &other).await.unwrap().unwrap().token;
+            cluster
+                .write_item(0, "k", Some(&token), Some(&number.to_string()))
+                .await;
         }
-        assert_eq!(three.read_item(1, "k").await.unwrap().values.len(), 20);
+        assert_eq!(cluster.read_item(1, "k").await.unwrap().values.len(), 20);
     });
 }
 
 #[test]
 fn writes_reads_and_pages_take_one_round_trip_from_any_node() {
     Simulation::run(4, |simulation| async move {
-        let four = Cluster::start(&simulation, 4, 3).await;
-        for at in 0..4 {
-            four.write_item(at, "warm", None, Some("x")).await;
+        let cluster = Cluster::start(&simulation, 4, 3).await;
+        for node in 0..4 {
+            cluster.write_item(node, "warm", None, Some("x")).await;
         }
-        four.world.network.set_faults(Faults {
+        cluster.world.network.set_faults(Faults {
             delay_min: SECOND / 2,
             jitter_max: Duration::ZERO,
             ..Faults::none()
         });
-        for at in [0, 3] {
+        for node in [0, 3] {
             let start = simulation.now();
-            let batch = (0..50).map(|number| write_of(item_key(INBOX, &format!("{at}-{number}")), None, Some("x")));
-            four.write_items(at, batch.collect()).await.unwrap();
+            let batch = (0..50).map(|number| write_of(item_key(INBOX, &format!("{node}-{number}")), None, Some("x")));
+            cluster.write_items(node, batch.collect()).await.unwrap();
             assert_eq!((simulation.now() - start).as_secs(), 1);
-            assert!(four.read_item(at, &format!("{at}-7")).await.is_some());
+            assert!(cluster.read_item(node, &format!("{node}-7")).await.is_some());
             assert_eq!((simulation.now() - start).as_secs(), 2);
-            assert!(four.sort_keys(at, KeyRange::default(), 1000).await.len() > 50);
+            assert!(cluster.sort_keys(node, KeyRange::default(), 1000).await.len() > 50);
             assert_eq!((simulation.now() - start).as_secs(), 3);
         }
     });
@@ -191,7 +199,7 @@ fn writes_reads_and_pages_take_one_round_trip_from_any_node() {
 #[test]
 fn ranges_are_paged_in_both_directions_while_a_replica_is_behind() {
     Simulation::run(5, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         let keys: Vec<String> = (0..40)
             .map(|number| format!("{}{number:02}", ["a", "é"][number / 20]))
             .collect();
@@ -200,12 +208,12 @@ fn ranges_are_paged_in_both_directions_while_a_replica_is_behind() {
             keys.map(|key| write_of(item_key(INBOX, key), None, Some("x")))
                 .collect()
         };
-        three.write_items(0, writes(0)).await.unwrap();
-        three.isolate(2);
-        three.write_items(0, writes(1)).await.unwrap();
+        cluster.write_items(0, writes(0)).await.unwrap();
+        cluster.isolate(2);
+        cluster.write_items(0, writes(1)).await.unwrap();
         simulation.sleep(4 * SECOND).await;
-        three.world.network.heal();
-        three.nodes[0].process.crash();
+        cluster.world.network.heal();
+        cluster.nodes[0].process.crash();
         let range = |prefix: &str, end: Option<&str>, reverse| KeyRange {
             prefix: prefix.to_owned(),
             start: None,
@@ -214,16 +222,16 @@ fn ranges_are_paged_in_both_directions_while_a_replica_is_behind() {
         };
         let reversed = |keys: &[String]| keys.iter().rev().cloned().collect::<Vec<_>>();
         assert_eq!(
-            three.sort_keys(2, range("a", None, true), 3).await,
+            cluster.sort_keys(2, range("a", None, true), 3).await,
             reversed(&keys[..20])
         );
-        assert_eq!(three.sort_keys(2, range("", None, false), 7).await, keys);
+        assert_eq!(cluster.sort_keys(2, range("", None, false), 7).await, keys);
         assert_eq!(
-            three.sort_keys(1, range("é", Some("é25"), false), 100).await,
+            cluster.sort_keys(1, range("é", Some("é25"), false), 100).await,
             keys[20..25]
         );
         assert_eq!(
-            three.sort_keys(1, range("", Some("a17"), true), 100).await,
+            cluster.sort_keys(1, range("", Some("a17"), true), 100).await,
             reversed(&keys[18..])
         );
     });
@@ -232,22 +240,25 @@ fn ranges_are_paged_in_both_directions_while_a_replica_is_behind() {
 #[test]
 fn the_index_and_the_usage_count_live_values_even_if_replicas_differ() {
     Simulation::run(6, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         let others = (0..60).map(|number| write_of(item_key(&format!("p{number:02}"), "k"), None, Some("abc")));
-        three.write_items(0, others.collect()).await.unwrap();
-        three.write_item(0, "deleted", None, Some("x")).await;
-        three.isolate(2);
-        three.replace_item(0, "deleted", None).await;
+        cluster.write_items(0, others.collect()).await.unwrap();
+        cluster.write_item(0, "deleted", None, Some("x")).await;
+        cluster.isolate(2);
+        cluster.replace_item(0, "deleted", None).await;
         for (sort, value) in [("one", "12345"), ("one", "12345"), ("two", "1"), ("two", "22")] {
-            three.write_item(1, sort, None, Some(value)).await;
+            cluster.write_item(1, sort, None, Some(value)).await;
         }
-        let usage = three.nodes[1].store.usage(std::slice::from_ref(&three.bucket)).await;
-        let usage = usage[&three.bucket.id];
+        let usage = cluster.nodes[1]
+            .store
+            .usage(std::slice::from_ref(&cluster.bucket))
+            .await;
+        let usage = usage[&cluster.bucket.id];
         assert_eq!((usage.objects, usage.bytes, usage.is_exact), (62, 188, true));
         simulation.sleep(4 * SECOND).await;
-        three.world.network.heal();
-        three.nodes[0].process.crash();
-        let mut index = three.item_index(2, false, 25).await;
+        cluster.world.network.heal();
+        cluster.nodes[0].process.crash();
+        let mut index = cluster.item_index(2, false, 25).await;
         let inbox = PartitionCounts {
             entries: 2,
             conflicts: 1,
@@ -257,75 +268,75 @@ fn the_index_and_the_usage_count_live_values_even_if_replicas_differ() {
         assert_eq!((index.len(), &index[0]), (61, &(INBOX.to_owned(), inbox)));
         assert!(index.is_sorted_by_key(|(key, _)| key.clone()));
         index.reverse();
-        assert_eq!(three.item_index(1, true, 7).await, index);
+        assert_eq!(cluster.item_index(1, true, 7).await, index);
     });
 }
 
 #[test]
 fn large_values_are_read_through_any_node_and_an_item_has_a_size_limit() {
     Simulation::run(7, |simulation| async move {
-        let four = Cluster::start(&simulation, 4, 3).await;
+        let cluster = Cluster::start(&simulation, 4, 3).await;
         let write = |letter: &str| {
             let value = letter.repeat(ITEM_VALUE_MAX_BYTES);
-            four.write_items(3, vec![write_of(item_key(INBOX, "k"), None, Some(&value))])
+            cluster.write_items(3, vec![write_of(item_key(INBOX, "k"), None, Some(&value))])
         };
         write("a").await.unwrap();
         write("b").await.unwrap();
         simulation.sleep(SECOND).await;
         assert!(matches!(write("c").await, Err(StoreError::InvalidRequest(_))));
         // A replica that does not respond could have stored the value.
-        four.nodes[2].process.crash();
+        cluster.nodes[2].process.crash();
         assert!(matches!(write("c").await, Err(StoreError::Unavailable(_))));
-        assert_eq!(four.read_item(3, "k").await.unwrap().values.len(), 2);
-        assert_eq!(four.sort_keys(3, KeyRange::default(), 10).await, ["k"]);
-        four.replace_item(3, "k", Some("small")).await;
-        assert_eq!(texts(&four.read_item(0, "k").await.unwrap()), ["small"]);
+        assert_eq!(cluster.read_item(3, "k").await.unwrap().values.len(), 2);
+        assert_eq!(cluster.sort_keys(3, KeyRange::default(), 10).await, ["k"]);
+        cluster.replace_item(3, "k", Some("small")).await;
+        assert_eq!(texts(&cluster.read_item(0, "k").await.unwrap()), ["small"]);
     });
 }
 
 #[test]
 fn a_full_bucket_accepts_only_writes_that_do_not_grow_it() {
     Simulation::run(8, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         let (objects, bytes) = (Some(3), Some(10));
-        three.nodes[0]
+        cluster.nodes[0]
             .store
-            .set_quota(&three.bucket, &Quota { objects, bytes })
+            .set_quota(&cluster.bucket, &Quota { objects, bytes })
             .await
             .unwrap();
-        three.put(0, "object", &Bytes::from_static(b"1234")).await.unwrap();
+        cluster.put(0, "object", &Bytes::from_static(b"1234")).await.unwrap();
         let insert =
-            |sort: String, value| three.write_items(0, vec![write_of(item_key(INBOX, &sort), None, Some(value))]);
+            |sort: String, value| cluster.write_items(0, vec![write_of(item_key(INBOX, &sort), None, Some(value))]);
         let results = join_all((0..5).map(|number| insert(number.to_string(), "123"))).await;
         assert_eq!(results.iter().filter(|result| result.is_ok()).count(), 2);
         assert!(results.contains(&Err(ExceededQuota::Objects(3).into())));
-        let sort = three.sort_keys(0, KeyRange::default(), 10).await.remove(0);
+        let sort = cluster.sort_keys(0, KeyRange::default(), 10).await.remove(0);
         assert_eq!(insert(sort.clone(), "1").await, Err(ExceededQuota::Bytes(10).into()));
-        three.replace_item(0, &sort, Some("abc")).await;
-        assert!(three.put(0, "another", &Bytes::new()).await.is_err());
-        three.replace_item(0, &sort, None).await;
-        three.put(0, "another", &Bytes::new()).await.unwrap();
+        cluster.replace_item(0, &sort, Some("abc")).await;
+        assert!(cluster.put(0, "another", &Bytes::new()).await.is_err());
+        cluster.replace_item(0, &sort, None).await;
+        cluster.put(0, "another", &Bytes::new()).await.unwrap();
     });
 }
 
 #[test]
 fn writes_with_the_same_token_cannot_exceed_a_quota_together() {
     Simulation::run(11, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         let (objects, bytes) = (None, Some(5));
-        three.nodes[0]
+        cluster.nodes[0]
             .store
-            .set_quota(&three.bucket, &Quota { objects, bytes })
+            .set_quota(&cluster.bucket, &Quota { objects, bytes })
             .await
             .unwrap();
-        three.write_item(0, "k", None, Some("1234")).await;
-        let token = three.read_item(0, "k").await.unwrap().token;
+        cluster.write_item(0, "k", None, Some("1234")).await;
+        let token = cluster.read_item(0, "k").await.unwrap().token;
         let writes = ["aaaa", "bbbb", "cccc"].map(|value| write_of(item_key(INBOX, "k"), Some(&token), Some(value)));
         assert_eq!(
-            three.write_items(0, writes.to_vec()).await,
+            cluster.write_items(0, writes.to_vec()).await,
             Err(ExceededQuota::Bytes(5).into())
         );
-        let results = join_all(writes.map(|write| three.write_items(0, vec![write]))).await;
+        let results = join_all(writes.map(|write| cluster.write_items(0, vec![write]))).await;
         assert_eq!(results.iter().filter(|result| result.is_ok()).count(), 1);
     });
 }
@@ -333,24 +344,29 @@ fn writes_with_the_same_token_cannot_exceed_a_quota_together() {
 #[test]
 fn only_live_values_prevent_the_deletion_of_a_bucket() {
     Simulation::run(9, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
-        let delete = async |at: usize| three.nodes[at].store.delete_bucket(&origin(), &three.bucket).await;
-        three.write_item(0, "k", None, Some("x")).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
+        let delete = async |node: usize| {
+            cluster.nodes[node]
+                .store
+                .delete_bucket(&origin(), &cluster.bucket)
+                .await
+        };
+        cluster.write_item(0, "k", None, Some("x")).await;
         assert_eq!(delete(1).await, Err(StoreError::BucketNotEmpty));
-        three.replace_item(2, "k", Some("y")).await;
-        three.replace_item(2, "k", None).await;
+        cluster.replace_item(2, "k", Some("y")).await;
+        cluster.replace_item(2, "k", None).await;
         delete(1).await.unwrap();
-        let (stale, key) = (&three.nodes[0].store, item_key(INBOX, "k"));
+        let (stale, key) = (&cluster.nodes[0].store, item_key(INBOX, "k"));
         for value in [Some("z"), None] {
-            let written = three.write_items(0, vec![write_of(key.clone(), None, value)]).await;
-            assert_eq!(written, Err(StoreError::NoSuchBucket));
+            let write_result = cluster.write_items(0, vec![write_of(key.clone(), None, value)]).await;
+            assert_eq!(write_result, Err(StoreError::NoSuchBucket));
         }
         assert_eq!(
-            stale.read_item(&three.bucket, &key).await,
+            stale.read_item(&cluster.bucket, &key).await,
             Err(StoreError::NoSuchBucket)
         );
-        let again = stale.create_bucket(&origin(), &three.bucket.name).await.unwrap();
-        assert_eq!(stale.read_item(&again, &key).await, Ok(None));
+        let recreated = stale.create_bucket(&origin(), &cluster.bucket.name).await.unwrap();
+        assert_eq!(stale.read_item(&recreated, &key).await, Ok(None));
     });
 }
 
@@ -358,23 +374,23 @@ fn only_live_values_prevent_the_deletion_of_a_bucket() {
 fn a_write_and_a_deletion_of_its_bucket_never_both_succeed() {
     let race = |seed: u64| {
         Simulation::run(seed, |simulation| async move {
-            let three = Cluster::three(&simulation).await;
+            let cluster = Cluster::three_nodes(&simulation).await;
             if seed.is_multiple_of(2) {
-                three.write_item(0, "earlier", None, None).await;
+                cluster.write_item(0, "earlier", None, None).await;
             }
             let after = |delay: u64| simulation.sleep(Duration::from_millis(delay));
             let write = async {
                 after(seed * 3).await;
-                three
+                cluster
                     .write_items(0, vec![write_of(item_key(INBOX, "k"), None, Some("x"))])
                     .await
             };
             let deletion = async {
                 after(20).await;
-                three.nodes[1].store.delete_bucket(&origin(), &three.bucket).await
+                cluster.nodes[1].store.delete_bucket(&origin(), &cluster.bucket).await
             };
-            let (written, deleted) = tokio::join!(write, deletion);
-            (written.is_ok(), deleted.is_ok())
+            let (write_result, deleted) = tokio::join!(write, deletion);
+            (write_result.is_ok(), deleted.is_ok())
         })
     };
     let outcomes: Vec<(bool, bool)> = (0..24).map(race).collect();
@@ -388,18 +404,18 @@ fn a_write_and_a_deletion_of_its_bucket_never_both_succeed() {
 #[test]
 fn requests_fail_without_a_quorum() {
     Simulation::run(10, |simulation| async move {
-        let three = Cluster::three(&simulation).await;
-        three.write_item(0, "k", None, Some("x")).await;
-        let token = three.read_item(0, "k").await.unwrap().token;
-        three.isolate(0);
-        let (store, key, start) = (&three.nodes[0].store, item_key(INBOX, "k"), simulation.now());
-        let polled: Result<PolledItem, _> = store.poll_item(&three.bucket, &key, &token, 600 * SECOND).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
+        cluster.write_item(0, "k", None, Some("x")).await;
+        let token = cluster.read_item(0, "k").await.unwrap().token;
+        cluster.isolate(0);
+        let (store, key, start) = (&cluster.nodes[0].store, item_key(INBOX, "k"), simulation.now());
+        let polled: Result<PolledItem, _> = store.poll_item(&cluster.bucket, &key, &token, 600 * SECOND).await;
         assert!(matches!(polled, Err(StoreError::Unavailable(_))) && simulation.now() - start < 10 * SECOND);
         assert!(matches!(
-            store.read_item(&three.bucket, &key).await,
+            store.read_item(&cluster.bucket, &key).await,
             Err(StoreError::Unavailable(_))
         ));
-        let written = three.write_items(0, vec![write_of(key, None, Some("y"))]).await;
-        assert_eq!(written, Err(StoreError::OutcomeUnknown));
+        let write_result = cluster.write_items(0, vec![write_of(key, None, Some("y"))]).await;
+        assert_eq!(write_result, Err(StoreError::OutcomeUnknown));
     });
 }

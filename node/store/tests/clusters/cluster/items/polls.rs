@@ -1,4 +1,4 @@
-//! Polls of items and ranges.
+//! Long polls of K2V items and of ranges of items.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,46 +8,50 @@ use trellis_s3api::store::items::{ItemStore, KeyRange, PolledItem};
 
 use super::{Cluster, INBOX, SECOND, Simulation, item_key, texts, write_of};
 
-const LONG: Duration = Duration::from_secs(600);
+const LONG_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Cluster {
     /// Starts to poll an item that exists, with the token of its current values.
-    async fn start_poll(&self, at: usize, sort: &str, timeout: Duration) -> impl Future<Output = PolledItem> + use<> {
-        let token = self.read_item(at, sort).await.unwrap().token;
-        let (store, bucket, key) = (self.nodes[at].store.clone(), self.bucket.clone(), item_key(INBOX, sort));
+    async fn start_poll(&self, node: usize, sort: &str, timeout: Duration) -> impl Future<Output = PolledItem> + use<> {
+        let token = self.read_item(node, sort).await.unwrap().token;
+        let (store, bucket, key) = (
+            self.nodes[node].store.clone(),
+            self.bucket.clone(),
+            item_key(INBOX, sort),
+        );
         async move { store.poll_item(&bucket, &key, &token, timeout).await.unwrap() }
     }
 }
 
 #[track_caller]
-fn assert_changed(polled: &PolledItem, value: &str) {
+fn assert_changed(result: &PolledItem, value: &str) {
     assert!(
-        matches!(polled, PolledItem::Changed(item) if texts(item) == [value]),
-        "{polled:?}"
+        matches!(result, PolledItem::Changed(item) if texts(item) == [value]),
+        "{result:?}"
     );
 }
 
 #[test]
 fn a_poll_returns_promptly_after_a_change_and_otherwise_at_its_timeout() {
     Simulation::run(1, |simulation| async move {
-        let four = Cluster::start(&simulation, 4, 3).await;
-        four.write_item(0, "k", None, Some("first")).await;
-        for at in [0, 3] {
+        let cluster = Cluster::start(&simulation, 4, 3).await;
+        cluster.write_item(0, "k", None, Some("first")).await;
+        for node in [0, 3] {
             let start = simulation.now();
-            let (polled, ()) = tokio::join!(four.start_poll(at, "k", 20 * SECOND).await, async {
+            let (result, ()) = tokio::join!(cluster.start_poll(node, "k", 20 * SECOND).await, async {
                 simulation.sleep(SECOND).await;
-                four.write_item(1, "other", None, Some("x")).await;
+                cluster.write_item(1, "other", None, Some("x")).await;
             });
             assert_eq!(
-                (polled, (simulation.now() - start).as_secs()),
+                (result, (simulation.now() - start).as_secs()),
                 (PolledItem::Unchanged, 20)
             );
-            let (polled, written_at) = tokio::join!(four.start_poll(at, "k", LONG).await, async {
+            let (result, written_at) = tokio::join!(cluster.start_poll(node, "k", LONG_TIMEOUT).await, async {
                 simulation.sleep(100 * SECOND).await;
-                four.replace_item(1, "k", Some("next")).await;
+                cluster.replace_item(1, "k", Some("next")).await;
                 simulation.now()
             });
-            assert_changed(&polled, "next");
+            assert_changed(&result, "next");
             assert!(simulation.now() - written_at < SECOND / 5);
         }
     });
@@ -56,36 +60,40 @@ fn a_poll_returns_promptly_after_a_change_and_otherwise_at_its_timeout() {
 #[test]
 fn more_polls_can_wait_than_a_link_serves_requests() {
     Simulation::run(2, |simulation| async move {
-        let four = Cluster::start(&simulation, 4, 3).await;
-        four.write_item(0, "k", None, Some("first")).await;
-        let (token, key) = (four.read_item(3, "k").await.unwrap().token, item_key(INBOX, "k"));
-        let polls = (0..1_000).map(|_| four.nodes[3].store.poll_item(&four.bucket, &key, &token, LONG));
-        let (polled, ()) = tokio::join!(join_all(polls), async {
-            simulation.sleep(10 * SECOND).await;
-            four.replace_item(3, "k", Some("next")).await;
+        let cluster = Cluster::start(&simulation, 4, 3).await;
+        cluster.write_item(0, "k", None, Some("first")).await;
+        let (token, key) = (cluster.read_item(3, "k").await.unwrap().token, item_key(INBOX, "k"));
+        let polls = (0..1_000).map(|_| {
+            cluster.nodes[3]
+                .store
+                .poll_item(&cluster.bucket, &key, &token, LONG_TIMEOUT)
         });
-        polled
+        let (result, ()) = tokio::join!(join_all(polls), async {
+            simulation.sleep(10 * SECOND).await;
+            cluster.replace_item(3, "k", Some("next")).await;
+        });
+        result
             .into_iter()
-            .for_each(|polled| assert_changed(&polled.unwrap(), "next"));
+            .for_each(|result| assert_changed(&result.unwrap(), "next"));
     });
 }
 
 #[test]
 fn a_poll_survives_the_restart_of_every_replica() {
     Simulation::run(3, |simulation| async move {
-        let mut four = Cluster::start(&simulation, 4, 3).await;
-        four.write_item(0, "k", None, Some("first")).await;
-        let poll = four.start_poll(3, "k", LONG).await;
-        let (polled, written_at) = tokio::join!(poll, async {
-            for at in 0..3 {
+        let mut cluster = Cluster::start(&simulation, 4, 3).await;
+        cluster.write_item(0, "k", None, Some("first")).await;
+        let poll = cluster.start_poll(3, "k", LONG_TIMEOUT).await;
+        let (result, written_at) = tokio::join!(poll, async {
+            for node in 0..3 {
                 simulation.sleep(15 * SECOND).await;
-                four.restart(at, four.nodes[at].durable.rows.clone());
+                cluster.restart(node, cluster.nodes[node].durable.rows.clone());
             }
             simulation.sleep(15 * SECOND).await;
-            four.replace_item(1, "k", Some("next")).await;
+            cluster.replace_item(1, "k", Some("next")).await;
             simulation.now()
         });
-        assert_changed(&polled, "next");
+        assert_changed(&result, "next");
         assert!(simulation.now() - written_at < SECOND);
     });
 }
@@ -93,16 +101,16 @@ fn a_poll_survives_the_restart_of_every_replica() {
 #[test]
 fn a_poll_follows_its_item_to_new_replicas() {
     Simulation::run(4, |simulation| async move {
-        let seven = Cluster::start(&simulation, 7, 3).await;
-        seven.write_item(0, "k", None, Some("first")).await;
-        let (polled, written_at) = tokio::join!(seven.start_poll(6, "k", LONG).await, async {
+        let cluster = Cluster::start(&simulation, 7, 3).await;
+        cluster.write_item(0, "k", None, Some("first")).await;
+        let (result, written_at) = tokio::join!(cluster.start_poll(6, "k", LONG_TIMEOUT).await, async {
             simulation.sleep(SECOND).await;
-            seven.change(0, &[4, 5, 6]).await;
-            seven.until_moved(&simulation, 0).await;
-            seven.replace_item(4, "k", Some("next")).await;
+            cluster.elect_owners(0, &[4, 5, 6]).await;
+            cluster.await_transition(&simulation, 0).await;
+            cluster.replace_item(4, "k", Some("next")).await;
             simulation.now()
         });
-        assert_changed(&polled, "next");
+        assert_changed(&result, "next");
         assert!(simulation.now() - written_at < 5 * SECOND);
     });
 }
@@ -110,38 +118,38 @@ fn a_poll_follows_its_item_to_new_replicas() {
 #[test]
 fn a_loop_of_range_polls_sees_every_write_in_its_range() {
     Simulation::run(5, |simulation| async move {
-        let four = Cluster::start(&simulation, 4, 3).await;
+        let cluster = Cluster::start(&simulation, 4, 3).await;
         let range = KeyRange {
             prefix: "in-".to_owned(),
             ..KeyRange::default()
         };
         let poll = async |marker: Option<&str>| {
-            let polled = four.nodes[3]
+            let request = cluster.nodes[3]
                 .store
-                .poll_range(&four.bucket, INBOX, &range, marker, 5 * SECOND);
-            polled.await.unwrap()
+                .poll_range(&cluster.bucket, INBOX, &range, marker, 5 * SECOND);
+            request.await.unwrap()
         };
         let first = poll(None).await.unwrap();
         assert_eq!(first.items, []);
-        let writers = (0..3).map(async |at| {
+        let writers = (0..3).map(async |node| {
             for number in 0..30 {
-                let keys = ["in", "out"].map(|side| item_key(INBOX, &format!("{side}-{at}-{number}")));
+                let keys = ["in", "out"].map(|side| item_key(INBOX, &format!("{side}-{node}-{number}")));
                 let writes = keys.map(|key| write_of(key, None, Some("x")));
-                four.write_items(at, writes.to_vec()).await.unwrap();
+                cluster.write_items(node, writes.to_vec()).await.unwrap();
                 simulation.sleep(simulation.draw_duration(SECOND / 20)).await;
             }
         });
         let reader = async {
-            let (mut seen, mut marker) = (BTreeSet::new(), first.marker);
+            let (mut changed_keys, mut marker) = (BTreeSet::new(), first.marker);
             while let Some(changes) = poll(Some(&marker)).await {
-                seen.extend(changes.items.into_iter().map(|(key, _)| key));
+                changed_keys.extend(changes.items.into_iter().map(|(key, _)| key));
                 marker = changes.marker;
             }
-            (seen, marker)
+            (changed_keys, marker)
         };
-        let ((seen, marker), _) = tokio::join!(reader, join_all(writers));
-        assert!(seen.len() == 90 && seen.iter().all(|key| range.contains(key)));
-        four.replace_item(0, "in-1-7", None).await;
+        let ((changed_keys, marker), _) = tokio::join!(reader, join_all(writers));
+        assert!(changed_keys.len() == 90 && changed_keys.iter().all(|key| range.contains(key)));
+        cluster.replace_item(0, "in-1-7", None).await;
         let changes = poll(Some(&marker)).await.unwrap().items;
         assert!(matches!(&changes[..], [(key, item)] if key == "in-1-7" && !item.is_live()));
     });

@@ -1,4 +1,5 @@
-//! The bandwidth limit of a new node's sync, with and without client load.
+//! The bandwidth limit of a new node's *sync*, in which it copies the partitions of a new layout, with and without
+//! client load.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ const BUSY_BYTES_PER_S: usize = 64 << 10;
 /// Long enough for nodes to learn whether their peers serve clients.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// The timeout for a sync in these tests.
-const LONG: Duration = Duration::from_secs(200);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(200);
 
 impl Cluster {
     /// Four nodes, of which the last has no role yet, with `objects` objects of this size.
@@ -22,7 +23,7 @@ impl Cluster {
             sync_busy_bytes_per_s: BUSY_BYTES_PER_S as u64,
             ..Limits::default()
         };
-        let cluster = Self::start_within(simulation, 4, 3, limits).await;
+        let cluster = Self::start_with_limits(simulation, 4, 3, limits).await;
         cluster.put_objects(objects, bytes).await;
         cluster
     }
@@ -35,7 +36,7 @@ impl Cluster {
     }
 
     /// Sends client requests forever.
-    async fn serve(&self, simulation: &Simulation) {
+    async fn send_client_requests(&self, simulation: &Simulation) {
         loop {
             self.put(0, "again and again", &Bytes::from_static(b"small"))
                 .await
@@ -46,37 +47,37 @@ impl Cluster {
 
     /// Replaces the third node with the fourth. Returns the times until the fourth has synced its rows, and all its
     /// data.
-    async fn replace(&self, simulation: &Simulation) -> (Duration, Duration) {
+    async fn replace_third_node(&self, simulation: &Simulation) -> (Duration, Duration) {
         simulation.sleep(SETTLE_TIME).await;
         let started = simulation.now();
-        self.change(0, &[1, 2, 4]).await;
-        let until = async |partitions: Vec<Partition>| {
-            while !self.has(&partitions) {
-                assert!(simulation.now() - started < LONG, "the sync timed out");
+        self.elect_owners(0, &[1, 2, 4]).await;
+        let await_sync = async |partitions: Vec<Partition>| {
+            while !self.is_new_node_synced(&partitions) {
+                assert!(simulation.now() - started < SYNC_TIMEOUT, "the sync timed out");
                 simulation.sleep(Duration::from_millis(100)).await;
             }
             simulation.now() - started
         };
-        let known = self.nodes[0].coordinator.layouts().now();
-        let newest = known.peer.knowledge.newest().unwrap();
-        let rows = until(newest.row_partitions().collect()).await;
-        (rows, until(newest.partitions().collect()).await)
+        let layouts = self.nodes[0].coordinator.layouts().now();
+        let newest = layouts.peer.knowledge.newest().unwrap();
+        let rows = await_sync(newest.row_partitions().collect()).await;
+        (rows, await_sync(newest.partitions().collect()).await)
     }
 
     /// Whether the new node has announced that it is synced for these partitions.
-    pub(crate) fn has(&self, partitions: &[Partition]) -> bool {
-        let known = self.nodes[0].coordinator.layouts().now();
-        let new = self.nodes[3].member.id;
-        let has = |partition: &Partition| known.synced(*partition, new) == known.newest();
-        partitions.iter().all(has)
+    pub(crate) fn is_new_node_synced(&self, partitions: &[Partition]) -> bool {
+        let layouts = self.nodes[0].coordinator.layouts().now();
+        let new_node = self.nodes[3].member.id;
+        let is_synced = |partition: &Partition| layouts.synced(*partition, new_node) == layouts.newest();
+        partitions.iter().all(is_synced)
     }
 
-    /// Like `replace`, under client load.
+    /// Like `replace_third_node`, under client load.
     async fn replace_while_serving(&self, simulation: &Simulation) -> (Duration, Duration) {
         tokio::select! {
             biased;
-            took = self.replace(simulation) => took,
-            () = self.serve(simulation) => panic!("the client never finishes"),
+            elapsed = self.replace_third_node(simulation) => elapsed,
+            () = self.send_client_requests(simulation) => panic!("the client never finishes"),
         }
     }
 }
@@ -92,7 +93,7 @@ fn sync_of_small_objects_is_rate_limited_only_under_client_load() {
     let min_duration = min_duration(OBJECTS, INLINE_MAX_BYTES);
     Simulation::run(41, |simulation| async move {
         let cluster = Cluster::with_objects(&simulation, OBJECTS, INLINE_MAX_BYTES).await;
-        let (_, idle) = cluster.replace(&simulation).await;
+        let (_, idle) = cluster.replace_third_node(&simulation).await;
         assert!(idle < min_duration / 2, "{idle:?}");
     });
     Simulation::run(41, |simulation| async move {
@@ -111,11 +112,11 @@ fn rows_do_not_wait_for_blocks() {
         Simulation::run(seed, |simulation| async move {
             let cluster = Cluster::with_objects(&simulation, ROWS, 2 << 10).await;
             cluster.put_objects(BLOCKS, INLINE_MAX_BYTES + 1).await;
-            let (rows, all) = cluster.replace_while_serving(&simulation).await;
+            let (rows, all_data) = cluster.replace_while_serving(&simulation).await;
             let min_duration = min_duration(BLOCKS, INLINE_MAX_BYTES + 1);
             assert!(
-                rows < min_duration / 2 && all > min_duration / 2,
-                "{seed}: {rows:?} {all:?}"
+                rows < min_duration / 2 && all_data > min_duration / 2,
+                "{seed}: {rows:?} {all_data:?}"
             );
         });
     }

@@ -1,4 +1,8 @@
 //! Forced layouts after nodes are lost, and the data that survives them.
+//!
+//! Layouts are normally *elected* by Paxos among the nodes, the *electors*. An operator can instead
+//! [force](trellis_spec::layout::Forced) one that declares nodes lost, with an *epoch* that decides between conflicting
+//! forces. The *owners* of a partition are the nodes to which a layout assigns it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,56 +26,62 @@ const SETTLE_TIME: Duration = Duration::from_secs(10);
 impl Cluster {
     /// The layout that a node would force. `lost` has indices into `nodes`; `owners` has the 1-based numbers of the new
     /// owners of all partitions.
-    pub(super) fn forced_layout(&self, at: usize, epoch: u64, lost: &[usize], owners: &[u16]) -> Layout {
-        let known = self.nodes[at].coordinator.layouts().now();
-        let lost: BTreeSet<NodeId> = lost.iter().map(|place| self.nodes[*place].member.id).collect();
-        let elected = self.next(at, owners);
+    pub(super) fn forced_layout(&self, node: usize, epoch: u64, lost: &[usize], owners: &[u16]) -> Layout {
+        let layouts = self.nodes[node].coordinator.layouts().now();
+        let lost: BTreeSet<NodeId> = lost.iter().map(|index| self.nodes[*index].member.id).collect();
+        let elected = self.next_layout(node, owners);
         let members: Vec<_> = elected
             .members
             .iter()
             .filter(|member| !lost.contains(&member.id))
             .cloned()
             .collect();
-        let place = |id: &NodeId| members.iter().position(|member| member.id == *id).unwrap();
-        let places = elected
+        let position_of = |id: &NodeId| members.iter().position(|member| member.id == *id).unwrap();
+        let positions = elected
             .replicas(Partition(0))
             .iter()
-            .map(|id| place(id) as u16)
+            .map(|id| position_of(id) as u16)
             .collect();
         Layout {
-            assignment: vec![places; elected.assignment.len()],
-            forced: Some(Forced::assess(&known.peer.knowledge, Epoch(epoch), lost)),
+            assignment: vec![positions; elected.assignment.len()],
+            forced: Some(Forced::assess(&layouts.peer.knowledge, Epoch(epoch), lost)),
             members,
             ..elected
         }
     }
 
-    async fn force(&self, at: usize, epoch: u64, lost: &[usize], owners: &[u16]) -> Result<ElectionResult, ElectError> {
-        let next = self.forced_layout(at, epoch, lost, owners);
-        self.nodes[at].coordinator.force(&next).await
+    async fn force(
+        &self,
+        node: usize,
+        epoch: u64,
+        lost: &[usize],
+        owners: &[u16],
+    ) -> Result<ElectionResult, ElectError> {
+        let next = self.forced_layout(node, epoch, lost, owners);
+        self.nodes[node].coordinator.force(&next).await
     }
 
-    fn fenced(&self, at: usize) -> Option<Fenced> {
-        self.nodes[at].coordinator.layouts().now().fenced()
+    fn reason_not_to_serve(&self, node: usize) -> Option<Fenced> {
+        self.nodes[node].coordinator.layouts().now().fenced()
     }
 
     /// Disconnects two nodes in both directions.
-    fn disconnect(&self, one: usize, other: usize) {
-        let [one, other] = [one, other].map(|at| PeerId(self.nodes[at].member.key));
-        self.world.network.cut(one, other);
-        self.world.network.cut(other, one);
+    fn disconnect(&self, first: usize, other: usize) {
+        let [first, other] = [first, other].map(|node| PeerId(self.nodes[node].member.key));
+        self.world.network.cut(first, other);
+        self.world.network.cut(other, first);
     }
 
-    fn restart_with_same_disk(&mut self, at: usize) {
-        let rows = self.nodes[at].durable.rows.clone();
-        self.restart(at, rows);
+    fn restart_with_same_disk(&mut self, node: usize) {
+        let rows = self.nodes[node].durable.rows.clone();
+        self.restart(node, rows);
     }
 }
 
 #[test]
 fn sole_survivor_of_three_continues_with_its_own_data() {
     Simulation::run(31, |simulation| async move {
-        let mut cluster = Cluster::three(&simulation).await;
+        let mut cluster = Cluster::three_nodes(&simulation).await;
         let expected = client(&cluster, &simulation, 0, 60).await;
         let (old, new) = (Bytes::from_static(b"old"), Bytes::from_static(b"new"));
         let large = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
@@ -85,18 +95,18 @@ fn sole_survivor_of_three_continues_with_its_own_data() {
         cluster.nodes[1].process.crash();
         cluster.nodes[2].process.crash();
         cluster.world.network.heal();
-        assert!(cluster.get(0, "object").await.is_err(), "most replicas are gone");
+        assert!(cluster.get(0, "object").await.is_err(), "most replicas have failed");
         assert!(matches!(
-            cluster.nodes[0].coordinator.elect(cluster.next(0, &[1])).await,
+            cluster.nodes[0].coordinator.elect(cluster.next_layout(0, &[1])).await,
             Err(ElectError::Unreached | ElectError::Unknown)
         ));
 
         let lost = cluster.force(0, 0, &[1, 2], &[1]).await;
         assert!(matches!(lost, Err(ElectError::Unfit(_))), "the epoch must increase");
         cluster.force(0, 1, &[1, 2], &[1]).await.unwrap();
-        cluster.until_moved(&simulation, 0).await;
+        cluster.await_transition(&simulation, 0).await;
         for (name, body) in &expected {
-            assert_eq!(read(&cluster, 0, name).await, *body, "{name} was here");
+            assert_eq!(read(&cluster, 0, name).await, *body, "{name} was on the survivor");
         }
         assert_eq!(
             cluster.get(0, "object").await.unwrap(),
@@ -110,13 +120,19 @@ fn sole_survivor_of_three_continues_with_its_own_data() {
         // One of the lost nodes returns.
         cluster.restart_with_same_disk(1);
         simulation.sleep(SETTLE_TIME).await;
-        assert_eq!(cluster.fenced(1), Some(Fenced::Lost(LayoutVersion(2), Epoch(1))));
+        assert_eq!(
+            cluster.reason_not_to_serve(1),
+            Some(Fenced::Lost(LayoutVersion(2), Epoch(1)))
+        );
         assert!(cluster.get(1, "object").await.is_err());
         assert!(cluster.put(1, "object", &new).await.is_err());
-        assert_eq!(cluster.fenced(0), None);
+        assert_eq!(cluster.reason_not_to_serve(0), None);
         assert_eq!(cluster.get(0, "object").await.unwrap(), large);
-        let back = cluster.nodes[0].coordinator.elect(cluster.next(0, &[1, 2])).await;
-        assert!(matches!(back, Err(ElectError::Unfit(_))), "a lost node cannot rejoin");
+        let rejoin = cluster.nodes[0]
+            .coordinator
+            .elect(cluster.next_layout(0, &[1, 2]))
+            .await;
+        assert!(matches!(rejoin, Err(ElectError::Unfit(_))), "a lost node cannot rejoin");
     });
 }
 
@@ -135,49 +151,49 @@ fn sync_that_waits_for_a_dead_node_finishes_when_it_is_declared_lost() {
             .network
             .set_version(PeerId(cluster.nodes[0].member.key), 15);
         cluster.nodes[3].process.crash();
-        cluster.change(0, &[2, 3, 4]).await;
-        cluster.until_moved(&simulation, 0).await;
+        cluster.elect_owners(0, &[2, 3, 4]).await;
+        cluster.await_transition(&simulation, 0).await;
         for node in &cluster.nodes[1..3] {
             assert!(node.durable.blocks.lose(BlockName::of(&body)));
         }
-        cluster.change(1, &[2, 3, 5]).await;
+        cluster.elect_owners(1, &[2, 3, 5]).await;
         simulation.sleep(Duration::from_secs(60)).await;
-        let known = cluster.nodes[4].coordinator.layouts().now();
-        let of_body = known
+        let layouts = cluster.nodes[4].coordinator.layouts().now();
+        let block_partition = layouts
             .peer
             .knowledge
             .newest()
             .unwrap()
             .block_partition_of(&BlockName::of(&body).0);
-        assert!(known.peer.knowledge.view(of_body).lo < known.newest());
+        assert!(layouts.peer.knowledge.view(block_partition).lo < layouts.newest());
         let workers = cluster.nodes[4].coordinator.workers();
         let mover = workers.iter().find(|report| report.worker == Worker::Migration);
-        let why = mover.unwrap().last_error.clone().unwrap().what;
+        let message = mover.unwrap().last_error.clone().unwrap().what;
         let dead = format!(
             "{:.16} responds or is declared lost",
             PeerId(cluster.nodes[3].member.key)
         );
         assert!(
-            why.contains(r#"object "object" in bucket "bucket""#) && why.contains(&dead),
-            "{why}"
+            message.contains(r#"object "object" in bucket "bucket""#) && message.contains(&dead),
+            "{message}"
         );
 
         let expected = cluster.forced_layout(1, 1, &[3], &[2, 3, 5]).forced.unwrap();
         assert_eq!(
             (expected.doubtful, expected.gone),
-            (BTreeSet::from([of_body]), BTreeSet::new())
+            (BTreeSet::from([block_partition]), BTreeSet::new())
         );
         assert_eq!(
             cluster.force(1, 1, &[3], &[2, 3, 5]).await.unwrap(),
             ElectionResult::Won
         );
-        cluster.until_moved(&simulation, 1).await;
+        cluster.await_transition(&simulation, 1).await;
         simulation.sleep(SETTLE_TIME).await;
         assert!(cluster.get(4, "object").await.is_err(), "the object is lost");
         assert_eq!(cluster.get(4, "small").await.unwrap(), Bytes::from_static(b"small"));
         let former = cluster.nodes[0].coordinator.replica.block_store();
         assert!(
-            former.has_any(of_body).unwrap(),
+            former.has_any(block_partition).unwrap(),
             "a former owner keeps what may be the only copy"
         );
     });
@@ -192,23 +208,23 @@ fn concurrent_force_and_election_agree_if_most_electors_survive() {
         cluster.nodes[4].process.crash();
         simulation.sleep(SETTLE_TIME).await;
         // The forcing node queries the other node before that one starts its election, and receives its messages late.
-        let [forces, applies] = [0, 1].map(|at| PeerId(cluster.nodes[at].member.key));
-        let late = Duration::from_millis(100);
-        cluster.world.network.lag(applies, forces, late);
+        let [forcing_peer, electing_peer] = [0, 1].map(|node| PeerId(cluster.nodes[node].member.key));
+        let lag = Duration::from_millis(100);
+        cluster.world.network.lag(electing_peer, forcing_peer, lag);
         let (forced, applied) = futures_util::future::join(
             cluster.force(0, 1, &[4], &[1, 2, 3]),
-            cluster.nodes[1].coordinator.elect(cluster.next(1, &[2, 3, 4])),
+            cluster.nodes[1].coordinator.elect(cluster.next_layout(1, &[2, 3, 4])),
         )
         .await;
-        let won = [&forced, &applied].map(|ended| matches!(ended, Ok(ElectionResult::Won)));
+        let won = [&forced, &applied].map(|result| matches!(result, Ok(ElectionResult::Won)));
         assert_ne!(won[0], won[1], "{forced:?} {applied:?}");
         cluster.world.network.heal();
         simulation.sleep(SETTLE_TIME).await;
-        let newest = |at: usize| cluster.nodes[at].coordinator.layouts().knowledge().newest().cloned();
-        for at in 0..4 {
-            assert_eq!(cluster.fenced(at), None);
-            assert_eq!(newest(at), newest(0));
-            assert_eq!(cluster.get(at, "object").await.unwrap(), body);
+        let newest = |node: usize| cluster.nodes[node].coordinator.layouts().knowledge().newest().cloned();
+        for node in 0..4 {
+            assert_eq!(cluster.reason_not_to_serve(node), None);
+            assert_eq!(newest(node), newest(0));
+            assert_eq!(cluster.get(node, "object").await.unwrap(), body);
         }
     });
 }
@@ -227,33 +243,33 @@ fn force_after_an_unfinished_election_creates_no_conflicting_layout() {
         for (lost, new) in [(0, 3), (0, 4), (1, 3), (1, 4)] {
             cluster.disconnect(lost, new);
         }
-        cluster.change(2, &[3, 4, 5]).await;
+        cluster.elect_owners(2, &[3, 4, 5]).await;
         simulation.sleep(SETTLE_TIME).await;
         cluster.nodes[0].process.crash();
         cluster.nodes[1].process.crash();
 
         // A candidate reached one elector before its proposer failed.
-        let candidate = cluster.next(3, &[3, 4]);
-        let proposed = Request::Accept(Accepted {
+        let candidate = cluster.next_layout(3, &[3, 4]);
+        let proposal = Request::Accept(Accepted {
             ballot: Stamp::new(1, 1),
             op: OpId::default(),
             base: None,
             content: Content::Value(candidate.clone()),
         });
         let elector = cluster.nodes[3].coordinator.layouts();
-        let (reply, _) = elector.serve_election(candidate.version, &proposed).unwrap();
+        let (reply, _) = elector.serve_election(candidate.version, &proposal).unwrap();
         assert_eq!(reply, Reply::Accept);
 
         // The last necessary elector promises in time, but accepts too late for the forcing node.
-        let [forces, last] = [2, 4].map(|at| PeerId(cluster.nodes[at].member.key));
-        cluster.world.network.lag(forces, last, Duration::from_secs(3));
+        let [forcing_peer, last] = [2, 4].map(|node| PeerId(cluster.nodes[node].member.key));
+        cluster.world.network.lag(forcing_peer, last, Duration::from_secs(3));
         let forced = cluster.force(2, 1, &[0, 1], &[3, 4, 5]).await;
         assert!(matches!(forced, Err(ElectError::Unknown)), "{forced:?}");
         simulation.sleep(SETTLE_TIME).await;
         cluster.world.network.heal();
-        let again = cluster.force(2, 1, &[0, 1], &[3, 4, 5]).await;
+        let retry = cluster.force(2, 1, &[0, 1], &[3, 4, 5]).await;
         assert_eq!(
-            again.unwrap(),
+            retry.unwrap(),
             ElectionResult::Lost(Box::new(candidate)),
             "it was elected meanwhile"
         );
@@ -262,10 +278,10 @@ fn force_after_an_unfinished_election_creates_no_conflicting_layout() {
             cluster.force(2, 1, &[0, 1], &[3, 4]).await.unwrap(),
             ElectionResult::Won
         );
-        cluster.until_moved(&simulation, 2).await;
-        for at in 2..5 {
-            assert_eq!(cluster.fenced(at), None);
-            assert_eq!(cluster.get(at, "object").await.unwrap(), body);
+        cluster.await_transition(&simulation, 2).await;
+        for node in 2..5 {
+            assert_eq!(cluster.reason_not_to_serve(node), None);
+            assert_eq!(cluster.get(node, "object").await.unwrap(), body);
         }
     });
 }
@@ -276,39 +292,39 @@ fn force_may_lose_less_than_it_declares_but_not_more() {
         let cluster = Cluster::start(&simulation, 4, 3).await;
         simulation.sleep(SETTLE_TIME).await;
         cluster.nodes[0].process.crash();
-        cluster.change(1, &[2, 3, 4]).await;
+        cluster.elect_owners(1, &[2, 3, 4]).await;
         let doubtful = |layout: &Layout| layout.forced.as_ref().unwrap().doubtful.len();
-        let drafted = cluster.forced_layout(1, 1, &[0], &[2, 3, 4]);
-        assert!(doubtful(&drafted) > 0, "new owners still depend on the dead node");
-        cluster.until_moved(&simulation, 1).await;
+        let draft = cluster.forced_layout(1, 1, &[0], &[2, 3, 4]);
+        assert!(doubtful(&draft) > 0, "new owners still depend on the dead node");
+        cluster.await_transition(&simulation, 1).await;
         assert_eq!(doubtful(&cluster.forced_layout(1, 1, &[0], &[2, 3, 4])), 0);
 
         let coordinator = &cluster.nodes[1].coordinator;
         let mut costlier = cluster.forced_layout(1, 1, &[0, 2, 3], &[2]);
         costlier.forced.as_mut().unwrap().doubtful.clear();
-        let refused = coordinator.force(&costlier).await;
-        assert!(matches!(refused, Err(ElectError::Changed)), "{refused:?}");
-        assert_eq!(coordinator.force(&drafted).await.unwrap(), ElectionResult::Won);
+        let result = coordinator.force(&costlier).await;
+        assert!(matches!(result, Err(ElectError::Changed)), "{result:?}");
+        assert_eq!(coordinator.force(&draft).await.unwrap(), ElectionResult::Won);
     });
 }
 
 #[test]
 fn force_fails_if_the_surviving_electors_are_unreachable() {
     Simulation::run(38, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         simulation.sleep(SETTLE_TIME).await;
         cluster.disconnect(0, 1);
         cluster.disconnect(0, 2);
         let forced = cluster.force(0, 1, &[2], &[1, 2]).await;
         assert!(matches!(forced, Err(ElectError::Unreached)), "{forced:?}");
-        cluster.change(1, &[2, 3]).await;
+        cluster.elect_owners(1, &[2, 3]).await;
         cluster.world.network.heal();
         simulation.sleep(SETTLE_TIME).await;
-        for at in 0..3 {
-            assert_eq!(cluster.fenced(at), None);
-            let known = cluster.nodes[at].coordinator.layouts().now();
+        for node in 0..3 {
+            assert_eq!(cluster.reason_not_to_serve(node), None);
+            let layouts = cluster.nodes[node].coordinator.layouts().now();
             assert_eq!(
-                (known.newest(), known.peer.knowledge.epoch()),
+                (layouts.newest(), layouts.peer.knowledge.epoch()),
                 (LayoutVersion(2), Epoch(0))
             );
         }
@@ -327,13 +343,13 @@ fn new_nodes_replace_lost_ones_and_later_elections_succeed() {
         // Waits for gossip, because a node with the old layout would contact the lost nodes and could return an unknown
         // outcome.
         simulation.sleep(Duration::from_secs(2)).await;
-        let more = client(&cluster, &simulation, 1, 60).await;
-        cluster.until_moved(&simulation, 0).await;
+        let more_expected = client(&cluster, &simulation, 1, 60).await;
+        cluster.await_transition(&simulation, 0).await;
         simulation.sleep(SETTLE_TIME).await;
         cluster.nodes[0].process.crash();
-        for (name, body) in expected.iter().chain(&more) {
-            for at in [3, 4] {
-                assert_eq!(read(&cluster, at, name).await, *body, "{name} at {at}");
+        for (name, body) in expected.iter().chain(&more_expected) {
+            for node in [3, 4] {
+                assert_eq!(read(&cluster, node, name).await, *body, "{name} at {node}");
             }
         }
         let next = cluster.forced_layout(3, 8, &[1, 2], &[4, 5]);
@@ -348,11 +364,11 @@ fn new_nodes_replace_lost_ones_and_later_elections_succeed() {
 #[test]
 fn exactly_one_of_two_forces_with_the_same_epoch_wins() {
     Simulation::run(34, |simulation| async move {
-        let cluster = Cluster::three(&simulation).await;
+        let cluster = Cluster::three_nodes(&simulation).await;
         cluster.put(0, "object", &Bytes::from_static(b"body")).await.unwrap();
         simulation.sleep(SETTLE_TIME).await;
-        for (one, other) in [(0, 1), (0, 2), (1, 2)] {
-            cluster.disconnect(one, other);
+        for (first, other) in [(0, 1), (0, 2), (1, 2)] {
+            cluster.disconnect(first, other);
         }
         // Each node declares the others lost. One of them has elected a further layout before they reconnect.
         cluster.force(0, 5, &[1, 2], &[1]).await.unwrap();
@@ -364,19 +380,22 @@ fn exactly_one_of_two_forces_with_the_same_epoch_wins() {
             .await;
         assert_eq!(elected.unwrap(), ElectionResult::Won);
         simulation.sleep(SETTLE_TIME).await;
-        for at in [0, 1] {
-            cluster.put(at, "object", &Bytes::from_static(b"forced")).await.unwrap();
+        for node in [0, 1] {
+            cluster
+                .put(node, "object", &Bytes::from_static(b"forced"))
+                .await
+                .unwrap();
         }
         cluster.world.network.heal();
         simulation.sleep(SETTLE_TIME).await;
-        let fenced = [cluster.fenced(0), cluster.fenced(1)];
-        assert_eq!(fenced.iter().flatten().count(), 1, "{fenced:?}");
-        let (stays, goes) = if fenced[0].is_none() { (0, 1) } else { (1, 0) };
-        let reason = cluster.fenced(goes).unwrap().to_string();
+        let reasons = [cluster.reason_not_to_serve(0), cluster.reason_not_to_serve(1)];
+        assert_eq!(reasons.iter().flatten().count(), 1, "{reasons:?}");
+        let (winner, loser) = if reasons[0].is_none() { (0, 1) } else { (1, 0) };
+        let reason = cluster.reason_not_to_serve(loser).unwrap().to_string();
         assert!(reason.contains("with the same epoch 5"), "{reason}");
-        assert!(cluster.get(goes, "object").await.is_err());
+        assert!(cluster.get(loser, "object").await.is_err());
         assert_eq!(
-            cluster.get(stays, "object").await.unwrap(),
+            cluster.get(winner, "object").await.unwrap(),
             Bytes::from_static(b"forced")
         );
     });
@@ -393,7 +412,7 @@ fn nodes_that_were_wrongly_declared_lost_yield_to_the_higher_epoch() {
             cluster.disconnect(0, other);
         }
         // The three nodes are a majority and continue normally, while the isolated node declares them lost.
-        cluster.change(1, &[2, 3, 4]).await;
+        cluster.elect_owners(1, &[2, 3, 4]).await;
         cluster.put(1, "object", &body).await.unwrap();
         cluster.force(0, 1, &[1, 2, 3], &[1]).await.unwrap();
         cluster.put(0, "object", &Bytes::from_static(b"forced")).await.unwrap();
@@ -409,15 +428,15 @@ fn nodes_that_were_wrongly_declared_lost_yield_to_the_higher_epoch() {
         }
         cluster.world.network.heal();
         simulation.sleep(SETTLE_TIME).await;
-        for at in 1..4 {
-            let Some(Fenced::Overruled(overruled)) = cluster.fenced(at) else {
-                panic!("node {at} is not overruled");
+        for node in 1..4 {
+            let Some(Fenced::Overruled(overruled)) = cluster.reason_not_to_serve(node) else {
+                panic!("node {node} is not overruled");
             };
             let Overruled { version, ours, theirs } = overruled;
             assert_eq!((version, ours, theirs.epoch), (LayoutVersion(2), Epoch(0), Epoch(1)));
-            assert!(cluster.get(at, "object").await.is_err());
+            assert!(cluster.get(node, "object").await.is_err());
         }
-        assert_eq!(cluster.fenced(0), None);
+        assert_eq!(cluster.reason_not_to_serve(0), None);
         assert_eq!(cluster.get(0, "object").await.unwrap(), Bytes::from_static(b"forced"));
     });
 }

@@ -1,4 +1,7 @@
 //! The predicted losses of each bucket in a forced layout, checked against the objects that can still be read.
+//!
+//! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
+//! quorum; it can lose or roll back rows.
 
 use std::collections::BTreeSet;
 
@@ -17,11 +20,11 @@ const BUCKETS: usize = 6;
 const OBJECTS: usize = 24;
 
 impl Cluster {
-    /// The losses that the node `at` predicts if the node `lost` is declared lost.
-    async fn losses_without(&self, lost: usize, at: usize) -> Losses {
-        let coordinator = &self.nodes[at].coordinator;
-        let known = coordinator.layouts().now();
-        let knowledge = &known.peer.knowledge;
+    /// The losses that the node `node_index` predicts if the node `lost` is declared lost.
+    async fn losses_without(&self, lost: usize, node_index: usize) -> Losses {
+        let coordinator = &self.nodes[node_index].coordinator;
+        let layouts = coordinator.layouts().now();
+        let knowledge = &layouts.peer.knowledge;
         let lost = BTreeSet::from([self.nodes[lost].member.id]);
         let forced = Forced::assess(knowledge, Epoch(1), lost.clone());
         let up: BTreeSet<NodeId> = self.nodes.iter().map(|node| node.member.id).collect();
@@ -33,7 +36,7 @@ impl Cluster {
 fn predicted_losses_of_each_bucket_match_its_unreadable_objects() {
     Simulation::run(41, |simulation| async move {
         // With a single replica, a node's data is lost with it.
-        let mut cluster = Cluster::start_with(&simulation, 3, 3, 1, Limits::default()).await;
+        let mut cluster = Cluster::start_with_replicas(&simulation, 3, 3, 1, Limits::default()).await;
         let mut buckets = vec![cluster.bucket.clone()];
         for number in 1..BUCKETS {
             let name = BucketName::parse(&format!("bucket-{number}")).unwrap();
@@ -66,25 +69,25 @@ fn predicted_losses_of_each_bucket_match_its_unreadable_objects() {
 
         let layout = cluster.world.layout.clone();
         let owner = layout.replicas(Placement::System.partition(&layout))[0];
-        let system = cluster.nodes.iter().position(|node| node.member.id == owner).unwrap();
-        let (lost, at) = ((system + 1) % 3, system);
-        let report = cluster.losses_without(lost, at).await;
+        let system_node = cluster.nodes.iter().position(|node| node.member.id == owner).unwrap();
+        let (lost, node_index) = ((system_node + 1) % 3, system_node);
+        let report = cluster.losses_without(lost, node_index).await;
         assert_eq!((report.names_and_keys, report.nameless_buckets), (LossOutcome::Kept, 0));
-        let nameless = cluster.losses_without(system, lost).await;
+        let without_names = cluster.losses_without(system_node, lost).await;
 
         cluster.nodes[lost].process.crash();
-        let mut fates = BTreeSet::new();
+        let mut outcomes = BTreeSet::new();
         let mut indexed_elsewhere = 0;
         for bucket in &buckets {
             cluster.bucket = bucket.clone();
-            let mut unread = 0;
+            let mut unreadable = 0;
             for object in 0..OBJECTS {
-                unread += usize::from(cluster.get(at, &format!("object-{object}")).await.is_err());
+                unreadable += usize::from(cluster.get(node_index, &format!("object-{object}")).await.is_err());
             }
-            let of = |loss: &&BucketLoss| loss.name == bucket.name.as_str();
-            let loss = report.buckets.iter().find(of).unwrap();
-            assert_eq!(loss.lost_percent, Some((unread * 100 / OBJECTS) as u8), "{loss:?}");
-            let expected = match unread {
+            let is_for_bucket = |loss: &&BucketLoss| loss.name == bucket.name.as_str();
+            let loss = report.buckets.iter().find(is_for_bucket).unwrap();
+            assert_eq!(loss.lost_percent, Some((unreadable * 100 / OBJECTS) as u8), "{loss:?}");
+            let expected = match unreadable {
                 0 => LossOutcome::Kept,
                 OBJECTS => LossOutcome::Lost,
                 _ => LossOutcome::SomeLost,
@@ -94,20 +97,20 @@ fn predicted_losses_of_each_bucket_match_its_unreadable_objects() {
                 loss.items,
                 (bucket.id == buckets[0].id).then_some(LossOutcome::SomeLost)
             );
-            fates.insert(expected);
-            indexed_elsewhere += u64::from(unread < OBJECTS);
+            outcomes.insert(expected);
+            indexed_elsewhere += u64::from(unreadable < OBJECTS);
         }
         assert!(
-            fates.contains(&LossOutcome::Lost) && fates.contains(&LossOutcome::SomeLost),
-            "{fates:?}"
+            outcomes.contains(&LossOutcome::Lost) && outcomes.contains(&LossOutcome::SomeLost),
+            "{outcomes:?}"
         );
 
         // Without the node that stores the bucket names, the remaining buckets are nameless.
         assert_eq!(
-            (nameless.names_and_keys, nameless.buckets),
+            (without_names.names_and_keys, without_names.buckets),
             (LossOutcome::Lost, Vec::new())
         );
-        assert!(nameless.nameless_buckets > 0 && nameless.nameless_buckets < BUCKETS as u64);
+        assert!(without_names.nameless_buckets > 0 && without_names.nameless_buckets < BUCKETS as u64);
         assert!(indexed_elsewhere > 0);
     });
 }

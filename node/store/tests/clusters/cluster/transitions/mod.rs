@@ -1,4 +1,8 @@
 //! Objects stay available and intact during layout transitions.
+//!
+//! In a *transition*, the *owners* to which a new [layout](trellis_spec::layout) assigns a partition *sync* (copy) it,
+//! and then the previous layout is retired. Helpers take the index of the node that acts, from 0, and the numbers of
+//! the owners, from 1.
 
 mod bandwidth;
 mod forces;
@@ -28,88 +32,91 @@ use super::{Cluster, INLINE_MAX_BYTES, Simulation};
 /// The number of keys per client.
 const KEYS: usize = 6;
 /// The timeout for a transition of these few objects, even with a node down.
-const LONG: Duration = Duration::from_secs(300);
+const TRANSITION_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Cluster {
     /// The successor of a node's newest layout, in which these nodes (numbered from 1) own every partition.
-    pub(crate) fn next(&self, at: usize, owners: &[u16]) -> Layout {
-        let known = self.nodes[at].coordinator.layouts().now();
-        let newest = known.peer.knowledge.newest().unwrap();
+    pub(crate) fn next_layout(&self, node: usize, owners: &[u16]) -> Layout {
+        let layouts = self.nodes[node].coordinator.layouts().now();
+        let newest = layouts.peer.knowledge.newest().unwrap();
         let mut members = self.world.members.clone();
         members.sort_by_key(|member| member.id);
-        let place = |number: &u16| {
+        let position_of = |number: &u16| {
             let id = self.nodes[usize::from(*number) - 1].member.id;
             u16::try_from(members.iter().position(|member| member.id == id).unwrap()).unwrap()
         };
-        let mut places: Vec<u16> = owners.iter().map(place).collect();
-        places.sort();
+        let mut positions: Vec<u16> = owners.iter().map(position_of).collect();
+        positions.sort();
         Layout {
             version: newest.version.next(),
             previous: newest.hash(),
             replication_factor: owners.len() as u8,
             members,
-            assignment: vec![places; newest.assignment.len()],
+            assignment: vec![positions; newest.assignment.len()],
             ..newest.clone()
         }
     }
 
     /// Elects a layout with these owners.
-    pub(crate) async fn change(&self, at: usize, owners: &[u16]) {
-        let elected = self.nodes[at].coordinator.elect(self.next(at, owners)).await;
+    pub(crate) async fn elect_owners(&self, node: usize, owners: &[u16]) {
+        let elected = self.nodes[node].coordinator.elect(self.next_layout(node, owners)).await;
         assert_eq!(elected.unwrap(), ElectionResult::Won);
     }
 
     /// Elects the optimal layout for these nodes (numbered from 1), leaving out those that have been absent for long.
-    pub(super) async fn change_members(&self, at: usize, nodes: &[u16]) {
-        let known = self.nodes[at].coordinator.layouts().now();
-        let knowledge = &known.peer.knowledge;
+    pub(super) async fn elect_members(&self, node_index: usize, nodes: &[u16]) {
+        let layouts = self.nodes[node_index].coordinator.layouts().now();
+        let knowledge = &layouts.peer.knowledge;
         let newest = knowledge.newest().unwrap();
         let members = nodes
             .iter()
             .map(|number| self.nodes[usize::from(*number) - 1].member.clone());
-        let wanted = LayoutRequirements {
+        let requirements = LayoutRequirements {
             members: members.collect(),
-            ..newest.wanted()
+            ..newest.requirements()
         };
-        let away = self.nodes[at].coordinator.long_away();
-        let wanted = wanted.without(|node| away.contains(&node));
+        let absent = self.nodes[node_index].coordinator.long_absent_nodes();
+        let requirements = requirements.without_offline(|node| absent.contains(&node));
         let barred = barred(knowledge, |partition| knowledge.view(partition).lo);
-        let elected = self.nodes[at]
+        let request = self.nodes[node_index]
             .coordinator
-            .elect(successor(newest, wanted, barred).unwrap());
-        assert_eq!(elected.await.unwrap(), ElectionResult::Won);
+            .elect(successor(newest, requirements, barred).unwrap());
+        assert_eq!(request.await.unwrap(), ElectionResult::Won);
     }
 
     /// Waits until the newest layout of a node is the only active one at all nodes that are up.
-    pub(crate) async fn until_moved(&self, simulation: &Simulation, at: usize) {
-        let newest = self.nodes[at].coordinator.layouts().now().newest();
-        let is_moved = |node: &super::Node| {
-            let known = node.coordinator.layouts().now();
-            let layout = known.peer.knowledge.layout(newest);
+    pub(crate) async fn await_transition(&self, simulation: &Simulation, node_index: usize) {
+        let newest = self.nodes[node_index].coordinator.layouts().now().newest();
+        let has_finished = |node: &super::Node| {
+            let layouts = node.coordinator.layouts().now();
+            let layout = layouts.peer.knowledge.layout(newest);
             layout.is_some_and(|layout| {
                 let mut partitions = layout.partitions();
-                partitions.all(|partition| known.peer.knowledge.view(partition).lo == newest)
+                partitions.all(|partition| layouts.peer.knowledge.view(partition).lo == newest)
             })
         };
         let started = simulation.now();
-        while !self.nodes.iter().filter(|node| node.process.is_up()).all(is_moved) {
-            assert!(simulation.now() - started < LONG, "the transition timed out");
+        while !self.nodes.iter().filter(|node| node.process.is_up()).all(has_finished) {
+            assert!(
+                simulation.now() - started < TRANSITION_TIMEOUT,
+                "the transition timed out"
+            );
             simulation.sleep(Duration::from_millis(100)).await;
         }
     }
 
     /// Whether the node is synced for all partitions of its newest layout.
-    pub(crate) fn is_synced(&self, at: usize) -> bool {
-        let known = self.nodes[at].coordinator.layouts().now();
-        let newest = known.peer.knowledge.newest().unwrap();
-        let me = self.nodes[at].member.id;
+    pub(crate) fn is_synced(&self, node: usize) -> bool {
+        let layouts = self.nodes[node].coordinator.layouts().now();
+        let newest = layouts.peer.knowledge.newest().unwrap();
+        let me = self.nodes[node].member.id;
         let mut partitions = newest.partitions();
-        partitions.all(|partition| known.synced(partition, me) == newest.version)
+        partitions.all(|partition| layouts.synced(partition, me) == newest.version)
     }
 
     /// The number of partition epochs of which this node still has rows.
-    fn epochs(&self, at: usize) -> usize {
-        let cells = self.nodes[at].coordinator.replica.cells();
+    fn stored_epoch_count(&self, node: usize) -> usize {
+        let cells = self.nodes[node].coordinator.replica.cells();
         let (mut count, mut from) = (0, (0, 0));
         while let Some(epoch) = cells
             .next_epoch(PartitionEpoch {
@@ -136,32 +143,36 @@ pub(crate) async fn client(
     for round in 0..rounds {
         let name = format!("{client_id}-{}", round % KEYS);
         let up: Vec<usize> = (0..cluster.nodes.len())
-            .filter(|at| cluster.nodes[*at].process.is_up())
+            .filter(|node| cluster.nodes[*node].process.is_up())
             .collect();
-        let at = || up[usize::try_from(simulation.draw(up.len() as u64 - 1)).unwrap()];
+        let any_node = || up[usize::try_from(simulation.draw(up.len() as u64 - 1)).unwrap()];
         let size = if round % 3 == 0 {
             INLINE_MAX_BYTES + round
         } else {
             10 + round
         };
         let body = Bytes::from(vec![u8::try_from(round % 251).unwrap(); size]);
-        let wrote = if round % 5 == 4 {
-            cluster.delete(at(), &name).await.map(|()| None)
+        let result = if round % 5 == 4 {
+            cluster.delete(any_node(), &name).await.map(|()| None)
         } else {
-            cluster.put(at(), &name, &body).await.map(|()| Some(body))
+            cluster.put(any_node(), &name, &body).await.map(|()| Some(body))
         };
         // No write may fail, because its outcome could be unknown.
-        match wrote {
-            Ok(now) => drop(contents.insert(name.clone(), now)),
+        match result {
+            Ok(content) => drop(contents.insert(name.clone(), content)),
             Err(error) => panic!("{client_id} {round}: {error}"),
         }
-        assert_eq!(read(cluster, at(), &name).await, contents[&name], "{client_id} {round}");
+        assert_eq!(
+            read(cluster, any_node(), &name).await,
+            contents[&name],
+            "{client_id} {round}"
+        );
     }
     contents
 }
 
-pub(crate) async fn read(cluster: &Cluster, at: usize, name: &str) -> Option<Bytes> {
-    match cluster.get(at, name).await {
+pub(crate) async fn read(cluster: &Cluster, node: usize, name: &str) -> Option<Bytes> {
+    match cluster.get(node, name).await {
         Ok(body) => Some(body),
         Err(StoreError::NoSuchKey) => None,
         Err(error) => panic!("{name}: {error}"),
@@ -175,8 +186,8 @@ fn successive_layout_changes_do_not_affect_clients() {
         let operator = async {
             for owners in [&[2, 3, 4][..], &[3, 4, 5], &[1, 4, 5], &[1, 2, 3, 4, 5], &[1, 2]] {
                 simulation.sleep(Duration::from_millis(300)).await;
-                cluster.change(0, owners).await;
-                cluster.until_moved(&simulation, 0).await;
+                cluster.elect_owners(0, owners).await;
+                cluster.await_transition(&simulation, 0).await;
             }
         };
         let clients =
@@ -184,12 +195,12 @@ fn successive_layout_changes_do_not_affect_clients() {
         let ((), expected) = futures_util::future::join(operator, clients).await;
         simulation.sleep(Duration::from_secs(5)).await;
         for (name, body) in expected.into_iter().flatten() {
-            for at in 0..5 {
-                assert_eq!(read(&cluster, at, &name).await, body, "{name} at {at}");
+            for node in 0..5 {
+                assert_eq!(read(&cluster, node, &name).await, body, "{name} at {node}");
             }
         }
         assert_eq!(
-            [2, 3, 4].map(|at| cluster.epochs(at)),
+            [2, 3, 4].map(|node| cluster.stored_epoch_count(node)),
             [0; 3],
             "former owners have no rows"
         );
@@ -210,17 +221,17 @@ fn census_predicts_the_amount_that_a_new_node_copies() {
         // The last writes reach all replicas before one of them fails.
         simulation.sleep(Duration::from_secs(1)).await;
         cluster.nodes[2].process.crash();
-        let known = cluster.nodes[0].coordinator.layouts().now();
-        let all: Vec<Partition> = known.peer.knowledge.newest().unwrap().partitions().collect();
-        let counts = cluster.nodes[0].coordinator.census(all.clone()).await;
-        assert_eq!(counts.len(), all.len());
+        let layouts = cluster.nodes[0].coordinator.layouts().now();
+        let partitions: Vec<Partition> = layouts.peer.knowledge.newest().unwrap().partitions().collect();
+        let counts = cluster.nodes[0].coordinator.census(partitions.clone()).await;
+        assert_eq!(counts.len(), partitions.len());
         let expected: Amount = counts.values().map(|count| count.amount).sum();
         assert!(
             expected.blocks == 1 && expected.bytes > 10_000 + large.len() as u64,
             "{expected:?}"
         );
-        cluster.change(0, &[1, 2, 4]).await;
-        while !cluster.has(&all) {
+        cluster.elect_owners(0, &[1, 2, 4]).await;
+        while !cluster.is_new_node_synced(&partitions) {
             simulation.sleep(Duration::from_millis(100)).await;
         }
         let workers = cluster.nodes[3].coordinator.workers();
@@ -238,8 +249,8 @@ fn a_layout_is_followed_by_a_comparison_though_syncs_were_interrupted() {
         Simulation::run(seed, |simulation| async move {
             let cluster = Cluster::start(&simulation, 4, 3).await;
             client(&cluster, &simulation, 0, 10).await;
-            cluster.change(0, &[2, 3, 4]).await;
-            cluster.until_moved(&simulation, 0).await;
+            cluster.elect_owners(0, &[2, 3, 4]).await;
+            cluster.await_transition(&simulation, 0).await;
             // Much shorter than the interval of routine comparisons.
             simulation.sleep(Duration::from_secs(15)).await;
             let expected = cluster.nodes[0].coordinator.redundancy().await;
@@ -254,16 +265,16 @@ fn replaced_node_deletes_its_rows_when_it_returns() {
         let mut cluster = Cluster::start(&simulation, 4, 3).await;
         let expected = client(&cluster, &simulation, 0, 30).await;
         cluster.nodes[2].process.crash();
-        cluster.change(0, &[1, 2, 4]).await;
-        cluster.until_moved(&simulation, 0).await;
-        let more = client(&cluster, &simulation, 1, 30).await;
+        cluster.elect_owners(0, &[1, 2, 4]).await;
+        cluster.await_transition(&simulation, 0).await;
+        let more_expected = client(&cluster, &simulation, 1, 30).await;
         let rows = cluster.nodes[2].durable.rows.clone();
         cluster.restart(2, rows);
         simulation.sleep(Duration::from_secs(10)).await;
-        assert_eq!(cluster.epochs(2), 0, "the replaced node deletes its rows");
-        for (name, body) in expected.into_iter().chain(more) {
-            for at in 0..4 {
-                assert_eq!(read(&cluster, at, &name).await, body, "{name} at {at}");
+        assert_eq!(cluster.stored_epoch_count(2), 0, "the replaced node deletes its rows");
+        for (name, body) in expected.into_iter().chain(more_expected) {
+            for node in 0..4 {
+                assert_eq!(read(&cluster, node, &name).await, body, "{name} at {node}");
             }
         }
     });
@@ -274,16 +285,16 @@ fn one_of_two_concurrent_elections_wins_and_the_loser_learns_the_winner() {
     for seed in 0..200 {
         Simulation::run(seed, |simulation| async move {
             let cluster = Cluster::start(&simulation, 5, 3).await;
-            let one = cluster.nodes[0].coordinator.elect(cluster.next(0, &[1, 2, 4]));
-            let other = cluster.nodes[4].coordinator.elect(cluster.next(4, &[2, 3, 5]));
-            let (one, other) = futures_util::future::join(one, other).await;
-            let (won, lost) = match (one.unwrap(), other.unwrap()) {
+            let first = cluster.nodes[0].coordinator.elect(cluster.next_layout(0, &[1, 2, 4]));
+            let second = cluster.nodes[4].coordinator.elect(cluster.next_layout(4, &[2, 3, 5]));
+            let (first, second) = futures_util::future::join(first, second).await;
+            let (winning_node, winning_layout) = match (first.unwrap(), second.unwrap()) {
                 (ElectionResult::Won, ElectionResult::Lost(winner)) => (0, winner),
                 (ElectionResult::Lost(winner), ElectionResult::Won) => (4, winner),
                 both => panic!("{both:?}"),
             };
-            let known = cluster.nodes[won].coordinator.layouts().now();
-            assert_eq!(known.peer.knowledge.newest(), Some(&*lost));
+            let layouts = cluster.nodes[winning_node].coordinator.layouts().now();
+            assert_eq!(layouts.peer.knowledge.newest(), Some(&*winning_layout));
         });
     }
 }
@@ -298,20 +309,20 @@ fn sync_waits_for_blocks_on_an_unavailable_disk() {
             cluster.put(0, name, &body(name)).await.unwrap();
         }
         let disk = cluster.nodes[0].durable.blocks.clone();
-        assert!(!disk.names().is_empty(), "one replica of some of them is here");
-        disk.set_away(true);
-        cluster.change(0, &[2]).await;
-        simulation.sleep(LONG).await;
-        let known = cluster.nodes[1].coordinator.layouts().now();
-        let newest = known.peer.knowledge.newest().unwrap();
-        let is_waited_for = |partition| known.peer.knowledge.view(partition).lo < newest.version;
+        assert!(!disk.names().is_empty(), "the first node stores some blocks");
+        disk.set_offline(true);
+        cluster.elect_owners(0, &[2]).await;
+        simulation.sleep(TRANSITION_TIMEOUT).await;
+        let layouts = cluster.nodes[1].coordinator.layouts().now();
+        let newest = layouts.peer.knowledge.newest().unwrap();
+        let is_waited_for = |partition| layouts.peer.knowledge.view(partition).lo < newest.version;
         assert!(
             newest.block_partitions().any(is_waited_for),
             "the only copies are not abandoned"
         );
         assert!(newest.row_partitions().all(|partition| !is_waited_for(partition)));
-        disk.set_away(false);
-        cluster.until_moved(&simulation, 0).await;
+        disk.set_offline(false);
+        cluster.await_transition(&simulation, 0).await;
         for name in &names {
             assert_eq!(cluster.get(1, name).await.unwrap(), body(name));
         }
@@ -329,11 +340,11 @@ fn sync_waits_for_an_offline_node_that_may_have_a_lost_block() {
         for node in &cluster.nodes[1..3] {
             assert!(node.durable.blocks.lose(BlockName::of(&body)));
         }
-        cluster.change(1, &[2, 3, 4]).await;
+        cluster.elect_owners(1, &[2, 3, 4]).await;
         simulation.sleep(Duration::from_secs(30)).await;
         let rows = cluster.nodes[0].durable.rows.clone();
         cluster.restart(0, rows);
-        cluster.until_moved(&simulation, 1).await;
+        cluster.await_transition(&simulation, 1).await;
         cluster.nodes[0].process.crash();
         assert_eq!(
             cluster.get(3, "object").await.unwrap(),
@@ -350,26 +361,27 @@ fn partitions_without_a_majority_do_not_block_others() {
             sync_parallelism: 1,
             ..Limits::default()
         };
-        let cluster = Cluster::start_within(&simulation, 6, 3, one_at_a_time).await;
-        cluster.change_members(0, &[1, 2, 3, 4, 5, 6]).await;
-        cluster.until_moved(&simulation, 0).await;
-        let dead = [4, 5].map(|at: usize| &cluster.nodes[at]);
+        let cluster = Cluster::start_with_limits(&simulation, 6, 3, one_at_a_time).await;
+        cluster.elect_members(0, &[1, 2, 3, 4, 5, 6]).await;
+        cluster.await_transition(&simulation, 0).await;
+        let dead = [4, 5].map(|node_index: usize| &cluster.nodes[node_index]);
         dead.iter().for_each(|node| node.process.crash());
-        let known = cluster.nodes[0].coordinator.layouts().now();
-        let before = known.peer.knowledge.newest().unwrap().clone();
-        cluster.change_members(0, &[1, 2, 3, 4]).await;
+        let layouts = cluster.nodes[0].coordinator.layouts().now();
+        let before = layouts.peer.knowledge.newest().unwrap().clone();
+        cluster.elect_members(0, &[1, 2, 3, 4]).await;
         let newest = cluster.nodes[0].coordinator.layouts().now().newest();
         simulation.sleep(Duration::from_secs(30)).await;
         let is_stuck = |partition| dead.iter().all(|node| before.holds(node.member.id, partition));
-        let (stuck, free): (Vec<Partition>, Vec<Partition>) = before.partitions().partition(|at| is_stuck(*at));
+        let (stuck, free): (Vec<Partition>, Vec<Partition>) =
+            before.partitions().partition(|partition| is_stuck(*partition));
         assert!(stuck.len() > 1 && free.len() > 1);
         for node in &cluster.nodes[..4] {
-            let known = node.coordinator.layouts().now();
-            let layout = known.peer.knowledge.newest().unwrap();
-            let mut held = free
+            let layouts = node.coordinator.layouts().now();
+            let layout = layouts.peer.knowledge.newest().unwrap();
+            let mut own_partitions = free
                 .iter()
                 .filter(|partition| layout.holds(node.member.id, **partition));
-            assert!(held.all(|partition| known.synced(*partition, node.member.id) == newest));
+            assert!(own_partitions.all(|partition| layouts.synced(*partition, node.member.id) == newest));
         }
     });
 }
@@ -378,20 +390,20 @@ fn partitions_without_a_majority_do_not_block_others() {
 fn unavailable_disk_does_not_block_a_sync_if_another_source_has_the_data() {
     Simulation::run(10, |simulation| async move {
         let cluster = Cluster::start(&simulation, 4, 3).await;
-        cluster.change(0, &[1, 2, 3]).await;
-        cluster.until_moved(&simulation, 0).await;
+        cluster.elect_owners(0, &[1, 2, 3]).await;
+        cluster.await_transition(&simulation, 0).await;
         let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         for number in 0..10 {
             cluster.put(0, &format!("object {number}"), &body).await.unwrap();
         }
         simulation.sleep(Duration::from_secs(10)).await;
-        cluster.nodes[0].durable.blocks.set_away(true);
+        cluster.nodes[0].durable.blocks.set_offline(true);
         cluster.nodes[2].process.crash();
-        cluster.change(1, &[1, 2, 4]).await;
+        cluster.elect_owners(1, &[1, 2, 4]).await;
         let started = simulation.now();
         while !cluster.is_synced(3) {
             assert!(
-                simulation.now() - started < LONG,
+                simulation.now() - started < TRANSITION_TIMEOUT,
                 "the sync is blocked although the second node has the data"
             );
             simulation.sleep(Duration::from_millis(100)).await;
@@ -403,7 +415,7 @@ fn unavailable_disk_does_not_block_a_sync_if_another_source_has_the_data() {
 fn known_layouts_and_announcements_are_not_traced_again() {
     Simulation::run(17, |simulation| async move {
         let cluster = Cluster::start(&simulation, 4, 3).await;
-        let next = cluster.next(0, &[2, 3, 4]);
+        let next = cluster.next_layout(0, &[2, 3, 4]);
         let env = simulation.node("alone").env();
         let (rows, _) = MemoryRows::open(&MemoryDisk::default(), env.clone(), Flush::ByHand).unwrap();
         let peer = Peer {
@@ -421,7 +433,9 @@ fn known_layouts_and_announcements_are_not_traced_again() {
             version: LayoutVersion(version),
         };
         // Announcements for an unknown layout and for the first layout change nothing.
-        layouts.hear_synced(&[announcement(3, 2), announcement(3, 1)]).unwrap();
+        layouts
+            .record_announcements(&[announcement(3, 2), announcement(3, 1)])
+            .unwrap();
         assert_eq!(next_record(), None);
         let both = [cluster.world.layout.clone(), next.clone()];
         layouts.learn(&both, |_| None).unwrap();
@@ -431,11 +445,13 @@ fn known_layouts_and_announcements_are_not_traced_again() {
         assert_eq!(step.told, LayoutUpdate::Elected(vec![next]));
         layouts.learn(&both, |_| None).unwrap();
         assert_eq!(next_record(), None);
-        layouts.hear_synced(&[announcement(3, 2)]).unwrap();
+        layouts.record_announcements(&[announcement(3, 2)]).unwrap();
         assert!(next_record().is_some());
-        layouts.hear_synced(&[announcement(3, 2)]).unwrap();
+        layouts.record_announcements(&[announcement(3, 2)]).unwrap();
         assert_eq!(next_record(), None);
-        layouts.hear_synced(&[announcement(3, 2), announcement(4, 2)]).unwrap();
+        layouts
+            .record_announcements(&[announcement(3, 2), announcement(4, 2)])
+            .unwrap();
         let Some(Record::Layouts(step)) = next_record() else {
             panic!("a change must be traced")
         };

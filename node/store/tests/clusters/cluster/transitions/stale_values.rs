@@ -1,4 +1,8 @@
 //! Stale writes, write-backs and promises during a layout change.
+//!
+//! A new *owner* of a partition must first store its [gates](trellis_spec::gate) and
+//! [fences](trellis_spec::shard::Fence), the rows with which replicas reject writes to deleted or versioned buckets,
+//! and requests under an outdated shard map.
 
 use std::time::Duration;
 
@@ -25,32 +29,32 @@ const BODY: Bytes = Bytes::from_static(b"evidence");
 const SECOND: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// Sends one replica an unconditional, unversioned write that is newer than `held`.
-    async fn write_to_replica(&self, at: usize, held: &StoredRow) -> CallReply {
-        let old = held.cell.accepted.clone().unwrap();
+    /// Sends one replica an unconditional, unversioned write that is newer than `stored_row`.
+    async fn write_to_replica(&self, node: usize, stored_row: &StoredRow) -> CallReply {
+        let old = stored_row.cell.accepted.clone().unwrap();
         let new = Accepted {
             ballot: Stamp::new(old.ballot.time + 1, 0),
             op: OpId([9; 16]),
             ..old
         };
-        let coordinator = &self.nodes[at].coordinator;
-        let place = coordinator.place_of(held.epoch.partition, Spread::Majorities);
+        let coordinator = &self.nodes[node].coordinator;
+        let place = coordinator.place_of(stored_row.epoch.partition, Spread::Majorities);
         let envelope = place.envelope(Call::Row {
-            key: held.key.clone(),
-            gate: gate_of(&held.key),
+            key: stored_row.key.clone(),
+            gate: gate_of(&stored_row.key),
             request: Request::Write(new),
         });
         coordinator.replica.serve_call(envelope, Payload::Nothing).await.0
     }
 
     /// Stores the gate and the fence of another bucket on one replica. Their keys precede those of any real bucket.
-    async fn add_gate_and_fence(&self, at: usize, partition: Partition, number: u8) {
+    async fn add_gate_and_fence(&self, node: usize, partition: Partition, number: u8) {
         let bucket = BucketId(u128::from(number).to_be_bytes());
         let rows = [
             (Address::gate(bucket, 0).key, Row::Gate(Gate::Enabled)),
             (Fence::key(bucket), Row::Fence(ShardMap::single(bucket).fence(bucket))),
         ];
-        let coordinator = &self.nodes[at].coordinator;
+        let coordinator = &self.nodes[node].coordinator;
         let context = coordinator.place_of(partition, Spread::Majorities).sync_context();
         for (key, row) in rows {
             let value = Accepted {
@@ -63,8 +67,8 @@ impl Cluster {
         }
     }
 
-    fn gates_and_fences(&self, at: usize, partition: Partition) -> Vec<RowKey> {
-        let (replica, keys) = (&self.nodes[at].coordinator.replica, gate_and_fence_keys());
+    fn gates_and_fences(&self, node: usize, partition: Partition) -> Vec<RowKey> {
+        let (replica, keys) = (&self.nodes[node].coordinator.replica, gate_and_fence_keys());
         let epoch = replica.epoch(partition).unwrap();
         let rows = replica
             .cells()
@@ -80,26 +84,26 @@ fn new_owner_serves_its_first_request_with_all_gates_and_fences() {
             scan_max_rows: 6,
             ..Limits::default()
         };
-        let cluster = Cluster::start_within(&simulation, 4, 3, limits).await;
+        let cluster = Cluster::start_with_limits(&simulation, 4, 3, limits).await;
         cluster.put(0, "key", &BODY).await.unwrap();
         simulation.sleep(SECOND).await;
-        let held = cluster.objects(0).remove(0);
-        let partition = held.epoch.partition;
+        let stored_row = cluster.object_rows(0).remove(0);
+        let partition = stored_row.epoch.partition;
         cluster.enable_object_lock().await;
         let (origin, name, hold) = (origin(), key("key"), LockChange::LegalHold(true));
-        let locked = cluster.nodes[0]
+        let request = cluster.nodes[0]
             .store
             .change_lock(&origin, &cluster.bucket, &name, None, hold);
-        locked.await.unwrap();
-        for at in 0..3 {
+        request.await.unwrap();
+        for node in 0..3 {
             for number in 0..10 {
-                cluster.add_gate_and_fence(at, partition, number).await;
+                cluster.add_gate_and_fence(node, partition, number).await;
             }
         }
         let expected = cluster.gates_and_fences(0, partition);
         assert_eq!(expected.len(), 21);
 
-        let next = cluster.next(0, &[2, 3, 4]);
+        let next = cluster.next_layout(0, &[2, 3, 4]);
         let new_owner = &cluster.nodes[3].coordinator;
         new_owner.layouts().learn(&[next], |_| None).unwrap();
         let started = simulation.now();
@@ -109,7 +113,7 @@ fn new_owner_serves_its_first_request_with_all_gates_and_fences() {
             simulation.sleep(Duration::from_micros(100)).await;
         }
         assert_eq!(cluster.gates_and_fences(3, partition), expected);
-        let response = cluster.write_to_replica(3, &held).await;
+        let response = cluster.write_to_replica(3, &stored_row).await;
         assert!(
             matches!(
                 response,
@@ -120,7 +124,7 @@ fn new_owner_serves_its_first_request_with_all_gates_and_fences() {
             ),
             "{response:?}"
         );
-        cluster.until_moved(&simulation, 3).await;
+        cluster.await_transition(&simulation, 3).await;
         assert_eq!(cluster.get(3, "key").await.unwrap(), BODY);
     });
 }
@@ -132,7 +136,7 @@ fn read_writes_back_no_value_that_a_forced_layout_has_lost() {
             request_deadline_ms: 60_000,
             ..Limits::default()
         };
-        let cluster = Cluster::start_within(&simulation, 4, 3, limits).await;
+        let cluster = Cluster::start_with_limits(&simulation, 4, 3, limits).await;
         simulation.sleep(SECOND).await;
         // A read of an object would fail instead, because this force also loses its bucket's row.
         let target = Target::of(Address::name("bucket"));
@@ -147,12 +151,12 @@ fn read_writes_back_no_value_that_a_forced_layout_has_lost() {
                 .unwrap()
                 .value
         };
-        let held = StoredRow {
+        let stored_row = StoredRow {
             epoch,
             key,
             cell: stored(),
         };
-        let response = cluster.write_to_replica(1, &held).await;
+        let response = cluster.write_to_replica(1, &stored_row).await;
         assert!(
             matches!(
                 response,
@@ -165,18 +169,18 @@ fn read_writes_back_no_value_that_a_forced_layout_has_lost() {
         );
 
         // The second and third replica respond first, so the read starts a write-back after one second.
-        let peer = |at: usize| PeerId(cluster.nodes[at].member.key);
-        let lag = |at: usize, by: Duration| cluster.world.network.lag(peer(3), peer(at), by);
+        let peer = |node: usize| PeerId(cluster.nodes[node].member.key);
+        let lag = |node: usize, delay: Duration| cluster.world.network.lag(peer(3), peer(node), delay);
         lag(0, 2 * SECOND);
-        (1..3).for_each(|at| lag(at, SECOND));
+        (1..3).for_each(|node| lag(node, SECOND));
         let force = async {
             // That write-back reaches only the first replica, and only after the other two were declared lost.
             simulation.sleep(SECOND / 2).await;
-            (1..3).for_each(|at| lag(at, 100 * SECOND));
+            (1..3).for_each(|node| lag(node, 100 * SECOND));
             simulation.sleep(SECOND).await;
             let forced = [cluster.forced_layout(0, 1, &[1, 2], &[1])];
-            for at in [0, 3] {
-                cluster.nodes[at]
+            for node in [0, 3] {
+                cluster.nodes[node]
                     .coordinator
                     .layouts()
                     .learn(&forced, |_| None)
@@ -185,26 +189,31 @@ fn read_writes_back_no_value_that_a_forced_layout_has_lost() {
         };
         let read = cluster.nodes[3].coordinator.read_row(&target, Fetch::Full);
         let (found, ()) = futures_util::future::join(read, force).await;
-        assert_eq!(found.unwrap().accepted, held.cell.accepted);
-        assert_eq!(stored().accepted, held.cell.accepted);
+        assert_eq!(found.unwrap().accepted, stored_row.cell.accepted);
+        assert_eq!(stored().accepted, stored_row.cell.accepted);
     });
 }
 
 #[test]
 fn only_replica_settles_its_unused_promises_in_a_layout_change() {
     Simulation::run(4, |simulation| async move {
-        let one = Cluster::start(&simulation, 1, 1).await;
-        one.put(0, "key", &BODY).await.unwrap();
+        let cluster = Cluster::start(&simulation, 1, 1).await;
+        cluster.put(0, "key", &BODY).await.unwrap();
         let if_present = WriteCondition {
             if_match: Some(EtagSet::Any),
             ..WriteCondition::none()
         };
-        one.put_if(0, "missing", &BODY, if_present).await.unwrap_err();
-        let has_unused_promise = || one.objects(0).iter().any(|held| held.cell.is_outbid());
+        cluster.put_if(0, "missing", &BODY, if_present).await.unwrap_err();
+        let has_unused_promise = || {
+            cluster
+                .object_rows(0)
+                .iter()
+                .any(|stored_row| stored_row.cell.has_open_promise())
+        };
         assert!(has_unused_promise());
-        one.change(0, &[1]).await;
-        one.until_moved(&simulation, 0).await;
+        cluster.elect_owners(0, &[1]).await;
+        cluster.await_transition(&simulation, 0).await;
         assert!(!has_unused_promise());
-        assert_eq!(one.get(0, "key").await.unwrap(), BODY);
+        assert_eq!(cluster.get(0, "key").await.unwrap(), BODY);
     });
 }

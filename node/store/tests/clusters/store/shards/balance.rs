@@ -1,4 +1,7 @@
 //! The worker spreads a bucket without an operator, and finishes the moves of failed nodes.
+//!
+//! A *move* transfers a range of keys between [shards](trellis_spec::shard). The *planner* is the node that chooses the
+//! moves of a bucket.
 
 use std::time::Duration;
 
@@ -15,7 +18,7 @@ use crate::store::collection::{Cluster, limits};
 const INTERVAL: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    async fn balancing(simulation: Simulation) -> Self {
+    async fn with_balancing(simulation: Simulation) -> Self {
         let limits = Limits {
             shard_interval_ms: 1_000,
             shard_min_imbalance_bytes: 8 << 10,
@@ -23,7 +26,7 @@ impl Cluster {
             collect_steps_per_s: 10_000,
             ..limits()
         };
-        let cluster = Cluster::of_size(simulation, limits, NODES).await;
+        let cluster = Cluster::with_node_count(simulation, limits, NODES).await;
         // A node knows the sizes of a partition after it has read it, which the first repair does in a complete node.
         let map = cluster.map().await;
         ShardClient::new(&cluster.stores[0].coordinator, &map)
@@ -49,7 +52,7 @@ fn random_and_ascending_keys_end_evenly_spread_without_a_failed_request() {
     const OBJECTS: u64 = 600;
     for multiplier in [0x9e37_79b9_7f4a_7c15_u64, 1] {
         Simulation::run(1, |simulation| async move {
-            let cluster = Cluster::balancing(simulation).await;
+            let cluster = Cluster::with_balancing(simulation).await;
             for number in 0..OBJECTS {
                 let name = format!("{:016x}", number.wrapping_mul(multiplier));
                 let put = cluster.put_with(number as usize % NODES, &name, &[7; 500], PutObject::default());
@@ -70,7 +73,7 @@ fn random_and_ascending_keys_end_evenly_spread_without_a_failed_request() {
                     "{stored} of {share}: {map:?}"
                 );
             }
-            assert_eq!(cluster.listed(0, "", 1000).await.len() as u64, OBJECTS);
+            assert_eq!(cluster.list_keys_and_sizes(0, "", 1000).await.len() as u64, OBJECTS);
             cluster.sleep(INTERVAL * 30).await;
             assert_eq!(cluster.map().await, map, "a balanced bucket keeps moving");
         });
@@ -80,7 +83,7 @@ fn random_and_ascending_keys_end_evenly_spread_without_a_failed_request() {
 #[test]
 fn another_replica_finishes_the_move_of_a_failed_planner() {
     Simulation::run(2, |simulation| async move {
-        let cluster = Cluster::balancing(simulation).await;
+        let cluster = Cluster::with_balancing(simulation).await;
         for name in ["a", "y", "z"] {
             cluster.put(name, b"content").await.unwrap();
         }
@@ -88,22 +91,22 @@ fn another_replica_finishes_the_move_of_a_failed_planner() {
         let planner = *replicas.iter().min_by_key(|node| cluster.members[**node].id).unwrap();
         cluster.nodes[planner].crash();
         let other = (planner + 1) % NODES;
-        let at = key("m");
+        let boundary = key("m");
         cluster.stores[other]
-            .split_shard(&cluster.bucket, Some(&at))
+            .split_shard(&cluster.bucket, Some(&boundary))
             .await
             .unwrap();
         cluster.sleep(INTERVAL * 60).await;
         let map = cluster.map().await;
-        assert_eq!((map.shards().len(), map.moving()), (2, None));
-        assert_eq!(cluster.listed(other, "", 10).await.len(), 3);
+        assert_eq!((map.shards().len(), map.current_move()), (2, None));
+        assert_eq!(cluster.list_keys_and_sizes(other, "", 10).await.len(), 3);
     });
 }
 
 #[test]
 fn small_shards_are_merged_when_they_are_no_longer_new() {
     Simulation::run(3, |simulation| async move {
-        let cluster = Cluster::balancing(simulation).await;
+        let cluster = Cluster::with_balancing(simulation).await;
         for name in ["a", "z"] {
             cluster.put(name, b"content").await.unwrap();
         }
@@ -111,8 +114,8 @@ fn small_shards_are_merged_when_they_are_no_longer_new() {
         for (intervals, shards) in [(170, 2), (30, 1)] {
             cluster.sleep(INTERVAL * intervals).await;
             let map = cluster.map().await;
-            assert_eq!((map.shards().len(), map.moving()), (shards, None));
+            assert_eq!((map.shards().len(), map.current_move()), (shards, None));
         }
-        assert_eq!(cluster.listed(0, "", 10).await.len(), 2);
+        assert_eq!(cluster.list_keys_and_sizes(0, "", 10).await.len(), 2);
     });
 }

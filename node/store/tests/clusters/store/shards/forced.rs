@@ -1,4 +1,11 @@
 //! Forced layouts that roll back the rows of buckets, or lose fences, references and attempt logs.
+//!
+//! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
+//! quorum; it can lose or roll back rows. Afterwards, nodes [reconcile](trellis_spec::recovery) the row of each bucket
+//! with its surviving data. The *system partition* holds the rows of all buckets, bucket names and keys. A
+//! [fence](trellis_spec::shard::Fence) is a row in each shard with which replicas reject requests under an outdated
+//! shard map. An [attempt log](trellis_spec::version::attempts) is the row that keeps the blocks of a version from
+//! being collected.
 
 mod clocks;
 mod in_flight;
@@ -30,10 +37,10 @@ use trellis_store::common::ids::bucket_id;
 use trellis_store::common::index::BucketIndex;
 use trellis_store::common::support::CoordinatorExt;
 
-use super::super::collection::{Cluster, LONG};
-use super::super::versions::settings;
 use super::NODES;
 use crate::fixtures::{get, key};
+use crate::store::collection::{COLLECTION_TIME, Cluster};
+use crate::store::versions::settings;
 
 /// A body of one block that no other name has.
 fn block(name: &str) -> Vec<u8> {
@@ -46,26 +53,26 @@ struct Disaster {
     /// The replica of the system partition that survives.
     stale: usize,
     lost: Vec<usize>,
-    /// A survivor that is never offline.
-    at: usize,
+    /// The survivor that serves the client. It is never offline.
+    client_node: usize,
 }
 
 impl Disaster {
-    /// Two replicas of the system partition will be lost. `shared` is how many replicas the bucket's first shard has in
-    /// common with that partition.
-    async fn new(simulation: Simulation, shared: impl Fn(usize) -> bool) -> Self {
-        Disaster::of(Cluster::sharded(simulation).await, shared).await
+    /// Two replicas of the system partition will be lost. The bucket is chosen so that `shared_replicas` accepts the
+    /// number of replicas that its first shard has in common with that partition.
+    async fn new(simulation: Simulation, shared_replicas: impl Fn(usize) -> bool) -> Self {
+        Disaster::of(Cluster::sharded(simulation).await, shared_replicas).await
     }
 
-    async fn of(mut cluster: Cluster, shared: impl Fn(usize) -> bool) -> Self {
+    async fn of(mut cluster: Cluster, shared_replicas: impl Fn(usize) -> bool) -> Self {
         // The first use of a format needs every node.
         cluster.finish(cluster.split("m").await).await;
-        let system = holders(&cluster, Placement::System);
+        let system = replicas_of_placement(&cluster, Placement::System);
         for number in 0.. {
             let name = BucketName::parse(&format!("bucket-{number}")).unwrap();
             cluster.bucket = cluster.stores[0].create_bucket(&cluster.origin, &name).await.unwrap();
             let replicas = cluster.replicas_of(bucket_id(&cluster.bucket));
-            if shared(replicas.iter().filter(|node| system.contains(node)).count()) {
+            if shared_replicas(replicas.iter().filter(|node| system.contains(node)).count()) {
                 break;
             }
             assert!(number < 200, "no bucket has such a placement");
@@ -74,14 +81,14 @@ impl Disaster {
         let stale = system.iter().copied().max_by_key(|node| index.contains(node)).unwrap();
         Disaster {
             lost: system.iter().copied().filter(|node| *node != stale).collect(),
-            at: (0..NODES).find(|node| !system.contains(node)).unwrap(),
+            client_node: (0..NODES).find(|node| !system.contains(node)).unwrap(),
             stale,
             cluster,
         }
     }
 
     fn store(&self) -> &ClusterStore {
-        &self.cluster.stores[self.at]
+        &self.cluster.stores[self.client_node]
     }
 
     fn survivors(&self) -> Vec<usize> {
@@ -89,7 +96,9 @@ impl Disaster {
     }
 
     async fn put(&self, name: &str, body: &[u8]) -> Result<(), StoreError> {
-        self.cluster.put_with(self.at, name, body, PutObject::default()).await
+        self.cluster
+            .put_with(self.client_node, name, body, PutObject::default())
+            .await
     }
 
     async fn get(&self, name: &str) -> Result<Vec<u8>, StoreError> {
@@ -104,7 +113,7 @@ impl Disaster {
     /// Advances the move by at most `stages` stages.
     async fn advance(&self, mut map: ShardMap, stages: usize) -> ShardMap {
         for _ in 0..stages {
-            let Some(moving) = map.moving() else { break };
+            let Some(moving) = map.current_move() else { break };
             map = self.store().sharding.advance(&map, moving).await.unwrap();
         }
         map
@@ -130,7 +139,7 @@ impl Disaster {
         let knowledge = coordinator.layouts().knowledge();
         let lost = self.lost.iter().map(|node| self.cluster.members[*node].id);
         let forced = Forced::assess(&knowledge, Epoch(1), lost.collect());
-        let draft = draft_forced(&knowledge, self.cluster.layout.wanted(), &BTreeSet::new(), forced);
+        let draft = draft_forced(&knowledge, self.cluster.layout.requirements(), &BTreeSet::new(), forced);
         coordinator.force(&draft.unwrap().next).await.unwrap();
     }
 
@@ -138,8 +147,8 @@ impl Disaster {
         self.cluster.restart(node);
         let (env, store) = (self.cluster.nodes[node].env(), &self.cluster.stores[node]);
         let coordinator = store.coordinator.clone();
-        let movers = Migrator::new(coordinator.clone(), Arc::new(store.clone()));
-        env.spawner.spawn("movers", Box::pin(movers.run()));
+        let migrator = Migrator::new(coordinator.clone(), Arc::new(store.clone()));
+        env.spawner.spawn("movers", Box::pin(migrator.run()));
         env.spawner.spawn("gossip", Box::pin(coordinator.clone().gossip()));
         let removal = async move { remove_departed_rows(&coordinator).await };
         env.spawner.spawn("removal", Box::pin(removal));
@@ -174,11 +183,12 @@ impl Disaster {
     }
 
     fn surviving_blocks(&self) -> BTreeSet<BlockName> {
-        self.cluster.stored(&self.survivors())
+        self.cluster.stored_blocks(&self.survivors())
     }
 }
 
-fn holders(cluster: &Cluster, placement: Placement) -> Vec<usize> {
+/// The nodes that store the partition of a placement.
+fn replicas_of_placement(cluster: &Cluster, placement: Placement) -> Vec<usize> {
     let partition = placement.partition(&cluster.layout);
     let nodes = 0..NODES;
     nodes
@@ -193,7 +203,7 @@ fn a_rolled_back_map_is_rebuilt_in_every_stage_of_a_split_and_of_a_merge() {
         .flat_map(|merge| (0..4).map(move |stages| (merge, stages)))
     {
         Simulation::run(2, move |simulation| async move {
-            let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
+            let mut disaster = Disaster::new(simulation, |shared_replicas| shared_replicas <= 1).await;
             for name in ["a", "y"] {
                 disaster.put(name, b"before").await.unwrap();
             }
@@ -213,10 +223,16 @@ fn a_rolled_back_map_is_rebuilt_in_every_stage_of_a_split_and_of_a_merge() {
 
             disaster.put("zz", b"after!").await.unwrap();
             let expected = ["a", "b", "y", "z", "zz"].map(|name| (name.to_owned(), 6));
-            assert_eq!(disaster.cluster.listed(disaster.stale, "", 2).await, expected);
+            assert_eq!(
+                disaster.cluster.list_keys_and_sizes(disaster.stale, "", 2).await,
+                expected
+            );
             let map = disaster.store().shard_map(&disaster.cluster.bucket).await.unwrap();
-            assert_eq!(disaster.advance(map, 3).await.moving(), None);
-            assert_eq!(disaster.cluster.listed(disaster.at, "", 2).await, expected);
+            assert_eq!(disaster.advance(map, 3).await.current_move(), None);
+            assert_eq!(
+                disaster.cluster.list_keys_and_sizes(disaster.client_node, "", 2).await,
+                expected
+            );
         });
     }
 }
@@ -225,7 +241,7 @@ fn a_rolled_back_map_is_rebuilt_in_every_stage_of_a_split_and_of_a_merge() {
 fn the_destination_of_a_move_keeps_its_rows_if_the_source_is_lost_with_the_map() {
     for is_merge in [false, true] {
         Simulation::run(11, move |simulation| async move {
-            let mut disaster = Disaster::new(simulation, |shared| shared == 3).await;
+            let mut disaster = Disaster::new(simulation, |shared_replicas| shared_replicas == 3).await;
             disaster.isolate_stale().await;
             let names = ["a", "b", "y", "z"];
             for name in names {
@@ -237,7 +253,7 @@ fn the_destination_of_a_move_keeps_its_rows_if_the_source_is_lost_with_the_map()
                 let merge = disaster.store().merge_shards(&disaster.cluster.bucket, &key("m")).await;
                 map = merge.unwrap();
             }
-            let moving = disaster.advance(map, 1).await.moving().cloned().unwrap();
+            let moving = disaster.advance(map, 1).await.current_move().cloned().unwrap();
             let replicas = disaster.cluster.replicas_of(moving.destination);
             assert!(
                 replicas
@@ -249,7 +265,10 @@ fn the_destination_of_a_move_keeps_its_rows_if_the_source_is_lost_with_the_map()
 
             let surviving = &names[if is_merge { 0 } else { 2 }..];
             let expected = Vec::from_iter(surviving.iter().map(|name| ((*name).to_owned(), 6)));
-            assert_eq!(disaster.cluster.listed(disaster.at, "", 2).await, expected);
+            assert_eq!(
+                disaster.cluster.list_keys_and_sizes(disaster.client_node, "", 2).await,
+                expected
+            );
             for name in surviving {
                 assert_eq!(disaster.get(name).await.unwrap(), b"before");
             }
@@ -260,7 +279,7 @@ fn the_destination_of_a_move_keeps_its_rows_if_the_source_is_lost_with_the_map()
 #[test]
 fn a_rolled_back_row_regains_versioning_and_object_lock() {
     Simulation::run(3, |simulation| async move {
-        let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
+        let mut disaster = Disaster::new(simulation, |shared_replicas| shared_replicas <= 1).await;
         disaster.isolate_stale().await;
         let (origin, bucket) = (disaster.cluster.origin.clone(), disaster.cluster.bucket.clone());
         let change = settings(Versioning::Enabled, Some(ObjectLock::default()));
@@ -277,11 +296,11 @@ fn a_rolled_back_row_regains_versioning_and_object_lock() {
             .await
             .unwrap();
         disaster.fail_and_force().await;
-        assert!(disaster.store().settings_now(&bucket).await.unwrap().is_empty());
+        assert!(disaster.store().settings_uncached(&bucket).await.unwrap().is_empty());
 
         disaster.reconcile().await;
         assert_eq!(disaster.get("a").await.unwrap(), b"locked");
-        let settings = disaster.store().settings_now(&bucket).await.unwrap();
+        let settings = disaster.store().settings_uncached(&bucket).await.unwrap();
         assert_eq!(settings.versioning(), Versioning::Enabled);
         assert_eq!(settings.object_lock(), Some(ObjectLock::default()));
     });
@@ -290,7 +309,7 @@ fn a_rolled_back_row_regains_versioning_and_object_lock() {
 #[test]
 fn a_rolled_back_suspension_does_not_replace_a_locked_null_version() {
     Simulation::run(10, |simulation| async move {
-        let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
+        let mut disaster = Disaster::new(simulation, |shared_replicas| shared_replicas <= 1).await;
         let (origin, bucket) = (disaster.cluster.origin.clone(), disaster.cluster.bucket.clone());
         // The first lock of a null version needs all of its replicas.
         let index = disaster.cluster.replicas_of(bucket_id(&bucket));
@@ -371,7 +390,7 @@ fn a_bucket_whose_row_hides_its_items_cannot_be_deleted() {
 #[test]
 fn a_bucket_whose_deletion_was_rolled_back_accepts_writes() {
     Simulation::run(5, |simulation| async move {
-        let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
+        let mut disaster = Disaster::new(simulation, |shared_replicas| shared_replicas <= 1).await;
         disaster.isolate_stale().await;
         let Cluster { origin, bucket, .. } = &disaster.cluster;
         disaster.store().delete_bucket(origin, bucket).await.unwrap();
@@ -384,13 +403,13 @@ fn a_bucket_whose_deletion_was_rolled_back_accepts_writes() {
 #[test]
 fn writes_of_an_earlier_version_under_a_rolled_back_map_are_kept() {
     Simulation::run(6, |simulation| async move {
-        let mut disaster = Disaster::new(simulation, |shared| shared == 3).await;
+        let mut disaster = Disaster::new(simulation, |shared_replicas| shared_replicas == 3).await;
         disaster.put("a", b"first").await.unwrap();
         disaster.isolate_stale().await;
         disaster.advance(disaster.split().await, 3).await;
         disaster.put("y", b"moved").await.unwrap();
         disaster.fail_and_force().await;
-        disaster.cluster.sleep(LONG).await;
+        disaster.cluster.sleep(COLLECTION_TIME).await;
         let early = disaster.put("z", b"early").await;
         assert!(matches!(early, Err(StoreError::Unavailable(_))), "{early:?}");
         // Earlier versions do not wait, and neither the row nor the first shard shows the split.
@@ -412,7 +431,7 @@ fn writes_of_an_earlier_version_under_a_rolled_back_map_are_kept() {
 #[test]
 fn a_version_keeps_its_blocks_if_its_attempt_log_is_lost() {
     Simulation::run(7, |simulation| async move {
-        let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
+        let mut disaster = Disaster::new(simulation, |shared_replicas| shared_replicas <= 1).await;
         disaster.cluster.configure(Versioning::Enabled, None).await;
         disaster.put("a", &block("a")).await.unwrap();
         let (coordinator, name) = (&disaster.store().coordinator, key("a"));
@@ -430,7 +449,7 @@ fn a_version_keeps_its_blocks_if_its_attempt_log_is_lost() {
             .unwrap();
         disaster.fail_and_force().await;
         disaster.reconcile().await;
-        disaster.cluster.sleep(LONG).await;
+        disaster.cluster.sleep(COLLECTION_TIME).await;
         assert_eq!(disaster.get("a").await, Ok(block("a")));
     });
 }
@@ -438,7 +457,7 @@ fn a_version_keeps_its_blocks_if_its_attempt_log_is_lost() {
 #[test]
 fn a_split_bucket_keeps_its_blocks_if_its_row_is_lost() {
     Simulation::run(8, |simulation| async move {
-        let mut disaster = Disaster::new(simulation, |shared| shared == 3).await;
+        let mut disaster = Disaster::new(simulation, |shared_replicas| shared_replicas == 3).await;
         disaster.lost.push(disaster.stale);
         disaster.put("a", &[0; 900]).await.unwrap();
         disaster.advance(disaster.split().await, 3).await;
@@ -449,7 +468,7 @@ fn a_split_bucket_keeps_its_blocks_if_its_row_is_lost() {
         let surviving = disaster.surviving_blocks();
         assert!(!surviving.is_empty());
         disaster.reconcile().await;
-        disaster.cluster.sleep(LONG).await;
+        disaster.cluster.sleep(COLLECTION_TIME).await;
         assert_eq!(disaster.surviving_blocks(), surviving);
     });
 }
@@ -461,11 +480,14 @@ fn the_status_shows_why_a_reconciliation_does_not_finish() {
         assert!(!disaster.store().coordinator.recovery.request());
         disaster.fail_and_force().await;
         disaster.reconcile().await;
-        let others = disaster.survivors().into_iter().filter(|node| *node != disaster.at);
+        let others = disaster
+            .survivors()
+            .into_iter()
+            .filter(|node| *node != disaster.client_node);
         others.for_each(|node| disaster.cluster.nodes[node].crash());
         let coordinator = &disaster.store().coordinator;
         assert!(coordinator.recovery.request());
-        disaster.cluster.sleep(LONG).await;
+        disaster.cluster.sleep(COLLECTION_TIME).await;
         let report = coordinator.replica.repairs().recovery.report().unwrap();
         assert!(report.stage == RecoveryStage::Survey && !coordinator.allows_deletion());
         assert!(report.to_string().contains("too few replicas of partition"), "{report}");

@@ -1,4 +1,7 @@
 //! Range shards on six nodes: every operation in every stage of a move, and automatic balancing.
+//!
+//! A [shard](trellis_spec::shard) is a range of a bucket's keys whose rows are stored in one partition. A *move*
+//! transfers a range to another shard, in [stages](trellis_spec::shard::Stage).
 
 mod balance;
 mod forced;
@@ -35,7 +38,7 @@ impl Cluster {
     }
 
     async fn sharded_with(simulation: Simulation, limits: Limits) -> Self {
-        let cluster = Cluster::of_size(simulation, limits, NODES).await;
+        let cluster = Cluster::with_node_count(simulation, limits, NODES).await;
         for (node, store) in cluster.nodes.iter().zip(&cluster.stores) {
             let coordinator = store.coordinator.clone();
             let removal = async move { remove_departed_rows(&coordinator).await };
@@ -45,22 +48,25 @@ impl Cluster {
     }
 
     /// The last node starts and drives moves, so the others keep stale maps.
-    async fn split(&self, at: &str) -> ShardMap {
-        let split = self.stores[NODES - 1].split_shard(&self.bucket, Some(&key(at))).await;
+    async fn split(&self, boundary: &str) -> ShardMap {
+        let split = self.stores[NODES - 1]
+            .split_shard(&self.bucket, Some(&key(boundary)))
+            .await;
         split.unwrap()
     }
 
-    async fn merge(&self, at: &str) -> ShardMap {
-        let merge = self.stores[NODES - 1].merge_shards(&self.bucket, &key(at)).await;
+    async fn merge(&self, boundary: &str) -> ShardMap {
+        let merge = self.stores[NODES - 1].merge_shards(&self.bucket, &key(boundary)).await;
         merge.unwrap()
     }
 
     /// The map of the next stage; `None` if no move is in progress.
     async fn advance(&self, map: &ShardMap) -> Option<ShardMap> {
-        let next = self.stores[NODES - 1].sharding.advance(map, map.moving()?).await;
+        let next = self.stores[NODES - 1].sharding.advance(map, map.current_move()?).await;
         Some(next.unwrap())
     }
 
+    /// Advances a move through its remaining stages, and returns the final map.
     async fn finish(&self, mut map: ShardMap) -> ShardMap {
         while let Some(next) = self.advance(&map).await {
             map = next;
@@ -68,13 +74,13 @@ impl Cluster {
         map
     }
 
-    /// The maps of all stages of a split at `at` and of the merge that undoes it. `visit` runs in each.
-    async fn in_every_stage(&self, at: &str, mut visit: impl AsyncFnMut(&ShardMap)) {
+    /// The maps of all stages of a split at `boundary` and of the merge that undoes it. `visit` runs in each.
+    async fn in_every_stage(&self, boundary: &str, mut visit: impl AsyncFnMut(&ShardMap)) {
         for is_merge in [false, true] {
             let mut next = Some(if is_merge {
-                self.merge(at).await
+                self.merge(boundary).await
             } else {
-                self.split(at).await
+                self.split(boundary).await
             });
             while let Some(map) = next {
                 visit(&map).await;
@@ -90,10 +96,10 @@ impl Cluster {
     }
 
     /// The keys and sizes of the objects with a prefix, listed in pages of `limit`.
-    async fn listed(&self, node: usize, prefix: &str, limit: usize) -> Vec<(String, u64)> {
-        let mut all: Vec<(String, u64)> = Vec::new();
+    async fn list_keys_and_sizes(&self, node: usize, prefix: &str, limit: usize) -> Vec<(String, u64)> {
+        let mut entries: Vec<(String, u64)> = Vec::new();
         loop {
-            let from = all
+            let from = entries
                 .last()
                 .map_or(Bound::Unbounded, |(last, _)| Bound::Excluded(last.clone()));
             let query = Query {
@@ -104,9 +110,9 @@ impl Cluster {
             };
             let page = list_objects(&self.stores[node], &self.bucket, query).await.unwrap();
             let objects = page.entries.iter().filter_map(Entry::item);
-            all.extend(objects.map(|object| (object.key.to_string(), object.size)));
+            entries.extend(objects.map(|object| (object.key.to_string(), object.size)));
             if !page.truncated {
-                return all;
+                return entries;
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Searches while a range moves between shards.
+//! Searches return the same results in every [stage](trellis_spec::shard::Stage) of the move of a key range between
+//! [shards](trellis_spec::shard).
 
 use trellis_env::simulation::Simulation;
 use trellis_s3api::settings::versioning::Versioning;
@@ -21,16 +22,21 @@ fn searches_are_correct_in_every_stage() {
             }
             let mut round = 0;
             let visit = async |map: &ShardMap| {
-                for side in ["a", "z"] {
-                    put(&format!("{side}{round}"), "mars").await;
-                    put(&format!("{side}{}", round + 1), "moon").await;
+                for prefix in ["a", "z"] {
+                    put(&format!("{prefix}{round}"), "mars").await;
+                    put(&format!("{prefix}{}", round + 1), "moon").await;
                 }
                 round += 1;
                 let expected = ["a", &format!("a{round}"), "m", "z", &format!("z{round}")];
                 for limit in [1000, 2] {
-                    assert_eq!(cluster.found(4, "", limit).await, expected, "{:?}", map.moving());
+                    assert_eq!(
+                        cluster.search_keys(4, "", limit).await,
+                        expected,
+                        "{:?}",
+                        map.current_move()
+                    );
                 }
-                assert_eq!(cluster.found(3, "z", 1000).await, expected[3..]);
+                assert_eq!(cluster.search_keys(3, "z", 1000).await, expected[3..]);
                 assert!(cluster.sections(2).await.is_some());
             };
             cluster.in_every_stage("m", visit).await;

@@ -1,4 +1,5 @@
-//! Clients get the same results in every stage of a split and of a merge.
+//! Clients get the same results in every [stage](trellis_spec::shard::Stage) of a split and of a merge of
+//! [shards](trellis_spec::shard). In the *joint* stage, both shards serve the range that moves.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -19,7 +20,7 @@ use trellis_store::ShardError;
 
 use super::NODES;
 use crate::fixtures::{get, key};
-use crate::store::collection::{Cluster, LONG, block_hashes, bytes, limits};
+use crate::store::collection::{COLLECTION_TIME, Cluster, block_hashes, bytes, limits};
 use crate::store::incomplete_uploads::default_upload_limits;
 
 fn if_absent() -> PutObject {
@@ -77,13 +78,18 @@ fn objects_listings_and_usage_are_correct_in_every_stage() {
                 let objects: Vec<_> = objects
                     .map(|(name, content)| (name.clone(), content.len() as u64))
                     .collect();
-                assert_eq!(cluster.listed(4, prefix, limit).await, objects, "{:?}", map.moving());
+                assert_eq!(
+                    cluster.list_keys_and_sizes(4, prefix, limit).await,
+                    objects,
+                    "{:?}",
+                    map.current_move()
+                );
             }
             // The end of a move changes no fence, so a node learns of it when it next reads the bucket's row.
             cluster.stores[4].shard_map(&cluster.bucket).await.unwrap();
             let usage = cluster.stores[4].usage(std::slice::from_ref(&cluster.bucket)).await;
             let usage = usage[&cluster.bucket.id];
-            let has_overlap = map.moving().is_some_and(|moving| moving.overlap.is_some());
+            let has_overlap = map.current_move().is_some_and(|moving| moving.overlap.is_some());
             assert_eq!(usage.is_exact, !has_overlap);
             assert!(
                 usage.objects.abs_diff(expected.len() as u64) <= u64::from(has_overlap),
@@ -124,11 +130,11 @@ fn versions_keep_their_order_and_blocks_in_every_stage() {
         let cluster = Cluster::sharded(simulation).await;
         cluster.put("z-legacy", b"legacy").await.unwrap();
         cluster.configure(Versioning::Enabled, None).await;
-        let (mut kept, mut seed) = (Vec::new(), 0);
+        let (mut live_versions, mut seed) = (Vec::new(), 0);
         let visit = async |_: &ShardMap| {
             for name in ["z", "a"] {
                 let (content, deleted) = (bytes(seed, 1), bytes(seed + 100, 1));
-                kept.insert(
+                live_versions.insert(
                     0,
                     (
                         name,
@@ -138,24 +144,24 @@ fn versions_keep_their_order_and_blocks_in_every_stage() {
                 );
                 let id = cluster.put_via(2, name, &deleted).await;
                 cluster.delete_by_id(name, &id).await.unwrap();
-                assert!(cluster.get(name).await.unwrap() == kept[0].2);
+                assert!(cluster.get(name).await.unwrap() == live_versions[0].2);
                 seed += 1;
             }
-            kept.sort_by_key(|(name, ..)| *name);
-            let expected: Vec<_> = kept.iter().map(|(name, id, _)| (*name, id)).collect();
+            live_versions.sort_by_key(|(name, ..)| *name);
+            let expected: Vec<_> = live_versions.iter().map(|(name, id, _)| (*name, id)).collect();
             for limit in [3, 1000] {
-                let listed = cluster.all_versions(limit).await;
-                let listed: Vec<_> = listed
+                let listing = cluster.all_versions(limit).await;
+                let listing: Vec<_> = listing
                     .iter()
-                    .map(|found| (found.key.as_str(), &found.version))
+                    .map(|version| (version.key.as_str(), &version.version))
                     .collect();
                 assert_eq!(
-                    (&listed[..expected.len()], listed.len()),
+                    (&listing[..expected.len()], listing.len()),
                     (&expected[..], expected.len() + 1)
                 );
             }
             let current: Vec<_> = cluster
-                .listed(3, "", 1000)
+                .list_keys_and_sizes(3, "", 1000)
                 .await
                 .into_iter()
                 .map(|(name, _)| name)
@@ -163,12 +169,15 @@ fn versions_keep_their_order_and_blocks_in_every_stage() {
             assert_eq!(current, ["a", "z", "z-legacy"]);
         };
         cluster.in_every_stage("m", visit).await;
-        cluster.sleep(LONG).await;
-        for (name, id, content) in &kept {
+        cluster.sleep(COLLECTION_TIME).await;
+        for (name, id, content) in &live_versions {
             assert!(cluster.read_by_id(name, id).await.unwrap() == *content);
         }
-        let live = kept.iter().flat_map(|(.., content)| block_hashes(content)).collect();
-        assert_eq!(cluster.stored(&[0, 1, 2, 3, 4, 5]), live);
+        let live = live_versions
+            .iter()
+            .flat_map(|(.., content)| block_hashes(content))
+            .collect();
+        assert_eq!(cluster.stored_blocks(&[0, 1, 2, 3, 4, 5]), live);
     });
 }
 
@@ -190,20 +199,20 @@ fn uploads_continue_and_only_garbage_is_collected_across_moves() {
             let open = list_uploads(&cluster.stores[2], &cluster.bucket, query).await.unwrap();
             assert_eq!(open.entries.len(), 2);
             seed += 1;
-            let part = cluster.part("z", &upload, 1, &bytes(seed, 1)).await;
+            let part = cluster.upload_part("z", &upload, 1, &bytes(seed, 1)).await;
             cluster.complete("z", &upload, &[part]).await;
             upload = cluster.start_upload("z").await;
-            cluster.sleep(LONG / 2).await;
+            cluster.sleep(COLLECTION_TIME / 2).await;
             assert!(cluster.get("z").await.unwrap() == bytes(seed, 1));
         };
         cluster.in_every_stage("m", visit).await;
-        cluster.sleep(LONG).await;
+        cluster.sleep(COLLECTION_TIME).await;
         assert!(cluster.get("z-untouched").await.unwrap() == untouched);
         let live = block_hashes(&untouched)
             .into_iter()
             .chain(block_hashes(&bytes(seed, 1)))
             .collect();
-        assert_eq!(cluster.stored(&[0, 1, 2, 3, 4, 5]), live);
+        assert_eq!(cluster.stored_blocks(&[0, 1, 2, 3, 4, 5]), live);
     });
 }
 
@@ -226,7 +235,7 @@ fn a_bucket_is_deleted_only_if_every_shard_is_empty_in_any_stage() {
                 let put = cluster.put_with(node, name, b"late", PutObject::default()).await;
                 assert_eq!(put, Err(StoreError::NoSuchBucket), "after {stages} stages");
             }
-            if let Some(moving) = map.moving() {
+            if let Some(moving) = map.current_move() {
                 assert!(cluster.stores[NODES - 1].sharding.advance(&map, moving).await.is_err());
             }
         });
@@ -256,7 +265,7 @@ fn lifecycle_rules_and_quotas_apply_to_all_shards() {
         let rule = "<Rule><Status>Enabled</Status><Filter/><Expiration><Days>1</Days></Expiration></Rule>";
         cluster.set_rules(Some(rule)).await;
         cluster.sleep(Duration::from_secs(50 * 3600)).await;
-        assert_eq!(cluster.listed(1, "", 10).await, []);
+        assert_eq!(cluster.list_keys_and_sizes(1, "", 10).await, []);
     });
 }
 
@@ -270,7 +279,7 @@ fn a_listing_takes_one_round_trip_for_each_shard_and_so_does_a_joint_write() {
         }
         cluster.finish(cluster.split("m").await).await;
         let joint = cluster.advance(&cluster.split("y").await).await.unwrap();
-        assert_eq!(joint.moving().unwrap().stage, Stage::Joint);
+        assert_eq!(joint.current_move().unwrap().stage, Stage::Joint);
         cluster.network.set_faults(Faults {
             delay_min: ROUND_TRIP / 2,
             jitter_max: Duration::ZERO,
@@ -309,14 +318,14 @@ fn a_move_to_full_disks_is_abandoned_and_loses_nothing() {
             cluster.put(&format!("z{number:02}"), b"content").await.unwrap();
         }
         let copying = cluster.split("m").await;
-        let destination = copying.moving().unwrap().destination;
+        let destination = copying.current_move().unwrap().destination;
         cluster.rows.iter().for_each(|disk| disk.set_full(true));
         let abandoned = cluster.advance(&copying).await.unwrap();
-        assert_eq!(abandoned.moving().unwrap().stage, Stage::Abandoned);
+        assert_eq!(abandoned.current_move().unwrap().stage, Stage::Abandoned);
         assert_eq!(cluster.finish(abandoned).await.shards().len(), 1);
         cluster.sleep(Duration::from_secs(5)).await;
         assert!((0..NODES).all(|node| !cluster.stored_objects(node).contains_key(&destination)));
-        assert_eq!(cluster.listed(0, "", 1000).await.len(), 20);
+        assert_eq!(cluster.list_keys_and_sizes(0, "", 1000).await.len(), 20);
     });
 }
 

@@ -31,20 +31,20 @@ fn name() -> AnnotationName {
 
 impl Cluster {
     /// Puts the annotation of an object, or deletes it.
-    async fn set_note(&self, node: usize, of: &str, text: Option<&'static str>) -> Result<(), StoreError> {
-        let (store, key, name, object) = (&self.stores[node], key(of), name(), WriteCondition::none());
+    async fn set_note(&self, node: usize, object_name: &str, text: Option<&'static str>) -> Result<(), StoreError> {
+        let (store, key, name, object) = (&self.stores[node], key(object_name), name(), WriteCondition::none());
         let Some(text) = text else {
             return (store.delete_annotation(&self.origin, &self.bucket, &key, &name, object)).await;
         };
         let (put, text) = (PutAnnotation { name, object }, Body::from_bytes(text));
-        let written = store.put_annotation(&self.origin, &self.bucket, &key, put, text);
-        written.await.map(drop)
+        let request = store.put_annotation(&self.origin, &self.bucket, &key, put, text);
+        request.await.map(drop)
     }
 
     /// Whether a GET, or else a listing, finds the old annotation.
-    async fn has_old_note(&self, of: &str, lists: bool) -> bool {
-        let (store, key) = (&self.stores[1], key(of));
-        if lists {
+    async fn has_old_note(&self, object_name: &str, uses_listing: bool) -> bool {
+        let (store, key) = (&self.stores[1], key(object_name));
+        if uses_listing {
             let page = store
                 .list_annotations(&self.bucket, &key, AnnotationScan::first(10))
                 .await;
@@ -62,13 +62,13 @@ impl Cluster {
 
 #[test]
 fn an_annotation_that_was_read_under_a_lock_survives_a_change_in_flight() {
-    for (text, lists) in [(Some(NEW), false), (None, true)] {
+    for (text, uses_listing) in [(Some(NEW), false), (None, true)] {
         Simulation::run(1, |simulation| async move {
             let cluster = &Cluster::start(simulation).await;
             let lock = Some(ObjectLock::default());
             cluster.configure(Versioning::Enabled, lock).await;
             // Each round trip of the writer is long enough for the lock and the read.
-            let peer = |at: usize| PeerId(cluster.members[at].key);
+            let peer = |node: usize| PeerId(cluster.members[node].key);
             for to in [1, 2] {
                 cluster.network.lag(peer(0), peer(to), Duration::from_millis(200));
             }
@@ -80,14 +80,14 @@ fn an_annotation_that_was_read_under_a_lock_survives_a_change_in_flight() {
                 let lock_and_read = async {
                     cluster.sleep(Duration::from_millis(delay_ms)).await;
                     let (key, hold) = (key(object), LockChange::LegalHold(true));
-                    let held = cluster.stores[1].change_lock(&cluster.origin, &cluster.bucket, &key, None, hold);
-                    held.await.unwrap();
-                    cluster.has_old_note(object, lists).await
+                    let request = cluster.stores[1].change_lock(&cluster.origin, &cluster.bucket, &key, None, hold);
+                    request.await.unwrap();
+                    cluster.has_old_note(object, uses_listing).await
                 };
-                let (changed, was_read) = join(cluster.set_note(0, object, text), lock_and_read).await;
+                let (change_result, was_read) = join(cluster.set_note(0, object, text), lock_and_read).await;
                 cluster.sleep(Duration::from_secs(1)).await;
-                assert_eq!(cluster.has_old_note(object, lists).await, was_read, "{delay_ms}");
-                assert_eq!(changed.is_err(), was_read, "{delay_ms}: {changed:?}");
+                assert_eq!(cluster.has_old_note(object, uses_listing).await, was_read, "{delay_ms}");
+                assert_eq!(change_result.is_err(), was_read, "{delay_ms}: {change_result:?}");
                 outcomes.insert(was_read);
             }
             assert_eq!(outcomes.len(), 2);
@@ -104,8 +104,8 @@ fn an_annotation_of_a_locked_version_cannot_be_changed_through_an_extra_version(
         cluster.put("a", b"content").await.unwrap();
         cluster.set_note(0, "a", Some(OLD)).await.unwrap();
         let (store, key, hold) = (&cluster.stores[0], key("a"), LockChange::LegalHold(true));
-        let held = store.change_lock(&cluster.origin, &cluster.bucket, &key, None, hold);
-        held.await.unwrap();
+        let request = store.change_lock(&cluster.origin, &cluster.bucket, &key, None, hold);
+        request.await.unwrap();
         // Another attempt of the same PUT stores the same object, and becomes the current version.
         let versions = &store.objects.versions;
         let locked = versions.find(&cluster.bucket, &key, None, Fetch::Full).await;

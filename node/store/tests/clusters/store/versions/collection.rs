@@ -1,4 +1,6 @@
 //! The blocks of a version are kept as long as any version needs them, and no longer.
+//!
+//! A *legacy* version is an object that was written before versioning was enabled.
 
 use std::collections::BTreeSet;
 
@@ -10,17 +12,17 @@ use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::versions::ObjectVersion;
 
 use crate::fixtures::key;
-use crate::store::collection::{Cluster, LONG, block_hashes, bytes};
+use crate::store::collection::{COLLECTION_TIME, Cluster, block_hashes, bytes};
 
-const ALL: [usize; 3] = [0, 1, 2];
+const ALL_NODES: [usize; 3] = [0, 1, 2];
 
 impl Cluster {
     /// Uploads `content` in two parts.
-    async fn put_in_parts(&self, name: &str, content: &[u8]) {
+    async fn put_multipart(&self, name: &str, content: &[u8]) {
         let (upload, (first, second)) = (self.start_upload(name).await, content.split_at(content.len() / 2));
         let parts = [
-            self.part(name, &upload, 1, first).await,
-            self.part(name, &upload, 2, second).await,
+            self.upload_part(name, &upload, 1, first).await,
+            self.upload_part(name, &upload, 2, second).await,
         ];
         self.complete(name, &upload, &parts).await;
         // A retry must not create another version.
@@ -30,7 +32,7 @@ impl Cluster {
     async fn restore_by_id(&self, name: &str, version: &VersionId) -> VersionId {
         let (key, none) = (&key(name), WriteCondition::none());
         let restored = self.stores[2].restore_version(&self.origin, &self.bucket, ObjectVersion { key, version }, none);
-        VersionId::of(&restored.await.unwrap().metadata).unwrap()
+        VersionId::from_metadata(&restored.await.unwrap().metadata).unwrap()
     }
 }
 
@@ -43,24 +45,28 @@ fn noncurrent_versions_keep_their_blocks_until_they_are_deleted() {
         cluster.configure(Versioning::Enabled, None).await;
         cluster.put("a", &contents[1]).await.unwrap();
         cluster.put("a", &contents[2]).await.unwrap();
-        cluster.put_in_parts("a", &contents[3]).await;
+        cluster.put_multipart("a", &contents[3]).await;
         cluster.delete("a").await.unwrap();
         let mut ids = cluster.all_ids().await;
         let marker = ids.remove(0);
         assert_eq!(ids.len(), contents.len());
 
         for (deleted, id) in ids.iter().rev().enumerate() {
-            cluster.sleep(LONG).await;
-            let kept: BTreeSet<_> = contents[deleted..]
+            cluster.sleep(COLLECTION_TIME).await;
+            let live_blocks: BTreeSet<_> = contents[deleted..]
                 .iter()
                 .flat_map(|content| block_hashes(content))
                 .collect();
-            assert_eq!(cluster.stored(&ALL), kept, "after {deleted} deletions");
+            assert_eq!(
+                cluster.stored_blocks(&ALL_NODES),
+                live_blocks,
+                "after {deleted} deletions"
+            );
             assert!(cluster.read_by_id("a", id).await.unwrap() == contents[deleted]);
             cluster.delete_by_id("a", id).await.unwrap();
         }
-        cluster.sleep(LONG).await;
-        assert_eq!(cluster.stored(&ALL), BTreeSet::new());
+        cluster.sleep(COLLECTION_TIME).await;
+        assert_eq!(cluster.stored_blocks(&ALL_NODES), BTreeSet::new());
 
         let delete_bucket = || cluster.stores[0].delete_bucket(&cluster.origin, &cluster.bucket);
         assert_eq!(
@@ -78,40 +84,40 @@ fn noncurrent_versions_keep_their_blocks_until_they_are_deleted() {
 
 #[test]
 fn a_restored_version_keeps_the_blocks_of_its_deleted_source() {
-    for (is_legacy, in_parts) in [(false, false), (false, true), (true, false), (true, true)] {
+    for (is_legacy, is_multipart) in [(false, false), (false, true), (true, false), (true, true)] {
         Simulation::run(2, |simulation| async move {
             let (cluster, content) = (
                 Cluster::start(simulation).await,
-                bytes(1, if in_parts { 2 } else { 70 }),
+                bytes(1, if is_multipart { 2 } else { 70 }),
             );
             if !is_legacy {
                 cluster.configure(Versioning::Enabled, None).await;
             }
-            match in_parts {
-                true => cluster.put_in_parts("a", &content).await,
+            match is_multipart {
+                true => cluster.put_multipart("a", &content).await,
                 false => cluster.put("a", &content).await.unwrap(),
             }
             cluster.configure(Versioning::Enabled, None).await;
             let mut source = cluster.all_ids().await.remove(0);
             for _ in 0..2 {
-                cluster.sleep(LONG).await;
+                cluster.sleep(COLLECTION_TIME).await;
                 let restored = cluster.restore_by_id("a", &source).await;
                 cluster.delete_by_id("a", &source).await.unwrap();
                 source = restored;
             }
-            cluster.sleep(LONG).await;
+            cluster.sleep(COLLECTION_TIME).await;
             assert_eq!(
-                cluster.stored(&ALL),
+                cluster.stored_blocks(&ALL_NODES),
                 block_hashes(&content),
-                "legacy {is_legacy}, parts {in_parts}"
+                "legacy {is_legacy}, parts {is_multipart}"
             );
             assert!(cluster.get("a").await.unwrap() == content);
             cluster.delete_by_id("a", &source).await.unwrap();
-            cluster.sleep(LONG).await;
+            cluster.sleep(COLLECTION_TIME).await;
             assert_eq!(
-                cluster.stored(&ALL),
+                cluster.stored_blocks(&ALL_NODES),
                 BTreeSet::new(),
-                "legacy {is_legacy}, parts {in_parts}"
+                "legacy {is_legacy}, parts {is_multipart}"
             );
         });
     }
@@ -124,10 +130,10 @@ fn a_replaced_null_version_releases_its_blocks() {
         let contents = [bytes(1, 2), bytes(2, 2), bytes(3, 2)];
         cluster.put("a", &contents[0]).await.unwrap();
         cluster.configure(Versioning::Suspended, None).await;
-        cluster.put_in_parts("a", &contents[1]).await;
+        cluster.put_multipart("a", &contents[1]).await;
         assert!(cluster.put_via(1, "a", &contents[2]).await.is_null());
-        cluster.sleep(LONG).await;
-        assert_eq!(cluster.stored(&ALL), block_hashes(&contents[2]));
+        cluster.sleep(COLLECTION_TIME).await;
+        assert_eq!(cluster.stored_blocks(&ALL_NODES), block_hashes(&contents[2]));
         assert!(cluster.get("a").await.unwrap() == contents[2]);
     });
 }

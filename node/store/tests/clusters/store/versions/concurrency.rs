@@ -149,8 +149,8 @@ fn a_coordinator_whose_clock_is_ahead_cannot_delete_a_retained_version() {
             key("a"),
             LockChange::Retention(Some(Retention { mode, until }), Bypass::None),
         );
-        let locked = cluster.stores[1].change_lock(&cluster.origin, &cluster.bucket, &key, Some(&id), change);
-        locked.await.unwrap();
+        let request = cluster.stores[1].change_lock(&cluster.origin, &cluster.bucket, &key, Some(&id), change);
+        request.await.unwrap();
 
         cluster.nodes[0].jump_clock(4_000_000);
         assert_eq!(cluster.delete_by_id("a", &id).await, Err(StoreError::ObjectLocked));
@@ -210,8 +210,8 @@ fn only_the_first_lock_of_a_null_version_needs_every_replica() {
             .await;
         let hold = async |name| {
             let (key, change) = (key(name), LockChange::LegalHold(true));
-            let changed = cluster.stores[0].change_lock(&cluster.origin, &cluster.bucket, &key, None, change);
-            changed.await.map(drop)
+            let request = cluster.stores[0].change_lock(&cluster.origin, &cluster.bucket, &key, None, change);
+            request.await.map(drop)
         };
         assert_eq!(hold("locked").await, Ok(()));
         cluster.nodes[2].crash();
@@ -253,8 +253,8 @@ fn a_delete_marker_is_listed_between_its_neighbours_although_another_clock_is_ah
         cluster.delete("a").await.unwrap();
         cluster.sleep(Duration::from_millis(10)).await;
         cluster.put_via(0, "a", b"second").await;
-        let listed = cluster.all_versions(1000).await;
-        let is_ordered = listed[..3].is_sorted_by(|newer, older| newer.modified > older.modified);
-        assert!(is_ordered, "{listed:?}");
+        let listing = cluster.all_versions(1000).await;
+        let is_ordered = listing[..3].is_sorted_by(|newer, older| newer.modified > older.modified);
+        assert!(is_ordered, "{listing:?}");
     });
 }

@@ -32,15 +32,16 @@ pub(super) fn settings(versioning: Versioning, lock: Option<ObjectLock>) -> Sett
 }
 
 impl Cluster {
+    /// Sets the bucket's versioning state and, optionally, Object Lock.
     pub(super) async fn configure(&self, versioning: Versioning, lock: Option<ObjectLock>) {
-        let changed = self.stores[0].change_settings(&self.origin, &self.bucket, settings(versioning, lock));
-        changed.await.unwrap();
+        let request = self.stores[0].change_settings(&self.origin, &self.bucket, settings(versioning, lock));
+        request.await.unwrap();
     }
 
     pub(super) async fn put_via(&self, node: usize, name: &str, bytes: &[u8]) -> VersionId {
         let (key, body) = (key(name), Body::from_bytes(bytes.to_vec()));
         let put = self.stores[node].put_object(&self.origin, &self.bucket, &key, PutObject::default(), body);
-        VersionId::of(&put.await.unwrap().metadata).unwrap()
+        VersionId::from_metadata(&put.await.unwrap().metadata).unwrap()
     }
 
     pub(super) async fn read_by_id(&self, name: &str, version: &VersionId) -> Result<Vec<u8>, StoreError> {
@@ -65,7 +66,7 @@ impl Cluster {
 
     /// All versions of the bucket, listed in pages of `limit`.
     pub(super) async fn all_versions(&self, limit: usize) -> Vec<ListedVersion> {
-        let (mut all, mut from) = (Vec::<ListedVersion>::new(), UploadBound::Key(Bound::Unbounded));
+        let (mut versions, mut from) = (Vec::<ListedVersion>::new(), UploadBound::Key(Bound::Unbounded));
         loop {
             let (prefix, delimiter) = (String::new(), None);
             let query = Query {
@@ -75,10 +76,10 @@ impl Cluster {
                 limit,
             };
             let page = list_versions(&self.stores[1], &self.bucket, query).await.unwrap();
-            all.extend(page.entries.iter().filter_map(Entry::item).cloned());
-            match all.last().filter(|_| page.truncated) {
+            versions.extend(page.entries.iter().filter_map(Entry::item).cloned());
+            match versions.last().filter(|_| page.truncated) {
                 Some(last) => from = VersionBound::After(last.key.to_string(), last.version.clone()).into(),
-                None => return all,
+                None => return versions,
             }
         }
     }
@@ -87,7 +88,7 @@ impl Cluster {
         self.all_versions(1000)
             .await
             .into_iter()
-            .map(|listed| listed.version)
+            .map(|entry| entry.version)
             .collect()
     }
 }
@@ -135,16 +136,16 @@ fn pages_of_any_size_list_each_version_once_and_in_order() {
         }
         expected.sort_by_key(|(name, _)| *name);
         for limit in [1, 2, 5, 1000] {
-            let listed = cluster.all_versions(limit).await;
-            let found: Vec<_> = listed
+            let listing = cluster.all_versions(limit).await;
+            let actual: Vec<_> = listing
                 .iter()
-                .map(|found| (found.key.as_str(), found.version.clone()))
+                .map(|entry| (entry.key.as_str(), entry.version.clone()))
                 .collect();
-            assert_eq!(found, expected, "pages of {limit}");
-            for (at, version) in listed.iter().enumerate() {
+            assert_eq!(actual, expected, "pages of {limit}");
+            for (position, version) in listing.iter().enumerate() {
                 assert_eq!(
                     version.is_latest,
-                    at == 0 || listed[at - 1].key != version.key,
+                    position == 0 || listing[position - 1].key != version.key,
                     "{version:?}"
                 );
             }

@@ -1,4 +1,8 @@
 //! Forced layouts in a cluster whose clocks were once skewed.
+//!
+//! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
+//! quorum; it can lose or roll back rows. A [gate](trellis_spec::gate) is a row in each shard of a bucket that rejects
+//! writes while the bucket is being deleted, and that records whether the bucket has versioning.
 
 use trellis_cluster::Contention;
 use trellis_env::simulation::Simulation;
@@ -14,17 +18,17 @@ use super::{Disaster, settings};
 const YEAR_US: u64 = 365 * 24 * 3600 * 1_000_000;
 
 #[test]
-fn a_rolled_back_row_outbids_a_gate_with_a_ballot_from_the_future() {
+fn a_rolled_back_row_gets_a_ballot_above_that_of_a_gate_from_the_future() {
     Simulation::run(3, |simulation| async move {
         let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
         disaster.isolate_stale().await;
         let (origin, bucket) = (disaster.cluster.origin.clone(), disaster.cluster.bucket.clone());
         let (coordinator, row) = (&disaster.store().coordinator, Address::bucket(bucket_id(&bucket)));
         let future = Stamp::new(coordinator.latest_us() + YEAR_US, 0);
-        let settled = coordinator.settle(coordinator.place_at(&row), &row.key, future, Contention::Expected);
-        assert!(matches!(settled.await, SettleOutcome::Settled(_)));
-        let enabled = (disaster.store()).change_settings(&origin, &bucket, settings(Versioning::Enabled, None));
-        enabled.await.unwrap();
+        let request = coordinator.settle(coordinator.place_at(&row), &row.key, future, Contention::Expected);
+        assert!(matches!(request.await, SettleOutcome::Settled(_)));
+        let request = (disaster.store()).change_settings(&origin, &bucket, settings(Versioning::Enabled, None));
+        request.await.unwrap();
         disaster.put("a", b"before").await.unwrap();
         disaster.fail_and_force().await;
         disaster.reconcile().await;

@@ -1,4 +1,8 @@
 //! Operations that start before a forced layout and continue after it.
+//!
+//! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
+//! quorum; it can lose or roll back rows. A [fence](trellis_spec::shard::Fence) is a row in each shard with which
+//! replicas reject requests under an outdated shard map.
 
 use std::time::Duration;
 
@@ -12,12 +16,12 @@ use super::Disaster;
 use crate::fixtures::key;
 
 impl Disaster {
-    /// Loses the nodes, and restarts the others, so that only `at` keeps its caches. No layout is forced yet.
+    /// Loses the nodes, and restarts the others, so that only `client_node` keeps its caches. No layout is forced yet.
     async fn lose_nodes(&mut self) {
         self.cluster.sleep(Duration::from_secs(1)).await;
         self.lost.iter().for_each(|node| self.cluster.nodes[*node].crash());
         for node in self.survivors() {
-            if node != self.at {
+            if node != self.client_node {
                 self.cluster.nodes[node].crash();
                 self.restart(node);
             }
@@ -40,13 +44,13 @@ impl Disaster {
 fn a_write_that_spans_a_force_does_not_reach_a_shard_that_has_lost_its_fence() {
     Simulation::run(21, |simulation| async move {
         let mut disaster = Disaster::new(simulation, |shared| shared == 3).await;
-        disaster.restart(disaster.at);
+        disaster.restart(disaster.client_node);
         disaster.put("z", b"before").await.unwrap();
         disaster.isolate_stale().await;
         // Another node splits the bucket, so the writer keeps the map with one shard.
         let (mover, bucket) = (&disaster.cluster.stores[disaster.lost[0]], &disaster.cluster.bucket);
         let mut map = mover.split_shard(bucket, Some(&key("m"))).await.unwrap();
-        while let Some(moving) = map.moving() {
+        while let Some(moving) = map.current_move() {
             map = mover.sharding.advance(&map, moving).await.unwrap();
         }
         disaster.lose_nodes().await;
@@ -63,7 +67,7 @@ fn a_write_that_spans_a_force_does_not_reach_a_shard_that_has_lost_its_fence() {
 fn a_deletion_that_spans_a_force_keeps_a_bucket_whose_row_hides_its_items() {
     Simulation::run(22, |simulation| async move {
         let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
-        disaster.restart(disaster.at);
+        disaster.restart(disaster.client_node);
         disaster.isolate_stale().await;
         let (origin, bucket) = (disaster.cluster.origin.clone(), disaster.cluster.bucket.clone());
         let write = |number| ItemWrite {
@@ -91,22 +95,25 @@ fn a_stage_of_a_move_that_spans_a_force_is_repeated() {
     for stages in [0, 1] {
         Simulation::run(23, move |simulation| async move {
             let mut disaster = Disaster::new(simulation, |shared| shared == 3).await;
-            disaster.restart(disaster.at);
+            disaster.restart(disaster.client_node);
             for name in ["a", "z"] {
                 disaster.put(name, b"before").await.unwrap();
             }
             let map = disaster.advance(disaster.split().await, stages).await;
             disaster.lose_nodes().await;
             let (store, bucket) = (disaster.store(), &disaster.cluster.bucket);
-            let stage = store.sharding.advance(&map, map.moving().unwrap());
+            let stage = store.sharding.advance(&map, map.current_move().unwrap());
             assert!(disaster.force_during(stage).await.is_err());
             assert_eq!(store.shard_map(bucket).await.unwrap(), map);
 
             disaster.reconcile().await;
             let map = store.shard_map(bucket).await.unwrap();
-            assert_eq!(disaster.advance(map, 3).await.moving(), None);
+            assert_eq!(disaster.advance(map, 3).await.current_move(), None);
             let expected = ["a", "z"].map(|name| (name.to_owned(), 6));
-            assert_eq!(disaster.cluster.listed(disaster.at, "", 2).await, expected);
+            assert_eq!(
+                disaster.cluster.list_keys_and_sizes(disaster.client_node, "", 2).await,
+                expected
+            );
         });
     }
 }

@@ -1,4 +1,7 @@
 //! The report of lost blocks and rows, and the rate of the check for lost data.
+//!
+//! A [forced layout](trellis_spec::layout::Forced) is one that an operator imposes after a partition has lost its
+//! quorum; it can lose or roll back rows. The *audit* then checks whether the remaining objects can still be read.
 
 use std::time::Duration;
 
@@ -8,19 +11,19 @@ use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::ObjectStore;
 use trellis_spec::row::{BlockName, Placement};
-use trellis_store::common::ids::{bucket_id, upload_id};
+use trellis_store::common::ids::{bucket_id, parse_upload_id};
 use trellis_store::common::support::CoordinatorExt;
 
-use super::{Disaster, block, holders};
+use super::{Disaster, block, replicas_of_placement};
 use crate::fixtures::key;
-use crate::store::collection::{LONG, limits};
+use crate::store::collection::{COLLECTION_TIME, limits};
 
 impl Disaster {
     async fn losses(&self) -> LossReport {
         report_losses(&self.store().coordinator, 100).await
     }
 
-    async fn missing(&self) -> Vec<String> {
+    async fn missing_keys(&self) -> Vec<String> {
         Vec::from_iter(self.losses().await.missing.into_iter().map(|object| object.key))
     }
 }
@@ -30,7 +33,7 @@ fn losing_the_first_shard_collects_no_block_of_another_and_reports_the_real_loss
     Simulation::run(1, |simulation| async move {
         let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
         disaster.lost = disaster.cluster.replicas_of(bucket_id(&disaster.cluster.bucket));
-        disaster.at = disaster.survivors()[0];
+        disaster.client_node = disaster.survivors()[0];
         disaster.put("a", &[0; 900]).await.unwrap();
         disaster.advance(disaster.split().await, 3).await;
         let names: Vec<String> = (0..40).map(|number| format!("z{number:02}")).collect();
@@ -43,7 +46,7 @@ fn losing_the_first_shard_collects_no_block_of_another_and_reports_the_real_loss
             (names.iter()).partition(|name| surviving.contains(&BlockName::of(&block(name))));
         assert!(!intact.is_empty() && !lost.is_empty());
 
-        disaster.cluster.sleep(LONG).await;
+        disaster.cluster.sleep(COLLECTION_TIME).await;
         assert_eq!(disaster.surviving_blocks(), surviving);
         let coordinator = disaster.store().coordinator.clone();
         for worker in [Worker::Collector, Worker::Sharding] {
@@ -60,7 +63,7 @@ fn losing_the_first_shard_collects_no_block_of_another_and_reports_the_real_loss
         // The restored fence protects the blocks from nodes that have not read the map since they started.
         disaster.survivors().into_iter().for_each(|node| disaster.restart(node));
         assert!(disaster.store().coordinator.allows_deletion());
-        disaster.cluster.sleep(LONG).await;
+        disaster.cluster.sleep(COLLECTION_TIME).await;
         for name in &intact[1..] {
             assert_eq!(disaster.get(name).await, Ok(block(name)));
         }
@@ -76,7 +79,7 @@ fn objects_without_rows_are_reported_until_they_are_restored_or_deleted() {
         Simulation::run(31, move |simulation| async move {
             let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
             disaster.lost = disaster.cluster.replicas_of(bucket_id(&disaster.cluster.bucket));
-            disaster.at = disaster.survivors()[0];
+            disaster.client_node = disaster.survivors()[0];
             if is_versioned {
                 disaster.cluster.configure(Versioning::Enabled, None).await;
             }
@@ -88,12 +91,13 @@ fn objects_without_rows_are_reported_until_they_are_restored_or_deleted() {
             // Only the row of a part links its blocks to the key, so that row has to survive.
             let upload = loop {
                 let upload = disaster.cluster.start_upload("b").await;
-                let parts = holders(&disaster.cluster, Placement::Upload(upload_id(&upload).unwrap()));
+                let parts =
+                    replicas_of_placement(&disaster.cluster, Placement::Upload(parse_upload_id(&upload).unwrap()));
                 if parts.iter().any(|node| !disaster.lost.contains(node)) {
                     break upload;
                 }
             };
-            let part = disaster.cluster.part("b", &upload, 1, &block("b")).await;
+            let part = disaster.cluster.upload_part("b", &upload, 1, &block("b")).await;
             disaster.cluster.complete("b", &upload, &[part]).await;
             names.push("b".to_owned());
             disaster.put("z", &block("z")).await.unwrap();
@@ -104,7 +108,7 @@ fn objects_without_rows_are_reported_until_they_are_restored_or_deleted() {
             assert!(disaster.losses().await.is_incomplete);
 
             disaster.reconcile().await;
-            assert_eq!(disaster.missing().await, names);
+            assert_eq!(disaster.missing_keys().await, names);
             let report = disaster.losses().await;
             let name = Some(disaster.cluster.bucket.name.to_string());
             let affected = report.affected_buckets.iter().find(|affected| affected.bucket == name);
@@ -121,11 +125,11 @@ fn objects_without_rows_are_reported_until_they_are_restored_or_deleted() {
             assert!(!disaster.surviving_blocks().contains(&BlockName::of(&block(&names[0]))));
             disaster.survivors().into_iter().for_each(|node| disaster.restart(node));
             disaster.reconcile().await;
-            assert_eq!(disaster.missing().await, names);
+            assert_eq!(disaster.missing_keys().await, names);
 
             let (origin, bucket) = (&disaster.cluster.origin, &disaster.cluster.bucket);
             disaster.put(&names[0], b"restored").await.unwrap();
-            assert_eq!(disaster.missing().await, names[1..]);
+            assert_eq!(disaster.missing_keys().await, names[1..]);
             for name in &names[1..] {
                 let name = key(name);
                 let deletion = disaster

@@ -1,4 +1,5 @@
-//! Background work that waits for the reconciliation, or for the operator.
+//! Background work that waits after a [forced layout](trellis_spec::layout::Forced): for the operator, or for the
+//! [reconciliation](trellis_spec::recovery) of the buckets with their surviving data.
 
 use std::time::Duration;
 
@@ -13,35 +14,35 @@ use trellis_spec::shard::ShardId;
 use trellis_store::common::index::BucketIndex;
 use trellis_store::common::support::CoordinatorExt;
 
-use super::{Disaster, holders};
+use super::{Disaster, replicas_of_placement};
 use crate::fixtures::key;
-use crate::store::collection::{Cluster, LONG, limits};
-use crate::store::lifecycle_versions::set;
+use crate::store::collection::{COLLECTION_TIME, Cluster, limits};
+use crate::store::lifecycle_versions::change_setting;
 
 const RULES: &str = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix>old</Prefix></Filter>\
                      <Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>";
 /// Long enough for a sync, and for three lifecycle days.
-const SHORT: Duration = Duration::from_secs(24);
+const SYNC_TIME: Duration = Duration::from_secs(24);
 const DAY_MS: u64 = 8_000;
 
 impl Disaster {
     async fn set(&self, setting: Setting, document: Option<&str>) {
-        set(self.store(), &self.cluster.bucket, setting, document.map(str::to_owned)).await;
+        change_setting(self.store(), &self.cluster.bucket, setting, document.map(str::to_owned)).await;
     }
 
     fn spawn_lifecycle_workers(&self) {
         for node in self.survivors() {
             let worker = self.cluster.stores[node].clone().with_lifecycle_day(DAY_MS);
             let env = self.cluster.nodes[node].env();
-            env.spawner.spawn("lifecycle", Box::pin(worker.carry_out_lifecycles()));
+            env.spawner.spawn("lifecycle", Box::pin(worker.run_lifecycle_worker()));
         }
     }
 
     /// Splits the last shard until the replicas of the new one are suitable. It has the key `z`.
     async fn split_until(&self, is_suitable: impl Fn(&[usize]) -> bool) -> ShardId {
-        for at in 'b'..'z' {
-            let at = key(&at.to_string());
-            let map = self.store().split_shard(&self.cluster.bucket, Some(&at)).await;
+        for letter in 'b'..'z' {
+            let boundary = key(&letter.to_string());
+            let map = self.store().split_shard(&self.cluster.bucket, Some(&boundary)).await;
             let map = self.advance(map.unwrap(), 3).await;
             let shard = map.shards().last().unwrap().id;
             if is_suitable(&self.cluster.replicas_of(shard)) {
@@ -68,7 +69,7 @@ fn a_restored_lifecycle_rule_is_paused_until_it_is_confirmed_or_written_again() 
             let other_rules = store.confirm_lifecycle(bucket, RULES.replace("old", "new")).await;
             assert_eq!(other_rules, Err(StoreError::PreconditionFailed));
             disaster.spawn_lifecycle_workers();
-            disaster.cluster.sleep(SHORT).await;
+            disaster.cluster.sleep(SYNC_TIME).await;
             assert_eq!(disaster.get("old").await.unwrap(), b"kept");
             let observer = &disaster.cluster.stores[disaster.stale];
             assert_eq!(observer.paused_lifecycles(), std::slice::from_ref(&bucket.name));
@@ -77,7 +78,7 @@ fn a_restored_lifecycle_rule_is_paused_until_it_is_confirmed_or_written_again() 
                 true => disaster.set(Setting::Lifecycle, Some(RULES)).await,
                 false => store.confirm_lifecycle(bucket, RULES.to_owned()).await.unwrap(),
             }
-            disaster.cluster.sleep(SHORT).await;
+            disaster.cluster.sleep(SYNC_TIME).await;
             assert_eq!(disaster.get("old").await, Err(StoreError::NoSuchKey));
             assert!(observer.paused_lifecycles().is_empty());
         });
@@ -100,7 +101,7 @@ fn objects_uploads_and_tombstones_do_not_expire_before_the_reconciliation() {
         disaster.cluster.start_upload("upload").await;
         disaster.fail_and_force().await;
         disaster.set(Setting::Lifecycle, Some(RULES)).await;
-        disaster.cluster.sleep(LONG).await;
+        disaster.cluster.sleep(COLLECTION_TIME).await;
         // The first scan for idle uploads follows a start.
         for node in disaster.survivors() {
             disaster.restart(node);
@@ -121,7 +122,7 @@ fn objects_uploads_and_tombstones_do_not_expire_before_the_reconciliation() {
                 deleted.unwrap().accepted.is_some(),
             ]
         };
-        disaster.cluster.sleep(LONG).await;
+        disaster.cluster.sleep(COLLECTION_TIME).await;
         assert_eq!(exist().await, [true; 3]);
         for worker in [Worker::Lifecycle, Worker::UploadExpiry, Worker::TombstoneGc] {
             let report = coordinator.worker_progress().of(&coordinator.env, worker);
@@ -129,7 +130,7 @@ fn objects_uploads_and_tombstones_do_not_expire_before_the_reconciliation() {
         }
 
         disaster.reconcile().await;
-        disaster.cluster.sleep(LONG).await;
+        disaster.cluster.sleep(COLLECTION_TIME).await;
         assert_eq!(exist().await, [false; 3]);
     });
 }
@@ -145,29 +146,31 @@ fn a_sync_waits_for_the_map_that_lists_its_shard() {
         let shard = disaster.split_until(is_suitable).await;
         // The two surviving replicas disagree, so a new owner has to settle the row.
         let replicas = disaster.cluster.replicas_of(shard);
-        let behind = replicas.iter().find(|node| !is_lost(node) && **node != disaster.at);
-        disaster.cluster.nodes[*behind.unwrap()].crash();
+        let lagging_replica = replicas
+            .iter()
+            .find(|node| !is_lost(node) && **node != disaster.client_node);
+        disaster.cluster.nodes[*lagging_replica.unwrap()].crash();
         disaster.put("z", b"unsettled").await.unwrap();
         disaster.fail_and_force().await;
         let is_synced = || {
             let view = disaster.store().coordinator.place(&Placement::Index(shard, 0)).view;
             view.lo == view.hi
         };
-        disaster.cluster.sleep(SHORT).await;
+        disaster.cluster.sleep(SYNC_TIME).await;
         assert!(!is_synced());
 
         disaster.reconcile().await;
-        disaster.cluster.sleep(SHORT).await;
+        disaster.cluster.sleep(SYNC_TIME).await;
         assert!(is_synced());
         assert_eq!(disaster.get("z").await.unwrap(), b"unsettled");
     });
 }
 
 #[test]
-fn the_check_before_a_purge_finds_a_later_shard_without_a_quorum() {
+fn the_check_before_emptying_a_bucket_finds_a_later_shard_without_a_quorum() {
     Simulation::run(14, |simulation| async move {
         let disaster = Disaster::new(simulation, |shared| shared == 3).await;
-        let system = holders(&disaster.cluster, Placement::System);
+        let system = replicas_of_placement(&disaster.cluster, Placement::System);
         let others =
             |replicas: &[usize]| Vec::from_iter(replicas.iter().copied().filter(|node| !system.contains(node)));
         disaster.put("a", b"first shard").await.unwrap();

@@ -1,7 +1,8 @@
 //! Checks that the binary contains no mutant of the protocols.
 //!
-//! The protocol rules take their disabled guards as a type parameter, so the symbol names in a binary reveal which
-//! variants were instantiated. (`trellis-model`, which runs the mutants, has hundreds of symbols with `Without`.)
+//! A *mutant* is a protocol with one *guard*, a condition that its safety depends on, disabled; the code calls that a
+//! *flaw*. The protocol rules take their disabled guards as a type parameter, so the symbol names in a binary reveal
+//! which variants were instantiated. (`trellis-model`, which runs the mutants, has hundreds of symbols with `Without`.)
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -32,8 +33,8 @@ fn in_binary<'a>(names: impl IntoIterator<Item = &'a str>) -> BTreeSet<String> {
         .output()
         .unwrap();
     assert!(matches!(output.status.code(), Some(0 | 1)), "{output:?}");
-    let found = String::from_utf8(output.stdout).unwrap();
-    found.lines().map(str::to_owned).collect()
+    let matches = String::from_utf8(output.stdout).unwrap();
+    matches.lines().map(str::to_owned).collect()
 }
 
 #[test]
@@ -93,11 +94,11 @@ fn the_node_runs_the_guards_that_the_model_checks() {
     }
     let is_in_spec =
         |flaw: &str| rules.contains(&format!("Flaw::{flaw})")) || rules.contains(&format!("=> Flaw::{flaw},"));
-    let elsewhere: Vec<&str> = flaws().into_iter().filter(|flaw| !is_in_spec(flaw)).collect();
-    let listed = DRIVER_GUARDS.map(|(flaw, _)| flaw);
+    let outside_spec: Vec<&str> = flaws().into_iter().filter(|flaw| !is_in_spec(flaw)).collect();
+    let expected = DRIVER_GUARDS.map(|(flaw, _)| flaw);
     assert_eq!(
-        BTreeSet::from_iter(elsewhere),
-        BTreeSet::from(listed),
+        BTreeSet::from_iter(outside_spec),
+        BTreeSet::from(expected),
         "guards that only the model has"
     );
 }

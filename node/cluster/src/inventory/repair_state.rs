@@ -15,10 +15,10 @@ use trellis_spec::quorum::NodeId;
 
 use super::contact::{COMPARE_DELAY, Contact};
 use super::copies::Copies;
+use super::copy_counter::CopyCounter;
 use super::corrupt::Unrepaired;
 use super::due::{Due, Priority};
 use super::misses::Misses;
-use super::moves::CopyCounter;
 use super::reclaimable::ReclaimableSpace;
 use super::recovery::RecoveryProgress;
 use super::trees::SentTrees;
@@ -79,6 +79,7 @@ pub struct ReplicaReport {
 pub struct RepairState {
     /// The results of checks of the local replicas.
     pub copies: Copies,
+    /// The peers that this node has failed to reach.
     pub contact: Contact,
     /// The writes that other nodes have missed.
     pub(crate) misses: Misses,
@@ -88,11 +89,14 @@ pub struct RepairState {
     pub disk_scans: DiskScans,
     /// The digest trees whose roots were sent to peers.
     pub sent_trees: SentTrees,
+    /// The data that anti-entropy repair has copied since the process started.
     pub repaired: Arc<CopyCounter>,
+    /// The number of corrupt blocks that the scrub has found since the process started.
     pub damaged: AtomicU64,
     pub corrupt: Unrepaired,
     /// The start of the last complete scrub, in microseconds since the Unix epoch; zero if there was none.
     pub scrubbed_us: AtomicU64,
+    /// The partitions that are waiting for anti-entropy repair.
     pub due: Due,
     /// The space that garbage collection will reclaim, and when.
     pub reclaimable: ReclaimableSpace,
@@ -108,14 +112,14 @@ impl RepairState {
     }
 
     /// Schedules a routine comparison of all partitions of this node.
-    pub(crate) fn compare_all(&self, known: &LayoutSnapshot) {
-        self.due.add(assigned_partitions(known), Priority::Routine);
+    pub(crate) fn compare_all(&self, snapshot: &LayoutSnapshot) {
+        self.due.add(assigned_partitions(snapshot), Priority::Routine);
     }
 
     /// Schedules the comparison that follows when replicas are reachable again.
-    pub(crate) fn compare_after_return(&self, known: &LayoutSnapshot) {
-        let (returned, mut partitions) = (self.contact.take_returned(), assigned_partitions(known));
-        if let Some(layout) = large_layout(known) {
+    pub(crate) fn compare_after_return(&self, snapshot: &LayoutSnapshot) {
+        let (returned, mut partitions) = (self.contact.take_returned(), assigned_partitions(snapshot));
+        if let Some(layout) = large_layout(snapshot) {
             partitions.retain(|partition| layout.replicas(*partition).iter().any(|node| returned.contains(node)));
         }
         self.due.add(partitions, Priority::Routine);
@@ -147,28 +151,28 @@ impl RepairState {
     }
 
     /// The report on this node's replicas. The caller must fill in `is_old_copy` and `disk_away`.
-    pub fn evidence(&self, env: &Env, known: &LayoutSnapshot) -> ReplicaReport {
-        let assigned = assigned_partitions(known);
-        let newest = known.newest();
+    pub fn replica_report(&self, env: &Env, snapshot: &LayoutSnapshot) -> ReplicaReport {
+        let assigned = assigned_partitions(snapshot);
+        let newest = snapshot.newest();
         let in_sync = self.copies.in_sync();
-        let failed_at = |partition| match large_layout(known) {
+        let failed_at = |partition| match large_layout(snapshot) {
             Some(layout) => self.contact.failed_among(&layout.replicas(partition)),
             None => self.contact.failed_at(),
         };
-        let (mut unsynced, mut doubtful, mut outdated) = (Vec::new(), Vec::new(), Vec::new());
-        let mut whole_until_us = u64::MAX;
+        let (mut unsynced, mut unverified, mut outdated) = (Vec::new(), Vec::new(), Vec::new());
+        let mut in_sync_until_us = u64::MAX;
         for partition in &assigned {
-            if known.synced(*partition, known.peer.me) < newest && newest > LayoutVersion(1) {
+            if snapshot.synced(*partition, snapshot.peer.me) < newest && newest > LayoutVersion(1) {
                 unsynced.push(*partition);
             }
             match in_sync.get(partition).filter(|_| !self.corrupt.affects(*partition)) {
                 Some(check) => {
-                    whole_until_us = whole_until_us.min(check.until_us);
+                    in_sync_until_us = in_sync_until_us.min(check.until_us);
                     if check.layout != newest || failed_at(*partition).is_some_and(|failed_at| check.at <= failed_at) {
                         outdated.push(*partition);
                     }
                 }
-                None => doubtful.push(*partition),
+                None => unverified.push(*partition),
             }
         }
         let (lost, scrubbed_us) = (self.copies.lost_blocks(), self.scrubbed_us.load(Ordering::Relaxed));
@@ -176,23 +180,29 @@ impl RepairState {
             layout: newest,
             partitions: assigned.len() as u64,
             unsynced,
-            doubtful,
+            doubtful: unverified,
             outdated,
             lost,
             is_old_copy: false,
             disk_away: false,
-            away: self.contact.away(|node| is_replica(known, node)),
-            held: self.copies.all_held(),
+            away: self.contact.unreachable(|node| is_replica(snapshot, node)),
+            held: self.copies.all_sizes(),
             sync: self.workers.of(env, Worker::Migration),
-            comparison_left_s: self.left(env, Worker::Comparison).or_else(|| self.next_round_s(env)),
-            whole_until_us: if whole_until_us == u64::MAX { 0 } else { whole_until_us },
-            repaired: self.repaired.now(),
+            comparison_left_s: self
+                .seconds_left(env, Worker::Comparison)
+                .or_else(|| self.next_round_s(env)),
+            whole_until_us: if in_sync_until_us == u64::MAX {
+                0
+            } else {
+                in_sync_until_us
+            },
+            repaired: self.repaired.total(),
             damaged_blocks: self.damaged.load(Ordering::Relaxed),
             scrubbed_us: (scrubbed_us > 0).then_some(scrubbed_us),
         }
     }
 
-    fn left(&self, env: &Env, worker: Worker) -> Option<u64> {
+    fn seconds_left(&self, env: &Env, worker: Worker) -> Option<u64> {
         self.workers.of(env, worker)?.seconds_left
     }
 
@@ -205,21 +215,22 @@ impl RepairState {
 }
 
 /// The partitions that the newest layout assigns to this node.
-pub fn assigned_partitions(known: &LayoutSnapshot) -> Vec<Partition> {
-    let (me, newest) = (known.peer.me, known.peer.knowledge.newest());
-    let all = newest.into_iter().flat_map(|newest| newest.partitions());
-    all.filter(|partition| newest.is_some_and(|newest| newest.holds(me, *partition)))
+pub fn assigned_partitions(snapshot: &LayoutSnapshot) -> Vec<Partition> {
+    let (me, newest) = (snapshot.peer.me, snapshot.peer.knowledge.newest());
+    let partitions = newest.into_iter().flat_map(|newest| newest.partitions());
+    partitions
+        .filter(|partition| newest.is_some_and(|newest| newest.holds(me, *partition)))
         .collect()
 }
 
 /// The newest layout, if it is that of a large cluster.
-fn large_layout(known: &LayoutSnapshot) -> Option<&Layout> {
-    let newest = known.peer.knowledge.newest();
-    newest.filter(|_| fanout::is_large(known.peer_count()))
+fn large_layout(snapshot: &LayoutSnapshot) -> Option<&Layout> {
+    let newest = snapshot.peer.knowledge.newest();
+    newest.filter(|_| fanout::is_large(snapshot.peer_count()))
 }
 
 /// Whether the node is a storage node in the newest layout.
-fn is_replica(known: &LayoutSnapshot, node: NodeId) -> bool {
-    let member = known.peer.knowledge.newest().and_then(|newest| newest.member(node));
+fn is_replica(snapshot: &LayoutSnapshot, node: NodeId) -> bool {
+    let member = snapshot.peer.knowledge.newest().and_then(|newest| newest.member(node));
     member.is_some_and(|member| member.role.stores())
 }

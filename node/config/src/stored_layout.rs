@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use serde::Deserialize;
+
 use trellis_env::secret_file::{self, SecretFileError};
 
 use crate::initial_layout::{InitialLayout, LayoutNode};
@@ -21,8 +22,8 @@ struct StoredLayout {
 }
 
 /// Stores the node's initial layout, with the currently configured addresses.
-pub fn keep(data: &Path, layout: &InitialLayout) -> Result<(), SecretFileError> {
-    let (path, text) = (data.join(FILE), text(layout));
+pub fn save(data: &Path, layout: &InitialLayout) -> Result<(), SecretFileError> {
+    let (path, text) = (data.join(FILE), to_toml(layout));
     match std::fs::read_to_string(&path).is_ok_and(|stored| stored == text) {
         true => Ok(()),
         false => secret_file::write_public(&path, &text),
@@ -37,15 +38,15 @@ pub fn parse(text: &str) -> Option<InitialLayout> {
 }
 
 /// The stored `[initial_layout]` table without comments, or `None` before the node's first start.
-pub fn text_of(data: &Path) -> Option<String> {
+pub fn read_text(data: &Path) -> Option<String> {
     let stored = std::fs::read_to_string(data.join(FILE)).ok()?;
     let lines = stored.lines().filter(|line| !line.starts_with('#'));
     Some(lines.map(|line| format!("{line}\n")).collect())
 }
 
-/// Describes how `now` differs from the stored layout, as a suffix for an error message. Empty if there is no stored
-/// layout or no difference.
-pub fn differences(data: &Path, now: &InitialLayout) -> String {
+/// Describes how `current` differs from the stored layout, as a suffix for an error message. Empty if there is no
+/// stored layout or no difference.
+pub fn differences(data: &Path, current: &InitialLayout) -> String {
     let path = data.join(FILE);
     let stored = std::fs::read_to_string(&path)
         .ok()
@@ -53,7 +54,7 @@ pub fn differences(data: &Path, now: &InitialLayout) -> String {
     let Some(StoredLayout { initial_layout: stored }) = stored else {
         return String::new();
     };
-    let changes = compare(&stored, now);
+    let changes = compare(&stored, current);
     if changes.is_empty() {
         return String::new();
     }
@@ -65,46 +66,50 @@ pub fn differences(data: &Path, now: &InitialLayout) -> String {
     format!(" ({changes}{more}; {} contains the original layout)", path.display())
 }
 
-fn compare(stored: &InitialLayout, now: &InitialLayout) -> Vec<String> {
+fn compare(stored: &InitialLayout, current: &InitialLayout) -> Vec<String> {
     let mut changes = Vec::new();
-    let mut compare_field = |what: &str, stored: String, now: String| {
-        if stored != now {
-            changes.push(format!("{what} was {stored}, not {now}"));
+    let mut compare_field = |field: &str, stored: String, current: String| {
+        if stored != current {
+            changes.push(format!("{field} was {stored}, not {current}"));
         }
     };
     compare_field(
         "replication_factor",
         stored.replication_factor.to_string(),
-        now.replication_factor.to_string(),
+        current.replication_factor.to_string(),
     );
-    compare_field("zone_redundancy", redundancy(stored), redundancy(now));
-    compare_field("partitions", stored.partitions.to_string(), now.partitions.to_string());
+    compare_field("zone_redundancy", redundancy(stored), redundancy(current));
+    compare_field(
+        "partitions",
+        stored.partitions.to_string(),
+        current.partitions.to_string(),
+    );
     for node in &stored.nodes {
-        if let Some(other) = now.nodes.iter().find(|other| other.id == node.id) {
-            let id = short(node);
+        if let Some(other) = current.nodes.iter().find(|other| other.id == node.id) {
+            let id = short_id(node);
             compare_field(&format!("zone of {id}"), quoted(&node.zone), quoted(&other.zone));
             let capacities = [node, other].map(|node| node.capacity_bytes.to_string());
-            let [stored, now] = capacities;
-            compare_field(&format!("capacity_bytes of {id}"), stored, now);
+            let [stored, current] = capacities;
+            compare_field(&format!("capacity_bytes of {id}"), stored, current);
         }
     }
-    let omits = |of: &InitialLayout, node: &LayoutNode| of.nodes.iter().all(|other| other.id != node.id);
-    let removed = stored.nodes.iter().filter(|node| omits(now, node));
-    changes.extend(removed.map(|node| format!("node {} was removed", short(node))));
-    let new = now.nodes.iter().filter(|node| omits(stored, node));
-    changes.extend(new.map(|node| format!("node {} was added", short(node))));
+    let omits = |layout: &InitialLayout, node: &LayoutNode| layout.nodes.iter().all(|other| other.id != node.id);
+    let removed = stored.nodes.iter().filter(|node| omits(current, node));
+    changes.extend(removed.map(|node| format!("node {} was removed", short_id(node))));
+    let new = current.nodes.iter().filter(|node| omits(stored, node));
+    changes.extend(new.map(|node| format!("node {} was added", short_id(node))));
     changes
 }
 
-fn short(node: &LayoutNode) -> String {
+fn short_id(node: &LayoutNode) -> String {
     node.id.to_string().chars().take(ID_DIGITS).collect()
 }
 
 fn redundancy(layout: &InitialLayout) -> String {
-    let words = layout.zone_redundancy.to_string();
-    match words.parse::<u8>() {
-        Ok(_) => words,
-        Err(_) => quoted(&words),
+    let text = layout.zone_redundancy.to_string();
+    match text.parse::<u8>() {
+        Ok(_) => text,
+        Err(_) => quoted(&text),
     }
 }
 
@@ -113,7 +118,7 @@ pub(crate) fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-pub fn text(layout: &InitialLayout) -> String {
+pub fn to_toml(layout: &InitialLayout) -> String {
     let node = |node: &LayoutNode| {
         format!(
             "\n[[initial_layout.nodes]]\nid = \"{}\"\nzone = {}\ncapacity_bytes = {}\naddress = {}\n",
@@ -142,6 +147,7 @@ partitions = {}
 mod tests {
     use proptest::collection::vec;
     use proptest::prelude::{Strategy, any, prop_assert_eq, proptest};
+
     use trellis_cluster::folder::NodeName;
     use trellis_link::PeerId;
     use trellis_spec::layout::assign::ZoneRedundancy;
@@ -170,7 +176,7 @@ mod tests {
     proptest! {
         #[test]
         fn stored_layout_round_trips(layout in layout()) {
-            let stored: StoredLayout = toml::from_str(&text(&layout)).unwrap();
+            let stored: StoredLayout = toml::from_str(&to_toml(&layout)).unwrap();
             prop_assert_eq!(stored.initial_layout, layout);
         }
     }
@@ -194,18 +200,18 @@ mod tests {
             nodes: vec![node(1), node(2)],
         };
         assert_eq!(differences(home.path(), &original), "", "no layout is stored");
-        keep(home.path(), &original).unwrap();
-        let mut now = original.clone();
-        now.nodes[0].zone = "hoem".to_owned();
-        now.nodes[1].address = "elsewhere:1".to_owned();
-        let changes = differences(home.path(), &now);
+        save(home.path(), &original).unwrap();
+        let mut current = original.clone();
+        current.nodes[0].zone = "hoem".to_owned();
+        current.nodes[1].address = "elsewhere:1".to_owned();
+        let changes = differences(home.path(), &current);
         assert!(
             changes.starts_with(" (zone of 0101010101010101 was \"home\", not \"hoem\"; ") && changes.contains(FILE),
             "{changes}"
         );
-        now.partitions = 64;
-        now.nodes[1] = node(3);
-        let changes = differences(home.path(), &now);
+        current.partitions = 64;
+        current.nodes[1] = node(3);
+        let changes = differences(home.path(), &current);
         assert!(
             changes.contains("partitions was 256, not 64") && changes.contains(", and 1 more"),
             "{changes}"

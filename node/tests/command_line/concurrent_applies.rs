@@ -10,7 +10,7 @@ use super::support::{Running, json, ok, text, trellis};
 
 /// Enough rounds for each side to win some. `TRELLIS_ROUNDS` overrides it.
 const ROUNDS: u64 = 10;
-const RIVALS: [usize; 2] = [1, 2];
+const APPLYING_NODES: [usize; 2] = [1, 2];
 
 fn dir(home: &Path, node: usize) -> String {
     text(&home.join(format!("node-{node}"))).to_owned()
@@ -27,7 +27,7 @@ fn apply_concurrently(home: &Path, version: u64) -> [Output; 2] {
         let mut apply = trellis(&["layout", "apply", "--version", &version, "--data", &dir(home, node)]);
         apply.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     };
-    RIVALS.map(start).map(|apply| apply.wait_with_output().unwrap())
+    APPLYING_NODES.map(start).map(|apply| apply.wait_with_output().unwrap())
 }
 
 /// The tag of the first node in a layout.
@@ -50,9 +50,17 @@ fn one_of_two_concurrent_applies_commits_and_the_other_fails() {
     let mut wins = [0, 0];
     for round in 1..=rounds {
         let version = round + 1;
-        for node in RIVALS {
-            let mine = format!("round-{round}-by-{node}");
-            ok(&["layout", "assign", &first, "--tag", &mine, "--data", &dir(home, node)]);
+        for node in APPLYING_NODES {
+            let own_tag = format!("round-{round}-by-{node}");
+            ok(&[
+                "layout",
+                "assign",
+                &first,
+                "--tag",
+                &own_tag,
+                "--data",
+                &dir(home, node),
+            ]);
         }
         let outputs = apply_concurrently(home, version);
         let succeeded = outputs.each_ref().map(|output| output.status.success());
@@ -62,18 +70,18 @@ fn one_of_two_concurrent_applies_commits_and_the_other_fails() {
             [true, true] | [false, false] => panic!("round {round}: {outputs:?}"),
         };
         wins[winner] += 1;
-        let loser = String::from_utf8_lossy(&outputs[1 - winner].stderr).into_owned();
+        let loser_error = String::from_utf8_lossy(&outputs[1 - winner].stderr).into_owned();
         let names_conflict = ["layout was committed", "would now be version"]
             .iter()
-            .any(|words| loser.contains(words));
-        assert!(names_conflict && loser.contains("preview"), "{loser}");
-        let expected = format!("round-{round}-by-{}", RIVALS[winner]);
+            .any(|phrase| loser_error.contains(phrase));
+        assert!(names_conflict && loser_error.contains("preview"), "{loser_error}");
+        let expected = format!("round-{round}-by-{}", APPLYING_NODES[winner]);
         let is_settled = |node| {
             let layout = show(home, node);
             layout["version"] == version && layout["state"] == "settled" && tag(&layout, &first) == expected
         };
         dev.wait_until("all know the winner's layout", || (1..=3).all(is_settled));
-        ok(&["layout", "revert", "--data", &dir(home, RIVALS[1 - winner])]);
+        ok(&["layout", "revert", "--data", &dir(home, APPLYING_NODES[1 - winner])]);
     }
     println!("{rounds} rounds: node 1 won {}, node 2 {}", wins[0], wins[1]);
 }

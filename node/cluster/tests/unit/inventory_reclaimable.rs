@@ -5,10 +5,10 @@ use trellis_spec::row::BlockName;
 
 #[test]
 fn block_is_reclaimable_when_its_last_version_is_deleted() {
-    let (mut found, block) = (ReclaimableBlocks::default(), |number| BlockName([number; 32]));
-    found.mark(block(0), 1);
-    found.begin_marks();
-    found.mark(block(1), 1_500_000);
+    let (mut reclaimable, block) = (ReclaimableBlocks::default(), |number| BlockName([number; 32]));
+    reclaimable.mark(block(0), 1);
+    reclaimable.begin_marks();
+    reclaimable.mark(block(1), 1_500_000);
     for (number, due_us) in [
         (2, Some(1)),
         (2, Some(2_000_000)),
@@ -16,8 +16,8 @@ fn block_is_reclaimable_when_its_last_version_is_deleted() {
         (3, None),
         (4, Some(1)),
     ] {
-        found.refer(block(number), due_us);
+        reclaimable.refer(block(number), due_us);
     }
-    found.end_block();
-    assert_eq!(found.sum(10), ByTime::from([(1_000_000, 10), (2_000_000, 20)]));
+    reclaimable.end_block();
+    assert_eq!(reclaimable.sum(10), ByTime::from([(1_000_000, 10), (2_000_000, 20)]));
 }

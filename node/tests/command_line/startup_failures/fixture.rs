@@ -1,13 +1,19 @@
 //! The fixture for startup failures: a node, and snapshots of its files.
 
-use std::process::Stdio;
+use std::collections::BTreeMap;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Command, Output, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::*;
+use super::{Fixture, NOBODY_ID, User};
+use crate::support::{Running, free_ports, ok, text, trellis};
 
 /// The mode, modification time and content of a file.
 type FileState = (u32, (i64, i64), Vec<u8>);
@@ -82,24 +88,24 @@ impl Fixture {
 
     /// A snapshot of all files that a start could change.
     pub(super) fn content(&self) -> BTreeMap<PathBuf, FileState> {
-        let mut found = BTreeMap::new();
+        let mut files = BTreeMap::new();
         let mut dirs = vec![self.home.path().join("one")];
         while let Some(dir) = dirs.pop() {
             for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
-                let meta = entry.metadata().unwrap();
-                let data = if meta.is_file() {
+                let metadata = entry.metadata().unwrap();
+                let data = if metadata.is_file() {
                     fs::read(entry.path()).unwrap()
                 } else {
                     Vec::new()
                 };
                 // Directory times are ignored, because a start creates and removes a temporary file to sync a
                 // directory.
-                let changed = meta.is_file().then(|| (meta.mtime(), meta.mtime_nsec()));
-                found.insert(entry.path(), (meta.mode(), changed.unwrap_or_default(), data));
-                dirs.extend(meta.is_dir().then(|| entry.path()));
+                let modified = metadata.is_file().then(|| (metadata.mtime(), metadata.mtime_nsec()));
+                files.insert(entry.path(), (metadata.mode(), modified.unwrap_or_default(), data));
+                dirs.extend(metadata.is_dir().then(|| entry.path()));
             }
         }
-        found
+        files
     }
 }
 

@@ -1,9 +1,11 @@
 //! The steps of clients and of the collector.
+//!
+//! [`blocks`](crate::worlds::blocks) defines *process*, *collector*, *reference*, *mark* and *view*.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use trellis_spec::block::{Data, DropOutcome, Finding, Placing, UploadVerdict, dropped, proposed_until};
+use trellis_spec::block::{Data, DropOutcome, Finding, Placing, UploadVerdict, drop_if_dead, upload_verdict};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{
     Accepted, Conditional, ConditionalOutcome, Content, Fetch, Input, OpId, Read, ReadOutcome, RoundRequest, Step,
@@ -13,31 +15,31 @@ use trellis_spec::row::{Block, Guard, Row, Swap, UploadState, VersionId};
 use trellis_spec::stamp::Stamp;
 
 use super::last_result::LastResult;
-use super::rules::R;
+use super::rules::BlockRules;
 use super::state::{
     AttemptEnd, Call, Key, NodeReply, Process, RowAttempt, Slot, Stage, State, completion, object, on_scanned,
     reference, upload,
 };
-use super::{Action, BlockWorld, Changes, Losses, Program, ROW_REPLICAS, StragglerTimeout, numbered};
+use super::{Action, BlockWorld, Changes, Losses, Program, ROW_REPLICAS, StragglerTimeout, version_id};
 
 impl BlockWorld {
     pub(super) fn process_actions(&self, state: &State, actions: &mut Vec<Action>) {
-        for (at, process) in (0_u8..).zip(&state.processes) {
+        for (pid, process) in (0_u8..).zip(&state.processes) {
             for (number, node) in (0_u8..).zip(&state.nodes) {
-                if node.slots[usize::from(at)] != Slot::Open || self.has_twin(state, number) {
+                if node.slots[usize::from(pid)] != Slot::Open || self.has_twin(state, number) {
                     continue;
                 }
-                actions.push(Action::Deliver(at, number));
-                if self.plan.losses == Losses::Allowed && at < self.collector() {
-                    actions.push(Action::Lose(at, number));
+                actions.push(Action::Deliver(pid, number));
+                if self.plan.losses == Losses::Allowed && pid < self.collector() {
+                    actions.push(Action::Lose(pid, number));
                 }
-                let keeps = matches!(process.call, Some(Call::Keep { with_data: true, .. }));
-                if keeps && state.crashes < self.plan.crashes {
-                    actions.push(Action::Cut(at, number));
+                let stores_data = matches!(process.call, Some(Call::Keep { with_data: true, .. }));
+                if stores_data && state.crashes < self.plan.crashes {
+                    actions.push(Action::Cut(pid, number));
                 }
             }
-            if self.plan.patience == StragglerTimeout::Short && self.on_timeout(state, at).is_some() {
-                actions.push(Action::Patience(at));
+            if self.plan.patience == StragglerTimeout::Short && self.on_timeout(state, pid).is_some() {
+                actions.push(Action::Patience(pid));
             }
         }
         let collector = &state.processes[usize::from(self.collector())];
@@ -55,8 +57,8 @@ impl BlockWorld {
     }
 
     /// The stage and the step of a process after its straggler timeout; `None` if it would keep waiting.
-    pub(super) fn on_timeout(&self, state: &State, at: u8) -> Option<(Stage, Step<Row, AttemptEnd>)> {
-        let (mut stage, _) = self.replay_round(state, at, None);
+    pub(super) fn on_timeout(&self, state: &State, pid: u8) -> Option<(Stage, Step<Row, AttemptEnd>)> {
+        let (mut stage, _) = self.replay_round(state, pid, None);
         let Stage::Row(_, attempt) = &mut stage else {
             return None;
         };
@@ -67,21 +69,21 @@ impl BlockWorld {
     }
 
     /// The stage of a process after it has received all replies of its round, with that of `last` at the end.
-    pub(super) fn replay_round(&self, state: &State, at: u8, last: Option<u8>) -> (Stage, Step<Row, AttemptEnd>) {
-        let process = &state.processes[usize::from(at)];
+    pub(super) fn replay_round(&self, state: &State, pid: u8, last: Option<u8>) -> (Stage, Step<Row, AttemptEnd>) {
+        let process = &state.processes[usize::from(pid)];
         let mut stage = (*process.stage).clone();
         let mut step = Step::Wait;
         let others = (0_u8..).take(state.nodes.len()).filter(|node| Some(*node) != last);
         for node in others.chain(last) {
-            let Slot::Answered(response) = &state.nodes[usize::from(node)].slots[usize::from(at)] else {
+            let Slot::Answered(node_reply) = &state.nodes[usize::from(node)].slots[usize::from(pid)] else {
                 continue;
             };
             let from = NodeId(u64::from(node));
-            match (&mut stage, response) {
+            match (&mut stage, node_reply) {
                 (Stage::Row(_, attempt), NodeReply::Row(reply)) => {
                     step = attempt.on(Input::Reply(process.round, from, reply.clone()));
                 }
-                (Stage::Placing(placing), NodeReply::Kept(kept)) => placing.on_kept(from, *kept),
+                (Stage::Placing(placing), NodeReply::Kept(reply)) => placing.on_reply(from, *reply),
                 (Stage::Listing(listing), NodeReply::Scanned(scanned)) => {
                     step = on_scanned(listing, from, scanned.clone());
                 }
@@ -91,35 +93,35 @@ impl BlockWorld {
         (stage, step)
     }
 
-    pub(super) fn act(&self, state: &mut State, action: Action) {
+    pub(super) fn apply(&self, state: &mut State, action: Action) {
         match action {
-            Action::Inquire(version) => self.inquire(state, numbered(version)),
-            Action::Deliver(at, node) => self.deliver(state, at, node),
-            Action::Lose(at, node) => self.serve_only(state, at, node, false),
-            Action::Cut(at, node) => {
+            Action::Inquire(version) => self.inquire(state, version_id(version)),
+            Action::Deliver(pid, node) => self.deliver(state, pid, node),
+            Action::Lose(pid, node) => self.serve_only(state, pid, node, false),
+            Action::Cut(pid, node) => {
                 state.crashes += 1;
-                self.serve_only(state, at, node, true);
+                self.serve_only(state, pid, node, true);
             }
-            Action::Patience(at) => {
-                if let Some((stage, step)) = self.on_timeout(state, at) {
-                    state.process(at).stage = Arc::new(stage);
-                    self.on_step(state, at, step);
+            Action::Patience(pid) => {
+                if let Some((stage, step)) = self.on_timeout(state, pid) {
+                    state.process(pid).stage = Arc::new(stage);
+                    self.on_step(state, pid, step);
                 }
             }
-            Action::Late(at, index) => {
-                let node = state.node(at);
+            Action::Late(node, index) => {
+                let node = state.node(node);
                 if let Some(call) = node.late.iter().nth(index.into()).cloned() {
                     node.late.remove(&call);
                     self.handle(node, &call, false);
                 }
             }
-            Action::Drop(at, version) => {
-                let version = numbered(version);
+            Action::Drop(node, version) => {
+                let version = version_id(version);
                 state.dropped = true;
                 let dead = state.dead.get(&version).cloned();
-                let node = state.node(at);
+                let node = state.node(node);
                 if let (Some(reference), Some(dead)) = (node.references.get(&version), &dead) {
-                    match dropped(reference, dead, node.references.len() > 1, 0) {
+                    match drop_if_dead(reference, dead, node.references.len() > 1, 0) {
                         DropOutcome::Gone => _ = node.references.remove(&version),
                         DropOutcome::Replaced(mark) => {
                             node.references.remove(&version);
@@ -129,13 +131,13 @@ impl BlockWorld {
                     }
                 }
             }
-            Action::Relay(at, source, target) => self.start_relay(state, at, source, target),
+            Action::Relay(pid, source, target) => self.start_relay(state, pid, source, target),
             Action::ContinueRelay => self.continue_relay(state),
-            Action::Notice(at) => state.node(at).noticed = true,
-            Action::Delete(at) => {
-                state.deleted |= state.nodes[usize::from(at)].data == Data::Verified;
-                let node = state.node(at);
-                (node.data, node.mark, node.noticed) = (Data::Absent, None, false);
+            Action::Notice(node) => state.node(node).found_unreferenced = true,
+            Action::Delete(node) => {
+                state.deleted |= state.nodes[usize::from(node)].data == Data::Verified;
+                let node = state.node(node);
+                (node.data, node.mark, node.found_unreferenced) = (Data::Absent, None, false);
             }
             Action::Learn
             | Action::Pull(..)
@@ -147,12 +149,12 @@ impl BlockWorld {
     }
 
     /// Starts a client, or restarts it with a new version, at a time later than `above`.
-    pub(super) fn start_client(&self, state: &mut State, at: u8, above: u64) {
-        let program = self.plan.programs[usize::from(at)];
-        let time = state.times[usize::from(at)].max(above + 1);
-        let process = state.process(at);
-        process.version = Self::version(at, process.tries);
-        process.stamp = Stamp::new(time, u64::from(at) + 1);
+    pub(super) fn start_client(&self, state: &mut State, pid: u8, above: u64) {
+        let program = self.plan.programs[usize::from(pid)];
+        let time = state.start_times[usize::from(pid)].max(above + 1);
+        let process = state.process(pid);
+        process.version = Self::version(pid, process.tries);
+        process.stamp = Stamp::new(time, u64::from(pid) + 1);
         (process.step, process.stamps) = (0, 0);
         process.until = match program {
             Program::Put | Program::Copy => time + self.plan.valid,
@@ -160,34 +162,34 @@ impl BlockWorld {
             Program::Upload | Program::Resume | Program::Finish => 0,
         };
         match program {
-            Program::Put | Program::Copy | Program::Upload => self.place(state, at, program != Program::Copy),
+            Program::Put | Program::Copy | Program::Upload => self.store_block(state, pid, program != Program::Copy),
             Program::Delete => {
                 let write = Self::write(process, WriteMode::Strict, Content::Tombstone);
-                self.run_attempt(state, at, Key::Object, RowAttempt::Write(write));
+                self.run_attempt(state, pid, Key::Object, RowAttempt::Write(write));
             }
             Program::Resume | Program::Finish => {
                 process.until = time;
                 let write = Self::write(process, WriteMode::Strict, Content::Value(object(process.version)));
-                self.run_attempt(state, at, Key::Object, RowAttempt::Write(write));
+                self.run_attempt(state, pid, Key::Object, RowAttempt::Write(write));
             }
             Program::Abort => {
                 let read = Read::new(Self::row_sets(), Fetch::Head);
-                self.run_attempt(state, at, Key::Upload, RowAttempt::Read(read));
+                self.run_attempt(state, pid, Key::Upload, RowAttempt::Read(read));
             }
             Program::Change => {
                 let read = Read::new(Self::row_sets(), Fetch::Head);
-                self.run_attempt(state, at, Key::Object, RowAttempt::Read(read));
+                self.run_attempt(state, pid, Key::Object, RowAttempt::Read(read));
             }
-            Program::DropBucket => self.continue_deletion(state, at),
+            Program::DropBucket => self.continue_deletion(state, pid),
         }
     }
 
-    fn write(process: &Process, mode: WriteMode, content: Content<Row>) -> Write<Row, R> {
+    fn write(process: &Process, mode: WriteMode, content: Content<Row>) -> Write<Row, BlockRules> {
         Write::new(mode, Self::row_sets(), OpId(process.version.0), content, process.until)
     }
 
-    pub(super) fn place(&self, state: &mut State, at: u8, with_data: bool) {
-        let process = state.process(at);
+    pub(super) fn store_block(&self, state: &mut State, pid: u8, with_data: bool) {
+        let process = state.process(pid);
         let reference = reference(process.version, process.until);
         let view = process.view;
         let sets = Self::sets(view);
@@ -197,56 +199,56 @@ impl BlockWorld {
             with_data,
             view,
         };
-        self.send(state, at, call, sets.members().into_iter().map(index));
+        self.send(state, pid, call, sets.members().into_iter().map(node_index));
     }
 
     /// Starts a round. Unserved requests of the previous round can still arrive.
-    pub(super) fn send(&self, state: &mut State, at: u8, call: Call, nodes: impl Iterator<Item = u8>) {
-        self.end_round(state, at);
-        state.process(at).call = Some(call);
-        nodes.for_each(|node| state.node(node).slots[usize::from(at)] = Slot::Open);
+    pub(super) fn send(&self, state: &mut State, pid: u8, call: Call, nodes: impl Iterator<Item = u8>) {
+        self.end_round(state, pid);
+        state.process(pid).call = Some(call);
+        nodes.for_each(|node| state.node(node).slots[usize::from(pid)] = Slot::Open);
     }
 
-    fn end_round(&self, state: &mut State, at: u8) {
-        let call = state.process(at).call.take();
+    fn end_round(&self, state: &mut State, pid: u8) {
+        let call = state.process(pid).call.take();
         if let Some(relay) = &mut state.relay {
-            relay.caller.take_if(|caller| *caller == at);
+            relay.caller.take_if(|caller| *caller == pid);
         }
         for number in (0..).take(state.nodes.len()) {
-            if state.nodes[usize::from(number)].slots[usize::from(at)] == Slot::Empty {
+            if state.nodes[usize::from(number)].slots[usize::from(pid)] == Slot::Empty {
                 continue;
             }
             let node = state.node(number);
-            let slot = std::mem::take(&mut node.slots[usize::from(at)]);
+            let slot = std::mem::take(&mut node.slots[usize::from(pid)]);
             if let (Slot::Open, Some(call)) = (slot, &call) {
                 node.late.insert(call.clone());
             }
         }
     }
 
-    pub(super) fn finish(&self, state: &mut State, at: u8) {
-        self.end_round(state, at);
-        state.process(at).stage = Arc::new(Stage::Done);
+    pub(super) fn finish(&self, state: &mut State, pid: u8) {
+        self.end_round(state, pid);
+        state.process(pid).stage = Arc::new(Stage::Done);
     }
 
-    pub(super) fn run_attempt(&self, state: &mut State, at: u8, key: Key, mut attempt: RowAttempt) {
-        let process = state.process(at);
+    pub(super) fn run_attempt(&self, state: &mut State, pid: u8, key: Key, mut attempt: RowAttempt) {
+        let process = state.process(pid);
         let step = attempt.on(Input::Start(process.stamp));
         process.stage = Arc::new(Stage::Row(key, attempt));
-        self.on_step(state, at, step);
+        self.on_step(state, pid, step);
     }
 
-    pub(super) fn on_step(&self, state: &mut State, at: u8, mut step: Step<Row, AttemptEnd>) {
+    pub(super) fn on_step(&self, state: &mut State, pid: u8, mut step: Step<Row, AttemptEnd>) {
         loop {
             step = match step {
                 Step::Wait => return,
-                Step::Ask(ask) => return self.send_to_row(state, at, ask),
-                Step::Done(ended) => return self.on_ended(state, at, ended),
-                Step::Again { above } => match self.retry(state, at, above) {
+                Step::Ask(round_request) => return self.send_to_row(state, pid, round_request),
+                Step::Done(outcome) => return self.on_attempt_end(state, pid, outcome),
+                Step::Again { above } => match self.retry(state, pid, above) {
                     Some(step) => step,
                     None => {
-                        state.process(at).result = LastResult::OutOfStamps;
-                        return self.finish(state, at);
+                        state.process(pid).result = LastResult::OutOfStamps;
+                        return self.finish(state, pid);
                     }
                 },
             }
@@ -254,54 +256,54 @@ impl BlockWorld {
     }
 
     /// Retries an attempt under a new stamp; `None` if the operation has used all its stamps.
-    fn retry(&self, state: &mut State, at: u8, above: Stamp) -> Option<Step<Row, AttemptEnd>> {
-        let by = u64::from(at) + 1;
+    fn retry(&self, state: &mut State, pid: u8, above: Stamp) -> Option<Step<Row, AttemptEnd>> {
+        let issuer = u64::from(pid) + 1;
         // An inquiry starts without a stamp, so the collector gets one more.
-        let most = self.plan.stamps + u8::from(at == self.collector());
-        let process = state.process(at);
+        let max_stamps = self.plan.stamps + u8::from(pid == self.collector());
+        let process = state.process(pid);
         process.stamps += 1;
-        if process.stamps > most {
+        if process.stamps > max_stamps {
             return None;
         }
-        process.stamp = Stamp::new(above.time + 1, by);
+        process.stamp = Stamp::new(above.time + 1, issuer);
         match Arc::make_mut(&mut process.stage) {
             Stage::Row(_, attempt) => Some(attempt.on(Input::Again(process.stamp))),
             Stage::Placing(_) | Stage::Listing(_) | Stage::Done => None,
         }
     }
 
-    fn send_to_row(&self, state: &mut State, at: u8, ask: RoundRequest<Row>) {
-        let process = state.process(at);
+    fn send_to_row(&self, state: &mut State, pid: u8, round_request: RoundRequest<Row>) {
+        let process = state.process(pid);
         let Stage::Row(key, _) = *process.stage else { return };
-        process.round = ask.round;
+        process.round = round_request.round;
         // Only full reads address a single node, and this world has none.
-        self.send(state, at, Call::Row(key, ask.request), 0..ROW_REPLICAS);
+        self.send(state, pid, Call::Row(key, round_request.request), 0..ROW_REPLICAS);
     }
 
     /// Writes the row that refers to the block, now that the block is stored.
-    pub(super) fn on_stored(&self, state: &mut State, at: u8) {
-        self.end_round(state, at);
-        let process = state.process(at);
+    pub(super) fn on_stored(&self, state: &mut State, pid: u8) {
+        self.end_round(state, pid);
+        let process = state.process(pid);
         process.result = LastResult::Stored;
         let (version, view) = (process.version, process.view);
         if view == super::first_view() {
             state.stored_before.insert(version);
         }
-        if self.moves() {
-            return self.write_at_once(state, at);
+        if self.has_layout_change() {
+            return self.write_at_once(state, pid);
         }
-        let process = state.process(at);
-        match self.plan.programs[usize::from(at)] {
+        let process = state.process(pid);
+        match self.plan.programs[usize::from(pid)] {
             Program::Put | Program::Copy => {
                 let content = Content::Value(object(process.version));
                 let write = Self::write(process, WriteMode::Available, content);
-                self.run_attempt(state, at, Key::Object, RowAttempt::Write(write));
+                self.run_attempt(state, pid, Key::Object, RowAttempt::Write(write));
             }
             Program::Upload => {
                 let claim = UploadState::Completing(completion(process.version, process.stamp));
                 process.step = 1;
                 let until = process.stamp.time;
-                self.move_upload(state, at, OpId::default(), claim, until);
+                self.swap_upload(state, pid, OpId::default(), claim, until);
             }
             Program::Delete | Program::Abort | Program::Resume | Program::Finish => {}
             Program::DropBucket | Program::Change => {}
@@ -309,8 +311,8 @@ impl BlockWorld {
     }
 
     /// Writes the object's row in one step. In worlds with a layout change, only the later steps are of interest.
-    fn write_at_once(&self, state: &mut State, at: u8) {
-        let process = state.process(at);
+    fn write_at_once(&self, state: &mut State, pid: u8) {
+        let process = state.process(pid);
         process.result = LastResult::StoredAndWritten;
         let (ballot, version) = (process.stamp, process.version);
         let accepted = Accepted {
@@ -325,32 +327,35 @@ impl BlockWorld {
                 (cell.promised, cell.accepted) = (ballot, Some(accepted.clone()));
             }
         }
-        self.finish(state, at);
+        self.finish(state, pid);
     }
 
-    fn move_upload(&self, state: &mut State, at: u8, from: OpId, to: UploadState, until: u64) {
-        let process = state.process(at);
-        let op = OpId([0x80 + at * TRIES + process.step; 16]);
+    fn swap_upload(&self, state: &mut State, pid: u8, from: OpId, to: UploadState, until: u64) {
+        let process = state.process(pid);
+        let op = OpId([0x80 + pid * OP_IDS_PER_CLIENT + process.step; 16]);
         process.upload = op;
         let swap = Swap {
             guard: Guard::MadeBy(from),
             content: Content::Value(upload(to, until)),
         };
         let swap = Conditional::new(Self::row_sets(), op, swap, u64::MAX);
-        self.run_attempt(state, at, Key::Upload, RowAttempt::Swap(swap));
+        self.run_attempt(state, pid, Key::Upload, RowAttempt::Swap(swap));
     }
 
     /// Changes an object's metadata, which writes the same version again.
-    fn change(&self, state: &mut State, at: u8, found: &Accepted<Row>) {
-        let process = state.process(at);
-        if found.content.live().is_none() {
-            return self.finish(state, at);
+    fn change_metadata(&self, state: &mut State, pid: u8, row: &Accepted<Row>) {
+        let process = state.process(pid);
+        if row.content.live().is_none() {
+            return self.finish(state, pid);
         }
-        process.stamp = process.stamp.max(Stamp::new(found.ballot.time + 1, process.stamp.by.0));
-        let (op, content) = (OpId([0x80 + at * TRIES; 16]), Content::Value(object(process.version)));
+        process.stamp = process.stamp.max(Stamp::new(row.ballot.time + 1, process.stamp.by.0));
+        let (op, content) = (
+            OpId([0x80 + pid * OP_IDS_PER_CLIENT; 16]),
+            Content::Value(object(process.version)),
+        );
         let attempt = match self.plan.changes {
             Changes::Guarded => {
-                let guard = Guard::MadeBy(found.op);
+                let guard = Guard::MadeBy(row.op);
                 RowAttempt::Swap(Conditional::new(
                     Self::row_sets(),
                     op,
@@ -360,35 +365,35 @@ impl BlockWorld {
             }
             Changes::Blind => RowAttempt::Write(Self::write(process, WriteMode::Available, content)),
         };
-        self.run_attempt(state, at, Key::Object, attempt);
+        self.run_attempt(state, pid, Key::Object, attempt);
     }
 
-    pub(super) fn on_ended(&self, state: &mut State, at: u8, ended: AttemptEnd) {
-        self.end_round(state, at);
-        let process = state.process(at);
-        process.result = LastResult::of(&ended);
+    pub(super) fn on_attempt_end(&self, state: &mut State, pid: u8, outcome: AttemptEnd) {
+        self.end_round(state, pid);
+        let process = state.process(pid);
+        process.result = LastResult::of(&outcome);
         let step = process.step;
-        let program = self.plan.programs.get(usize::from(at));
+        let program = self.plan.programs.get(usize::from(pid));
         let is_upload = program == Some(&Program::Upload);
         if program == Some(&Program::DropBucket) {
-            return self.on_deletion(state, at, ended);
+            return self.on_deletion(state, pid, outcome);
         }
-        match ended {
+        match outcome {
             AttemptEnd::Write(WriteOutcome::Written(_)) if is_upload => {
                 process.step = 3;
                 let claimed = process.upload;
                 let completed = UploadState::Completed(completion(process.version, process.stamp));
                 let until = process.stamp.time;
                 process.stamp = Stamp::new(process.stamp.time + 1, process.stamp.by.0);
-                self.move_upload(state, at, claimed, completed, until);
+                self.swap_upload(state, pid, claimed, completed, until);
             }
             AttemptEnd::Write(WriteOutcome::Unknown) if program == Some(&Program::Put) => {
                 process.tries += 1;
-                let seen = process.stamp.time;
+                let last_time = process.stamp.time;
                 if process.tries < self.plan.versions {
-                    self.start_client(state, at, seen);
+                    self.start_client(state, pid, last_time);
                 } else {
-                    self.finish(state, at);
+                    self.finish(state, pid);
                 }
             }
             AttemptEnd::Swap(ConditionalOutcome::Written(_)) if is_upload && step == 1 => {
@@ -396,53 +401,55 @@ impl BlockWorld {
                 process.until = process.stamp.time;
                 let content = Content::Value(object(process.version));
                 let write = Self::write(process, WriteMode::Strict, content);
-                self.run_attempt(state, at, Key::Object, RowAttempt::Write(write));
+                self.run_attempt(state, pid, Key::Object, RowAttempt::Write(write));
             }
-            AttemptEnd::Read(ReadOutcome::Found(Some(found))) if at == self.collector() => {
-                let fate = match found.content.live() {
+            AttemptEnd::Read(ReadOutcome::Found(Some(accepted))) if pid == self.collector() => {
+                let verdict = match accepted.content.live() {
                     Some(Row::Bucket(bucket)) => return self.on_bucket(state, bucket),
-                    Some(Row::Upload(upload)) => proposed_until::<R>(upload),
+                    Some(Row::Upload(upload)) => upload_verdict::<BlockRules>(upload),
                     Some(_) | None => UploadVerdict::Kept,
                 };
-                match fate {
+                match verdict {
                     UploadVerdict::Kept => self.inquire_bucket(state),
                     UploadVerdict::UpToObject(until) => self.inquire_object(state, until),
                 }
             }
-            AttemptEnd::Read(ReadOutcome::Found(Some(found))) if program == Some(&Program::Change) => {
-                self.change(state, at, &found);
+            AttemptEnd::Read(ReadOutcome::Found(Some(accepted))) if program == Some(&Program::Change) => {
+                self.change_metadata(state, pid, &accepted);
             }
-            AttemptEnd::Read(ReadOutcome::Found(Some(found))) => {
+            AttemptEnd::Read(ReadOutcome::Found(Some(accepted))) => {
                 process.step = 1;
-                match found.content.live() {
+                match accepted.content.live() {
                     Some(Row::Upload(row))
                         if !matches!(row.state, UploadState::Completed(_) | UploadState::Aborted) =>
                     {
                         let until = row.until;
-                        process.stamp = process.stamp.max(Stamp::new(found.ballot.time + 1, process.stamp.by.0));
-                        self.move_upload(state, at, found.op, UploadState::Aborted, until);
+                        process.stamp = process
+                            .stamp
+                            .max(Stamp::new(accepted.ballot.time + 1, process.stamp.by.0));
+                        self.swap_upload(state, pid, accepted.op, UploadState::Aborted, until);
                     }
-                    Some(_) | None => self.finish(state, at),
+                    Some(_) | None => self.finish(state, pid),
                 }
             }
             AttemptEnd::Inquiry(Finding::Dead(dead)) => {
                 let version = process.version;
                 state.dead.insert(version, dead);
-                self.finish(state, at);
+                self.finish(state, pid);
             }
             AttemptEnd::Inquiry(Finding::Unreached) => self.inquire_bucket(state),
             AttemptEnd::Inquiry(Finding::Alive(_))
             | AttemptEnd::Write(_)
             | AttemptEnd::Swap(_)
             | AttemptEnd::Read(_)
-            | AttemptEnd::Listed(_) => self.finish(state, at),
+            | AttemptEnd::Listed(_) => self.finish(state, pid),
         }
     }
 }
 
 /// The number of operation IDs that each client has for its compare-and-swaps.
-const TRIES: u8 = 4;
+const OP_IDS_PER_CLIENT: u8 = 4;
 
-fn index(node: NodeId) -> u8 {
+fn node_index(node: NodeId) -> u8 {
     u8::try_from(node.0).unwrap_or(u8::MAX)
 }

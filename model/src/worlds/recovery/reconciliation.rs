@@ -1,4 +1,7 @@
-//! The reconciliation that each node runs after a force.
+//! The reconciliation that each node runs after a forced layout: it surveys the shards, repairs the bucket's row, and
+//! restores the fences.
+//!
+//! [`recovery`](crate::worlds::recovery) defines *shard*, *map*, *fence*, *gate* and *header*.
 
 use std::sync::Arc;
 
@@ -12,9 +15,9 @@ use super::rebuild::Rebuild;
 use super::state::{LOG, OBJECT, State, VERSION, index, is_locked};
 use crate::worlds::rules::MutantRules;
 
-/// The next step. A step that fails starts the reconciliation again.
+/// The next step of a reconciliation. A step that fails starts the reconciliation again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Pass {
+pub(super) enum Reconciliation {
     /// Reads the fence and the gate of the next shard. After the last shard, it reads the item and replaces the
     /// bucket's row.
     Surveying(Vec<(Option<Arc<Fence>>, GateState)>),
@@ -24,44 +27,47 @@ pub(super) enum Pass {
     Fencing(Arc<ShardMap>, Vec<usize>),
 }
 
-impl Default for Pass {
+impl Default for Reconciliation {
     fn default() -> Self {
-        Pass::Surveying(Vec::new())
+        Reconciliation::Surveying(Vec::new())
     }
 }
 
-impl Pass {
+impl Reconciliation {
     pub(super) fn fencing(map: Arc<ShardMap>, newest: &[Fence]) -> Self {
         let shards = fences_to_restore::<MutantRules>(&map, newest);
-        Pass::Fencing(map, shards.into_iter().map(index).collect())
+        Reconciliation::Fencing(map, shards.into_iter().map(index).collect())
     }
 }
 
 impl State {
     pub(super) fn reconcile(&mut self, node: usize) {
-        let next = match std::mem::take(&mut self.nodes[node].pass) {
-            Pass::Surveying(mut survey) => match self.shards.get(survey.len()) {
+        let next = match std::mem::take(&mut self.nodes[node].reconciliation) {
+            Reconciliation::Surveying(mut survey) => match self.shards.get(survey.len()) {
                 Some(shard) if self.system.is_damaged(node) => {
-                    survey.push((shard.now.fence.clone(), shard.now.gate));
-                    Some(Pass::Surveying(survey))
+                    survey.push((shard.current.fence.clone(), shard.current.gate));
+                    Some(Reconciliation::Surveying(survey))
                 }
                 Some(_) | None => Some(self.repair_row(node, &survey)),
             },
-            Pass::Rebuilding(rebuild) => self.continue_rebuild(node, *rebuild),
-            Pass::Fencing(map, mut shards) => match shards.pop() {
-                Some(shard) => self.send_header(&map, shard).map(|()| Pass::Fencing(map, shards)),
+            Reconciliation::Rebuilding(rebuild) => self.continue_rebuild(node, *rebuild),
+            Reconciliation::Fencing(map, mut shards) => match shards.pop() {
+                Some(shard) => self
+                    .send_header(&map, shard)
+                    .map(|()| Reconciliation::Fencing(map, shards)),
                 None => self.finish(node, &map),
             },
         };
-        self.nodes[node].pass = next.unwrap_or_default();
+        self.nodes[node].reconciliation = next.unwrap_or_default();
     }
 
-    /// The node writes the gates afterwards, but tolerates a failure, so the model omits that write.
-    fn repair_row(&mut self, node: usize, survey: &[(Option<Arc<Fence>>, GateState)]) -> Pass {
+    /// Repairs the bucket's row from the survey. The node writes the gates afterwards, but tolerates a failure, so the
+    /// model omits that write.
+    fn repair_row(&mut self, node: usize, survey: &[(Option<Arc<Fence>>, GateState)]) -> Reconciliation {
         self.read_row(node);
         let row = self.row().clone();
         if row.state == BucketState::Deleted {
-            return Pass::Fencing(row.map, Vec::new());
+            return Reconciliation::Fencing(row.map, Vec::new());
         }
         let fences: Vec<Fence> = survey
             .iter()
@@ -76,7 +82,7 @@ impl State {
             ..Survivors::default()
         };
         if self.system.is_damaged(node) {
-            let items = &self.items.now;
+            let items = &self.items.current;
             survivors.gates.push(items.gate);
             survivors.has_items = items.rows[OBJECT].is_some() || items.gate != GateState::default();
         }
@@ -85,26 +91,26 @@ impl State {
         let has_rival_rows = rival.is_some_and(|(shard, keys)| self.lowest_key(shard, &keys).is_some());
         if let Some(frozen) = row.map.frozen::<MutantRules>(&fences, has_rival_rows) {
             let record = record.unwrap_or(row.record);
-            return Pass::Rebuilding(Box::new(Rebuild::new(row, record, frozen)));
+            return Reconciliation::Rebuilding(Box::new(Rebuild::new(row, record, frozen)));
         }
         if let Some(record) = record {
-            self.system.now.state = BucketState::Active;
+            self.system.current.state = BucketState::Active;
             self.write_record(node, record);
         }
-        Pass::fencing(row.map, &newest)
+        Reconciliation::fencing(row.map, &newest)
     }
 
-    fn finish(&mut self, node: usize, map: &ShardMap) -> Option<Pass> {
-        let copying = map.moving().filter(|moving| moving.stage == Stage::Copying);
+    fn finish(&mut self, node: usize, map: &ShardMap) -> Option<Reconciliation> {
+        let copying = map.current_move().filter(|moving| moving.stage == Stage::Copying);
         let is_joining = copying.is_some_and(|moving| self.shards[index(moving.source)].is_damaged(node));
         if is_joining && self.row().state != BucketState::Deleted {
             (*self.row().map == *map).then_some(())?;
             if self.row().state != BucketState::Active {
-                self.system.now.state = BucketState::Active;
+                self.system.current.state = BucketState::Active;
                 self.write_record(node, self.row().record);
             }
             self.write_map(node, self.changed_map(Change::Join(Stamp::ZERO))?);
-            return Some(Pass::fencing(self.row().map.clone(), &[]));
+            return Some(Reconciliation::fencing(self.row().map.clone(), &[]));
         }
         let recovery = &mut self.nodes[node].recovery;
         recovery.reconciled = recovery.forced;
@@ -115,15 +121,15 @@ impl State {
         if !self.is_reconciled && self.row().state != BucketState::Deleted {
             // Whatever is readable now must stay so.
             let route = self.route(&self.row().map);
-            let found = self.read(&route);
-            self.expected = [OBJECT, VERSION, LOG].map(|row| self.expected[row].max(found[row]));
+            let readable = self.read(&route);
+            self.expected = [OBJECT, VERSION, LOG].map(|row| self.expected[row].max(readable[row]));
         }
         (self.is_reconciled, self.owners) = (true, Vec::new());
-        Some(Pass::default())
+        Some(Reconciliation::default())
     }
 
     pub(super) fn audit(&mut self) {
-        if self.shards.iter().flat_map(|shard| &shard.now.rows).any(is_locked) {
+        if self.shards.iter().flat_map(|shard| &shard.current.rows).any(is_locked) {
             self.restore_object_lock(0);
         }
         self.is_audited = true;
@@ -136,7 +142,7 @@ impl State {
         };
         let record = self.row().record.reconciled::<MutantRules>(&survivors);
         if let Some(record) = record.filter(|_| self.row().state != BucketState::Deleted) {
-            self.system.now.state = BucketState::Active;
+            self.system.current.state = BucketState::Active;
             self.write_record(node, record);
         }
     }

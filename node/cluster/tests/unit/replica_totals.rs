@@ -13,10 +13,8 @@ use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::digest::leaves::Tree;
 use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{Accepted, Cell, Content};
-use trellis_spec::register::{Copied, Fetch, OpId};
-use trellis_spec::row::Row;
-use trellis_spec::row::{BucketId, BucketName, RowKey};
+use trellis_spec::register::{Accepted, Cell, Content, Copied, Fetch, OpId};
+use trellis_spec::row::{BucketId, BucketName, Row, RowKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
 use trellis_storage::{Flush, MemoryDisk, MemoryRows, SpaceClass};
@@ -45,7 +43,7 @@ fn open(env: &Env, disk: &MemoryDisk) -> (Arc<MemoryRows>, Cells) {
 }
 
 impl Fixture {
-    fn begin(env: Env, seed: u64) -> Self {
+    fn new(env: Env, seed: u64) -> Self {
         let disk = MemoryDisk::new();
         let (rows, cells) = open(&env, &disk);
         let now_us = 1_000_000;
@@ -59,12 +57,12 @@ impl Fixture {
         }
     }
 
-    fn pick(&self, below: u64) -> u64 {
+    fn random_below(&self, below: u64) -> u64 {
         self.env.random_u64() % below
     }
 
     fn key(&self) -> RowKey {
-        format!("row {:03}", self.pick(350)).into_bytes()
+        format!("row {:03}", self.random_below(350)).into_bytes()
     }
 
     fn cell(&self, key: &[u8]) -> Cell<Row> {
@@ -73,12 +71,12 @@ impl Fixture {
 
     fn value(&self) -> Accepted<Row> {
         let bucket = BucketId([7; 16]);
-        let content = match self.pick(3) {
+        let content = match self.random_below(3) {
             0 => Content::Tombstone,
             _ => Content::Value(Row::Name(BucketName { bucket })),
         };
         Accepted {
-            ballot: Stamp::new(self.now_us - self.pick(2 * AGE_US), 1),
+            ballot: Stamp::new(self.now_us - self.random_below(2 * AGE_US), 1),
             op: OpId(self.env.random_id()),
             base: None,
             content,
@@ -94,7 +92,7 @@ impl Fixture {
     fn step(&mut self) {
         let key = self.key();
         let before = self.cell(&key);
-        match self.pick(100) {
+        match self.random_below(100) {
             0..50 => {
                 let mut after = before.clone();
                 after.accepted = Some(self.value());
@@ -115,16 +113,16 @@ impl Fixture {
                 rows.purge(EPOCH, &[&key, &self.key(), &key], Stamp::ZERO).unwrap();
             }
             78..96 => {
-                let read = self
+                let progress = self
                     .cells
                     .lock(EPOCH.partition)
                     .advance_scan(EPOCH, self.now_us)
                     .unwrap();
-                assert_ne!(read, ScanProgress::Mismatch, "seed {}", self.seed);
+                assert_ne!(progress, ScanProgress::Mismatch, "seed {}", self.seed);
             }
             96..98 => self.now_us += AGE_US / 7,
             98 => self.rows.flush(),
-            _ if self.pick(4) > 0 => {
+            _ if self.random_below(4) > 0 => {
                 self.disk.cut_power(self.env.random_u64());
                 (self.rows, self.cells) = open(&self.env, &self.disk);
             }
@@ -142,29 +140,29 @@ impl Fixture {
         [DigestScope::Values { tombstones_since_us }, DigestScope::Everything]
     }
 
-    fn kept(&self) -> Option<[RowSum; 2]> {
+    fn running_sums(&self) -> Option<[RowSum; 2]> {
         let mut rows = self.cells.lock(EPOCH.partition);
-        let [values, everything] = self.scopes().map(|summed| rows.sum(EPOCH, summed, ME, self.now_us));
+        let [values, everything] = self.scopes().map(|scope| rows.sum(EPOCH, scope, ME, self.now_us));
         Some([values?.value, everything?.value])
     }
 
     /// Recomputes both digests from a full scan.
-    fn read(&self) -> [RowSum; 2] {
+    fn scanned_sums(&self) -> [RowSum; 2] {
         let range = self.cells.scan(EPOCH, b"", None, 1_000, usize::MAX).unwrap().value;
-        let (mut sums, mut apart) = (<[RowSum; 2]>::default(), Tree::default());
+        let (mut sums, mut unsettled) = (<[RowSum; 2]>::default(), Tree::default());
         for (key, cell) in range.cells {
             let is_compared =
-                |held: &Accepted<Row>| held.content.live().is_some() || held.ballot.time >= self.since_us();
-            if cell.is_outbid() {
-                apart.add(&key, &[]);
+                |accepted: &Accepted<Row>| accepted.content.live().is_some() || accepted.ballot.time >= self.since_us();
+            if cell.has_open_promise() {
+                unsettled.add(&key, &[]);
             }
-            let Some(held) = cell.accepted else { continue };
-            sums[1].add(&key, &held);
-            if is_compared(&held) {
-                sums[0].add(&key, &held);
+            let Some(accepted) = cell.accepted else { continue };
+            sums[1].add(&key, &accepted);
+            if is_compared(&accepted) {
+                sums[0].add(&key, &accepted);
             }
         }
-        sums[1].tree.set_apart(&apart, ME);
+        sums[1].tree.salt_leaves(&unsettled, ME);
         sums
     }
 }
@@ -174,12 +172,12 @@ fn incremental_digests_match_a_full_scan_after_any_operations() {
     let mut compared = 0;
     for seed in 0..8 {
         compared += Simulation::run(seed, |simulation| async move {
-            let mut fixture = Fixture::begin(simulation.node("node").env(), seed);
+            let mut fixture = Fixture::new(simulation.node("node").env(), seed);
             let mut compared = 0;
             for step in 0..1_000 {
                 fixture.step();
-                if let Some(kept) = fixture.kept() {
-                    assert_eq!(kept, fixture.read(), "seed {seed}, step {step}");
+                if let Some(running_sums) = fixture.running_sums() {
+                    assert_eq!(running_sums, fixture.scanned_sums(), "seed {seed}, step {step}");
                     compared += 1;
                 }
             }
@@ -192,7 +190,7 @@ fn incremental_digests_match_a_full_scan_after_any_operations() {
 #[test]
 fn rescan_detects_a_lost_row() {
     Simulation::run(1, |simulation| async move {
-        let fixture = Fixture::begin(simulation.node("node").env(), 1);
+        let fixture = Fixture::new(simulation.node("node").env(), 1);
         for number in 0..250 {
             let after = Cell {
                 promised: Stamp::ZERO,
@@ -200,12 +198,12 @@ fn rescan_detects_a_lost_row() {
             };
             fixture.replace(format!("row {number:03}").as_bytes(), &Cell::default(), after);
         }
-        let read_all = |cells: &Cells| {
-            let read = || cells.lock(EPOCH.partition).advance_scan(EPOCH, fixture.now_us).unwrap();
-            std::iter::repeat_with(read).find(|read| *read != ScanProgress::More)
+        let scan_all = |cells: &Cells| {
+            let step = || cells.lock(EPOCH.partition).advance_scan(EPOCH, fixture.now_us).unwrap();
+            std::iter::repeat_with(step).find(|progress| *progress != ScanProgress::More)
         };
         assert_eq!(
-            [read_all(&fixture.cells), read_all(&fixture.cells)],
+            [scan_all(&fixture.cells), scan_all(&fixture.cells)],
             [Some(ScanProgress::Finished); 2]
         );
         // A second `Cells` changes the rows, bypassing the lock and the cached digests.
@@ -215,12 +213,15 @@ fn rescan_detects_a_lost_row() {
             fixture
                 .cell(key)
                 .accepted
-                .is_some_and(|held| held.content.live().is_some())
+                .is_some_and(|accepted| accepted.content.live().is_some())
         };
-        let gone = keys.find(is_live).unwrap();
-        other.lock(EPOCH.partition).purge(EPOCH, &[&gone], Stamp::ZERO).unwrap();
-        assert_eq!(read_all(&fixture.cells), Some(ScanProgress::Mismatch));
-        assert_eq!(fixture.kept().unwrap(), fixture.read());
-        assert_eq!(read_all(&fixture.cells), Some(ScanProgress::Finished));
+        let removed_key = keys.find(is_live).unwrap();
+        other
+            .lock(EPOCH.partition)
+            .purge(EPOCH, &[&removed_key], Stamp::ZERO)
+            .unwrap();
+        assert_eq!(scan_all(&fixture.cells), Some(ScanProgress::Mismatch));
+        assert_eq!(fixture.running_sums().unwrap(), fixture.scanned_sums());
+        assert_eq!(scan_all(&fixture.cells), Some(ScanProgress::Finished));
     });
 }

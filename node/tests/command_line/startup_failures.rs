@@ -3,15 +3,12 @@
 
 mod fixture;
 
-use std::collections::BTreeMap;
-use std::fs::{self, Permissions};
+use std::fs;
 use std::net::TcpListener;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Command;
 
-use super::support::{Running, free_ports, ok, text, trellis};
+use super::support::{ok, text};
 
 /// The unprivileged user and group `nobody`.
 const NOBODY_ID: u32 = 65_534;
@@ -70,11 +67,11 @@ fn unprivileged_case(name: &'static str, setup: fn(&mut Fixture), expected: &'st
 /// Transfers all files to the unprivileged user, if the test runs as root.
 fn chown_to_nobody(fixture: &Fixture) {
     if rustix::process::getuid().is_root() {
-        let given = Command::new("chown")
+        let chown_status = Command::new("chown")
             .args(["-R", &format!("{NOBODY_ID}:{NOBODY_ID}")])
             .arg(fixture.path(""))
             .status();
-        assert!(given.unwrap().success());
+        assert!(chown_status.unwrap().success());
     }
 }
 
@@ -369,9 +366,13 @@ fn assert_start_fails(case: &FailureCase) {
     let output = fixture.run_as(case.user, &["server", "--config"]);
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
     if case.is_checked {
-        let checked = fixture.run_as(case.user, &["config", "check"]);
-        let found = String::from_utf8_lossy(&checked.stderr);
-        assert_eq!((checked.status.code(), &*found), (Some(1), &*error), "{name}");
+        let check_output = fixture.run_as(case.user, &["config", "check"]);
+        let check_error = String::from_utf8_lossy(&check_output.stderr);
+        assert_eq!(
+            (check_output.status.code(), &*check_error),
+            (Some(1), &*error),
+            "{name}"
+        );
     }
     assert_eq!(output.status.code(), Some(1), "{name}: {error}");
     for part in case.expected {
@@ -387,13 +388,13 @@ fn assert_start_fails(case: &FailureCase) {
         "{name}: {error}"
     );
     let after = fixture.content();
-    let changed = before
+    let modified_paths = before
         .iter()
-        .filter(|(path, held)| after.get(*path) != Some(held))
+        .filter(|(path, state)| after.get(*path) != Some(state))
         .map(|(path, _)| path);
-    let new = after.keys().filter(|path| !before.contains_key(*path));
+    let new_paths = after.keys().filter(|path| !before.contains_key(*path));
     assert_eq!(
-        changed.chain(new).collect::<Vec<&PathBuf>>(),
+        modified_paths.chain(new_paths).collect::<Vec<&PathBuf>>(),
         Vec::<&Path>::new(),
         "{name}"
     );
@@ -466,8 +467,11 @@ fn config_check_verifies_the_log_after_a_crash_without_changing_it() {
     bytes.truncate(200);
     fs::write(log, bytes).unwrap();
     let before = fixture.content();
-    let checked = check();
-    let error = String::from_utf8(checked.stderr).unwrap();
-    assert!(!checked.status.success() && error.contains("was truncated"), "{error}");
+    let check_output = check();
+    let error = String::from_utf8(check_output.stderr).unwrap();
+    assert!(
+        !check_output.status.success() && error.contains("was truncated"),
+        "{error}"
+    );
     assert_eq!(fixture.content(), before);
 }

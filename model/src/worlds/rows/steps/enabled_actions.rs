@@ -1,4 +1,6 @@
-//! The actions that are enabled in a state.
+//! The actions that are enabled in a state of a row world.
+//!
+//! [`rows`](crate::worlds::rows) defines *column*, *slot*, *late request*, *view*, *seat* and *sync*.
 
 use std::sync::Arc;
 
@@ -14,31 +16,31 @@ use crate::worlds::rows::{
 };
 
 impl World {
-    pub(crate) fn possible(&self, state: &State, actions: &mut Vec<Action>) {
-        self.protocol.take_effect();
+    pub(crate) fn enabled_actions(&self, state: &State, actions: &mut Vec<Action>) {
+        self.protocol.activate();
         if state.verdict != Verdict::AnswersRight {
             return;
         }
         for op in 0..state.ops.len() {
-            self.possible_for(state, op, actions);
+            self.operation_actions(state, op, actions);
         }
         for column in 0..state.columns.len() {
             if self.is_twin(state, column) {
                 continue;
             }
-            let late = if self.faults == Faults::All {
+            let late_count = if self.faults == Faults::All {
                 state.columns[column].late.len()
             } else {
                 0
             };
-            actions.extend((0..late).map(|index| Action::Late {
+            actions.extend((0..late_count).map(|index| Action::Late {
                 column: column as u8,
                 index: index as u8,
             }));
-            self.possible_at(state, column as u8, actions);
+            self.replica_actions(state, column as u8, actions);
         }
-        self.possible_with_layouts(state, actions);
-        self.possible_collection(state, actions);
+        self.layout_actions(state, actions);
+        self.purge_actions(state, actions);
     }
 
     /// Whether a column is identical to the previous one, whose actions then cover it by symmetry.
@@ -46,19 +48,19 @@ impl World {
         self.sorted && column > 0 && state.columns[column] == state.columns[column - 1]
     }
 
-    pub(super) fn possible_for(&self, state: &State, op: usize, actions: &mut Vec<Action>) {
+    pub(super) fn operation_actions(&self, state: &State, op: usize, actions: &mut Vec<Action>) {
         let Some(running) = state.running(op) else { return };
-        let number = op as u8;
+        let op_number = op as u8;
         if running.raised {
-            actions.push(Action::GoOn { op: number });
+            actions.push(Action::GoOn { op: op_number });
             return;
         }
         if running.pending.is_some() {
             if !state.ops[op].is_sync {
-                actions.extend([false, true].map(|far| Action::Restamp { op: number, far }));
+                actions.extend([false, true].map(|far| Action::Restamp { op: op_number, far }));
             } else if !self.must_wait(state, op) {
                 let far = self.restamp == Restamp::CloseOrFar;
-                actions.push(Action::Restamp { op: number, far });
+                actions.push(Action::Restamp { op: op_number, far });
             }
             return;
         }
@@ -69,43 +71,43 @@ impl World {
             if running.call.as_ref().is_some_and(|call| is_abstaining(column, call)) {
                 continue;
             }
-            let pulls = matches!(running.call, Some(Call::Pull(_)));
-            if !pulls && !self.is_open(column) && !column.seat.view.is_behind(running.view) {
+            let is_pull = matches!(running.call, Some(Call::Pull(_)));
+            if !is_pull && !self.is_open(column) && !column.seat.view.is_behind(running.view) {
                 continue;
             }
-            self.possible_between(running, (number, index as u8), column, actions);
+            self.message_actions(running, (op_number, index as u8), column, actions);
         }
         if self.faults == Faults::Delays {
             return;
         }
         if running.after.is_some() && self.can_time_out(state, op, running) {
-            actions.push(Action::Patience { op: number });
+            actions.push(Action::Patience { op: op_number });
         }
-        let Some(client) = self.script.deeds.get(op).map(|deed| deed.client) else {
+        let Some(client) = self.script.ops().get(op).map(|script_op| script_op.client) else {
             return;
         };
-        let has_next = self.script.deeds.get(op + 1).is_some_and(|next| next.client == client);
+        let has_next = self.script.ops().get(op + 1).is_some_and(|next| next.client == client);
         let may_stop = running.after.is_some() && self.deadlines == Deadlines::BeforeNext && has_next;
         if may_stop || self.is_stranded(state, running) {
-            actions.push(Action::GiveUp { op: number });
+            actions.push(Action::GiveUp { op: op_number });
         }
     }
 
-    pub(super) fn possible_between(
+    pub(super) fn message_actions(
         &self,
         running: &Running,
         (op, column): (u8, u8),
-        at: &Column,
+        replica: &Column,
         actions: &mut Vec<Action>,
     ) {
         let serve = Action::Serve { op, column };
-        match (&at.slots[usize::from(op)], self.fusion) {
+        match (&replica.slots[usize::from(op)], self.fusion) {
             (Slot::Open, Fusion::Apart) => actions.push(serve),
             (Slot::Open, Fusion::Fused) => {
                 actions.push(Action::Deliver { op, column });
-                let changes =
-                    |call: &Call| self.faults == Faults::All && self.would_change(column, at, running.view, call);
-                if running.call.as_ref().is_some_and(changes) {
+                let changes_replica =
+                    |call: &Call| self.faults == Faults::All && self.would_change(column, replica, running.view, call);
+                if running.call.as_ref().is_some_and(changes_replica) {
                     actions.push(serve);
                 }
             }
@@ -116,29 +118,32 @@ impl World {
     }
 
     pub(super) fn can_time_out(&self, state: &State, op: usize, running: &Running) -> bool {
-        let answered = |column: &Arc<Column>| matches!(column.slots[op], Slot::Answered(_));
+        let has_replied = |column: &Arc<Column>| matches!(column.slots[op], Slot::Answered(_));
         let has_one_recipient = matches!(running.audience, Audience::One(_));
-        (has_one_recipient || state.columns.iter().any(answered))
+        (has_one_recipient || state.columns.iter().any(has_replied))
             && self.replay_round(state, op).on_patience() != Move::Wait
     }
 
-    pub(super) fn possible_at(&self, state: &State, column: u8, actions: &mut Vec<Action>) {
-        let at = &state.columns[usize::from(column)];
+    pub(super) fn replica_actions(&self, state: &State, column: u8, actions: &mut Vec<Action>) {
+        let replica = &state.columns[usize::from(column)];
         let crashes = self.disks.crashes().unwrap_or(0);
-        let not_durable = at.durable != at.rows || at.durable_seat.is_some_and(|seat| seat != at.seat);
+        let not_durable = replica.durable != replica.rows
+            || replica
+                .durable_seat
+                .is_some_and(|layout_state| layout_state != replica.seat);
         if crashes > 0 && not_durable {
             actions.push(Action::Flush { column });
             if state.crashes < crashes {
                 actions.push(Action::Crash { column });
             }
         }
-        self.possible_corruption(state, column, actions);
+        self.corruption_actions(state, column, actions);
         if self.entropy == AntiEntropy::Off {
             return;
         }
         for (from, source) in state.columns.iter().enumerate() {
             for (row, cell) in source.rows.iter().enumerate() {
-                if cell.ballot() > at.rows[row].ballot() {
+                if cell.ballot() > replica.rows[row].ballot() {
                     let (from, row) = (from as u8, row as u8);
                     actions.push(Action::Repair { from, to: column, row });
                 }
@@ -147,21 +152,27 @@ impl World {
     }
 
     /// Whether serving the request would change the replica.
-    fn would_change(&self, column: u8, at: &Column, view: View, call: &Call) -> bool {
+    fn would_change(&self, column: u8, replica: &Column, view: View, call: &Call) -> bool {
         if matches!(call, Call::Pull(_)) && self.learning == Learning::Anyone {
             // The source would only learn of a layout, which it can also do spontaneously.
             return false;
         }
-        if self.has_transitions() && at.seat.view.is_behind(view) {
-            let mut after = at.clone();
+        if self.has_transitions() && replica.seat.view.is_behind(view) {
+            let mut after = replica.clone();
             self.serve_call(column.into(), &mut after, view, call.clone(), true);
-            return after != *at;
+            return after != *replica;
         }
         match call {
             Call::Row(key, request) => {
-                let admitted =
-                    !self.has_transitions() || self.enter(column.into(), &mut at.clone(), view, call).is_ok();
-                admitted && self.served(&self.stored(at, *key), request).changed.is_some()
+                let is_admitted = !self.has_transitions()
+                    || self
+                        .fence_request(column.into(), &mut replica.clone(), view, call)
+                        .is_ok();
+                is_admitted
+                    && self
+                        .evaluate(&self.stored_row(replica, *key), request)
+                        .changed
+                        .is_some()
             }
             Call::Scan(_) | Call::Pull(_) => false,
         }

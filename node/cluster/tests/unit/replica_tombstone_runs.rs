@@ -23,11 +23,11 @@ fn cached_tombstone_ranges_match_the_rows_and_save_scans() {
         let (rows, _) = MemoryRows::open(&MemoryDisk::new(), env.clone(), Flush::ByHand).unwrap();
         let cells = Cells::new(Arc::new(rows), Periods::of_age(0));
         let epoch = PartitionEpoch::of_blocks(Partition(7));
-        let (pick, lock) = (|below| env.random_u64() % below, || cells.lock(epoch.partition));
+        let (random_below, lock) = (|below| env.random_u64() % below, || cells.lock(epoch.partition));
         let key = |number: u64| format!("{number:05}").into_bytes();
         let write = |number, content| {
             let before = cells.load(epoch, &key(number), Fetch::Head).unwrap().value;
-            let (ballot, op, base) = (Stamp::new(pick(1 << 40), 1), OpId::default(), None);
+            let (ballot, op, base) = (Stamp::new(random_below(1 << 40), 1), OpId::default(), None);
             let accepted = Some(Accepted {
                 ballot,
                 op,
@@ -43,27 +43,27 @@ fn cached_tombstone_ranges_match_the_rows_and_save_scans() {
                 .unwrap();
         };
         let steps = |from, to, limit| {
-            let (mut passed, mut wanted) = (CachedRun::default(), Tombstones::default());
-            passed.end = key(from);
-            let mut step = || lock().skip_tombstones(epoch, &mut passed, &key(to), limit).unwrap();
+            let (mut skipped, mut expected) = (CachedRun::default(), Tombstones::default());
+            skipped.end = key(from);
+            let mut step = || lock().skip_tombstones(epoch, &mut skipped, &key(to), limit).unwrap();
             let (steps, until) = (1..ROWS)
                 .find_map(|steps| Some((steps, step().break_value()?)))
                 .unwrap();
-            let all = cells.scan(epoch, &key(from), Some(&key(to)), 1 << 20, usize::MAX);
-            let mut all = all.unwrap().value.cells.into_iter();
-            let end = all.find(|(key, cell)| !wanted.take(key, cell.accepted.as_ref().unwrap(), limit));
-            assert_eq!((passed.tombstones, until), (wanted, end.map(|(key, _)| key)));
+            let range = cells.scan(epoch, &key(from), Some(&key(to)), 1 << 20, usize::MAX);
+            let mut range = range.unwrap().value.cells.into_iter();
+            let end = range.find(|(key, cell)| !expected.try_add(key, cell.accepted.as_ref().unwrap(), limit));
+            assert_eq!((skipped.tombstones, until), (expected, end.map(|(key, _)| key)));
             steps
         };
         (0..ROWS).for_each(|number| write(number, Content::Tombstone));
         assert_eq!([steps(0, ROWS, ROWS), steps(0, ROWS, ROWS)], [7, 1]);
         for _ in 0..200 {
-            let (live, bucket) = (pick(ROWS), BucketId([1; 16]));
+            let (live, bucket) = (random_below(ROWS), BucketId([1; 16]));
             write(live, Content::Value(Row::Name(BucketName { bucket })));
-            steps(pick(ROWS / 2), pick(2 * ROWS), pick(ROWS));
+            steps(random_below(ROWS / 2), random_below(2 * ROWS), random_below(ROWS));
             write(live, Content::Tombstone);
-            lock().purge(epoch, &[&key(pick(ROWS))], Stamp::ZERO).unwrap();
-            steps(pick(ROWS / 2), pick(2 * ROWS), pick(ROWS));
+            lock().purge(epoch, &[&key(random_below(ROWS))], Stamp::ZERO).unwrap();
+            steps(random_below(ROWS / 2), random_below(2 * ROWS), random_below(ROWS));
         }
     });
 }

@@ -10,12 +10,12 @@ pub struct CopyCounter(Mutex<Amount>);
 
 impl CopyCounter {
     /// The current total.
-    pub fn now(&self) -> Amount {
+    pub fn total(&self) -> Amount {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn add(&self, amount: Amount) {
-        let mut moved = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *moved = moved.plus(amount);
+        let mut total = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *total = total.plus(amount);
     }
 }

@@ -5,15 +5,15 @@ use trellis_cluster::gc::blocks::rate_limit::Speed;
 
 #[test]
 fn collector_slows_down_once_there_is_free_space_despite_new_garbage() {
-    let found = CollectionCounts {
+    let counts = CollectionCounts {
         references: 10,
         ..CollectionCounts::default()
     };
-    let mut pace = Speed::Throttled(1).next(true, found, found);
-    assert_eq!(pace, Speed::Urgent);
-    assert_eq!(pace.next(true, found, CollectionCounts::default()), Speed::Urgent);
+    let mut speed = Speed::Throttled(1).next(true, counts, counts);
+    assert_eq!(speed, Speed::Urgent);
+    assert_eq!(speed.next(true, counts, CollectionCounts::default()), Speed::Urgent);
     for speedup in [8, 4, 2, 1, 1] {
-        pace = pace.next(false, found, found);
-        assert_eq!(pace, Speed::Throttled(speedup));
+        speed = speed.next(false, counts, counts);
+        assert_eq!(speed, Speed::Throttled(speedup));
     }
 }

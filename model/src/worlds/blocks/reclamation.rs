@@ -4,27 +4,29 @@
 //! references of the running nodes without interference. Afterwards, every remaining reference must belong to the
 //! current version or to an unfinished upload, and no node may have data without a reference. In a deleted bucket,
 //! nothing may remain.
+//!
+//! [`blocks`](crate::worlds::blocks) defines *dead*, *collector*, *reference* and *mark*.
 
 use std::sync::Arc;
 
-use trellis_spec::block::{Data, Finding};
+use trellis_spec::block::{Data, Finding, removable};
 use trellis_spec::row::{Row, UploadState, VersionId};
 
 use super::bucket::newest_is_deleted;
 use super::check::version;
-use super::node::held;
-use super::state::{AttemptEnd, Slot, Stage, State};
-use super::{Action, BlockWorld, ROW_REPLICAS};
+use super::node::reference_state;
+use super::state::{AttemptEnd, Node, Slot, Stage, State};
+use super::{Action, BlockWorld, Plan, ROW_REPLICAS};
 
 /// An upper bound on the steps of one inquiry without contention.
 const STEPS_MAX: usize = 60;
 
 impl BlockWorld {
-    pub(super) fn drains(&self, state: &State) -> bool {
-        (0..ROW_REPLICAS).all(|down| self.drains_without(state, down))
+    pub(super) fn reclaims_space(&self, state: &State) -> bool {
+        (0..ROW_REPLICAS).all(|failed| self.reclaims_space_without(state, failed))
     }
 
-    fn drains_without(&self, state: &State, down: u8) -> bool {
+    fn reclaims_space_without(&self, state: &State, failed: u8) -> bool {
         super::rules::select(self.missing_guard);
         let mut state = state.clone();
         for process in &mut state.processes {
@@ -35,81 +37,83 @@ impl BlockWorld {
             node.late.clear();
             node.slots.fill(Slot::Empty);
         }
-        let up = || (0..ROW_REPLICAS).filter(move |node| *node != down);
-        let mut versions: Vec<VersionId> = up()
-            .flat_map(|at| state.nodes[usize::from(at)].references.keys().copied())
+        let running = || (0..ROW_REPLICAS).filter(move |node| *node != failed);
+        let mut versions: Vec<VersionId> = running()
+            .flat_map(|node_id| state.nodes[usize::from(node_id)].references.keys().copied())
             .collect();
         versions.sort();
         versions.dedup();
         for version in versions {
-            if !self.run_inquiry(&mut state, version, down) {
+            if !self.run_inquiry(&mut state, version, failed) {
                 return false;
             }
             if state.dead.contains_key(&version) {
-                up().for_each(|at| self.act(&mut state, Action::Drop(at, version.0[0])));
+                running().for_each(|node_id| self.apply(&mut state, Action::Drop(node_id, version.0[0])));
             }
         }
-        for at in up() {
-            if trellis_spec::block::removable(held(&state.nodes[usize::from(at)]), 0, 0) {
-                self.act(&mut state, Action::Delete(at));
+        for node_id in running() {
+            if removable(reference_state(&state.nodes[usize::from(node_id)]), 0, 0) {
+                self.apply(&mut state, Action::Delete(node_id));
             }
         }
-        up().all(|at| Self::is_clean(&state, at, down))
+        running().all(|node_id| Self::is_clean(&state, node_id, failed))
     }
 
     /// Runs one inquiry without contention, and returns whether it finished.
-    fn run_inquiry(&self, state: &mut State, version: VersionId, down: u8) -> bool {
-        let at = self.collector();
-        let plan = super::Plan { stamps: 8, ..self.plan };
+    fn run_inquiry(&self, state: &mut State, version: VersionId, failed: u8) -> bool {
+        let pid = self.collector();
+        let plan = Plan { stamps: 8, ..self.plan };
         let isolated = BlockWorld { plan, ..*self };
         isolated.inquire(state, version);
         for _ in 0..STEPS_MAX {
-            if *state.process(at).stage == Stage::Done {
+            if *state.process(pid).stage == Stage::Done {
                 return true;
             }
-            let open = |node: &u8| state.nodes[usize::from(*node)].slots[usize::from(at)] == Slot::Open;
-            let next = (0..ROW_REPLICAS).filter(|node| *node != down).find(open);
+            let is_unserved = |node: &u8| state.nodes[usize::from(*node)].slots[usize::from(pid)] == Slot::Open;
+            let next = (0..ROW_REPLICAS).filter(|node| *node != failed).find(is_unserved);
             match next {
-                Some(node) => isolated.act(state, Action::Deliver(at, node)),
-                None if isolated.on_timeout(state, at).is_some() => isolated.act(state, Action::Patience(at)),
+                Some(node) => isolated.apply(state, Action::Deliver(pid, node)),
+                None if isolated.on_timeout(state, pid).is_some() => isolated.apply(state, Action::Patience(pid)),
                 // The inquiry waits for the failed node until its deadline, and then reads the bucket's row.
-                None if self.has_bucket() => isolated.on_ended(state, at, AttemptEnd::Inquiry(Finding::Unreached)),
+                None if self.has_bucket() => {
+                    isolated.on_attempt_end(state, pid, AttemptEnd::Inquiry(Finding::Unreached))
+                }
                 None => return false,
             }
         }
         false
     }
 
-    fn is_clean(state: &State, at: u8, down: u8) -> bool {
-        let node = &state.nodes[usize::from(at)];
-        let up = (0..).zip(state.row_nodes()).filter(|(number, _)| *number != down);
-        let current = up
+    fn is_clean(state: &State, node_id: u8, failed: u8) -> bool {
+        let node = &state.nodes[usize::from(node_id)];
+        let running = (0..).zip(state.row_nodes()).filter(|(number, _)| *number != failed);
+        let current = running
             .filter_map(|(_, node)| node.object.accepted.as_ref())
             .max_by_key(|accepted| accepted.ballot)
             .and_then(version);
-        let up = (0..).zip(state.row_nodes()).filter(|(number, _)| *number != down);
-        let is_deleted = newest_is_deleted(up.map(|(_, node)| node));
-        let needed = |reference: &VersionId| {
+        let running = (0..).zip(state.row_nodes()).filter(|(number, _)| *number != failed);
+        let is_deleted = newest_is_deleted(running.map(|(_, node)| node));
+        let is_needed = |reference: &VersionId| {
             !is_deleted && (Some(*reference) == current || Self::is_upload_open(state, *reference))
         };
         let data_accounted = node.data == Data::Absent || !node.references.is_empty();
-        data_accounted && node.mark.is_none() && node.references.keys().all(needed)
+        data_accounted && node.mark.is_none() && node.references.keys().all(is_needed)
     }
 
     /// Whether the version belongs to an upload that can still be completed.
     fn is_upload_open(state: &State, version: VersionId) -> bool {
         let uploads = state.nodes.iter().filter_map(|node| node.upload.accepted.as_ref());
         let newest = uploads.max_by_key(|accepted| accepted.ballot);
-        let open = newest
+        let is_open = newest
             .and_then(|accepted| accepted.content.live())
             .and_then(Row::upload)
             .is_some_and(|upload| matches!(upload.state, UploadState::Open | UploadState::Completing(_)));
         // The references of an upload have no deadline.
-        let of_upload = |node: &Arc<super::Node>| {
+        let has_upload_reference = |node: &Arc<Node>| {
             node.references
                 .get(&version)
                 .is_some_and(|reference| reference.until == 0)
         };
-        open && state.nodes.iter().any(of_upload)
+        is_open && state.nodes.iter().any(has_upload_reference)
     }
 }

@@ -6,12 +6,12 @@ use serde_json::Value;
 
 use super::support::{Running, free_ports, json, ok, text};
 
-pub(crate) struct Three {
+pub(crate) struct ThreeServers {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) endpoints: Vec<String>,
 }
 
-impl Three {
+impl ThreeServers {
     pub(crate) fn generate() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let s3 = format!("127.0.0.1:{}", free_ports(6));
@@ -29,7 +29,7 @@ impl Three {
         let endpoints = fs::read_to_string(dir.path().join("endpoints.txt")).unwrap();
         let endpoints: Vec<String> = endpoints.lines().map(str::to_owned).collect();
         assert_eq!(generated["endpoints"], serde_json::json!(endpoints));
-        Three { dir, endpoints }
+        ThreeServers { dir, endpoints }
     }
 
     pub(crate) fn path(&self, name: String) -> std::path::PathBuf {

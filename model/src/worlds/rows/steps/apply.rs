@@ -1,8 +1,11 @@
 //! The actions of a row world, and their effects on messages and coordinators.
+//!
+//! [`rows`](crate::worlds::rows) defines *column*, *slot*, *late request*, *view*, *seat*, *sync* and *floor*.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+
 use trellis_spec::layout::{GatedRow, Refusal, View};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Audience, Reply, Request};
@@ -62,34 +65,34 @@ pub enum Action {
 }
 
 /// The distance of a far stamp from the highest time in the world.
-const FAR: u64 = 50;
+const FAR_STAMP_GAP: u64 = 50;
 
 impl World {
     pub(crate) fn apply(&self, state: &mut State, action: Action) {
-        self.protocol.take_effect();
+        self.protocol.activate();
         match action {
             Action::Deliver { op, column } => {
-                let response = self.handle(state, op, column);
-                self.receive_reply(state, op.into(), column.into(), response);
+                let reply = self.serve_current_request(state, op, column);
+                self.receive_reply(state, op.into(), column.into(), reply);
             }
             Action::Serve { op, column } => {
-                let response = self.handle(state, op, column);
+                let reply = self.serve_current_request(state, op, column);
                 let slot = match self.fusion {
                     Fusion::Fused => Slot::Served,
-                    Fusion::Apart => Slot::Replying(response),
+                    Fusion::Apart => Slot::Replying(reply),
                 };
                 state.column(column.into()).slots[usize::from(op)] = slot;
             }
             Action::Hear { op, column } => {
                 let slot = &mut state.column(column.into()).slots[usize::from(op)];
-                if let Slot::Replying(response) = std::mem::replace(slot, Slot::Open) {
-                    self.receive_reply(state, op.into(), column.into(), response);
+                if let Slot::Replying(reply) = std::mem::replace(slot, Slot::Open) {
+                    self.receive_reply(state, op.into(), column.into(), reply);
                 }
             }
             Action::Late { column, index } => {
-                let at = state.column(column.into());
-                let (view, key, request) = at.late.remove(index.into());
-                self.serve_late(column.into(), at, view, key, request);
+                let replica = state.column(column.into());
+                let (view, key, request) = replica.late.remove(index.into());
+                self.serve_late(column.into(), replica, view, key, request);
             }
             Action::Patience { op } => {
                 let mut coordinator = self.replay_round(state, op.into());
@@ -103,10 +106,10 @@ impl World {
                 if self.has_transitions() {
                     state.ghost.oldest = oldest_needed(state);
                 }
-                let at = state.column(column.into());
-                at.rows.clone_from(&at.durable);
-                at.floor = at.durable_floor;
-                at.seat = at.durable_seat.unwrap_or(at.seat);
+                let replica = state.column(column.into());
+                replica.rows.clone_from(&replica.durable);
+                replica.floor = replica.durable_floor;
+                replica.seat = replica.durable_seat.unwrap_or(replica.seat);
                 state.crashes += 1;
                 self.abort_sync(state, column.into());
             }
@@ -136,16 +139,16 @@ impl World {
         }
     }
 
-    pub(crate) fn receive_reply(&self, state: &mut State, op: usize, column: usize, response: CallReply) {
-        let at = state.column(column);
-        let is_read = matches!(response, CallReply::Row(Reply::Row { .. }) | CallReply::Scanned(_));
-        if waits_for_flush(self.disks, is_read, matches!(response, CallReply::Pulled(_))) {
-            flush(at);
+    pub(crate) fn receive_reply(&self, state: &mut State, op: usize, column: usize, reply: CallReply) {
+        let replica = state.column(column);
+        let is_read = matches!(reply, CallReply::Row(Reply::Row { .. }) | CallReply::Scanned(_));
+        if waits_for_flush(self.disks, is_read, matches!(reply, CallReply::Pulled(_))) {
+            flush(replica);
         }
-        if let CallReply::Refused(refusal) = response {
-            let behind = |view: View| state.running(op).is_some_and(|running| running.view.is_behind(view));
+        if let CallReply::Refused(refusal) = reply {
+            let is_behind = |view: View| state.running(op).is_some_and(|running| running.view.is_behind(view));
             match refusal {
-                Refusal::Stale(view) if behind(view) => self.on_stale_view(state, op, view),
+                Refusal::Stale(view) if is_behind(view) => self.on_stale_view(state, op, view),
                 // The request stays open, and is sent again.
                 Refusal::Entering => {}
                 Refusal::Stale(_) | Refusal::NeedLayout(_) | Refusal::NotOwner(_) => {
@@ -156,9 +159,9 @@ impl World {
         }
         let mut coordinator = self.replay_round(state, op);
         let round = state.running(op).map_or(0, |running| running.round);
-        let step = coordinator.on_answer(round, World::node(column), response.clone());
+        let step = coordinator.on_answer(round, World::node(column), reply.clone());
         if step == Move::Wait {
-            state.column(column).slots[op] = Slot::Answered(response);
+            state.column(column).slots[op] = Slot::Answered(reply);
         } else {
             self.drive(state, op, coordinator, step);
         }
@@ -169,8 +172,8 @@ impl World {
         let running = state.running(op).expect("only running operations receive replies");
         let mut coordinator = running.coordinator.fork();
         for (index, column) in state.columns.iter().enumerate() {
-            if let Slot::Answered(response) = &column.slots[op] {
-                let step = coordinator.on_answer(running.round, NodeId(index as u64 + 1), response.clone());
+            if let Slot::Answered(reply) = &column.slots[op] {
+                let step = coordinator.on_answer(running.round, NodeId(index as u64 + 1), reply.clone());
                 assert_eq!(step, Move::Wait, "a stored reply must not advance the attempt");
             }
         }
@@ -191,7 +194,7 @@ impl World {
                     self.send(state, op, coordinator, (round, audience, call));
                     return;
                 }
-                Move::Stamp { above, why } => match self.next_stamp(state, op, above, why) {
+                Move::Stamp { above, why: reason } => match self.next_stamp(state, op, above, reason) {
                     Some(stamp) => coordinator.stamped(stamp),
                     None => {
                         if let Some(running) = state.running_mut(op) {
@@ -217,14 +220,14 @@ impl World {
                     coordinator.on_copied(blocked)
                 }
                 Move::Gated(_) => {
-                    let fate = self.fate_of_bucket(state);
+                    let bucket_state = self.bucket_state_for_sync(state);
                     let Some(running) = state.running_mut(op) else { return };
-                    if fate == GatedRow::BucketThere && running.retries >= self.retries {
+                    if bucket_state == GatedRow::BucketThere && running.retries >= self.retries {
                         self.abort(state, op);
                         return;
                     }
-                    running.retries += u8::from(fate == GatedRow::BucketThere);
-                    coordinator.on_gated(fate)
+                    running.retries += u8::from(bucket_state == GatedRow::BucketThere);
+                    coordinator.on_gated(bucket_state)
                 }
                 Move::Done(outcome) => {
                     self.finish(state, op, outcome, coordinator.evidence());
@@ -239,31 +242,31 @@ impl World {
         state: &mut State,
         op: usize,
         coordinator: Box<dyn Coordinator>,
-        next: (u32, Audience, Call),
+        (round, audience, call): (u32, Audience, Call),
     ) {
         let running = state.running(op);
         let has_effect = running.is_none_or(|running| !self.is_futile(state, running));
         if self.has_transitions() && has_effect {
-            let last = running.and_then(|running| running.call.clone());
-            state.ghost.record_request(last.as_ref(), &next.2);
+            let previous_call = running.and_then(|running| running.call.clone());
+            state.ghost.record_request(previous_call.as_ref(), &call);
         }
         self.end_round(state, op);
         if let Some(running) = state.running_mut(op) {
             running.pending = None;
             running.coordinator = SharedCoordinator::from(coordinator);
-            running.call = Some(next.2);
-            (running.round, running.audience) = (next.0, next.1);
+            running.call = Some(call);
+            (running.round, running.audience) = (round, audience);
         }
     }
 
     /// Issues the next stamp of an operation; `None` if the operation aborts, or gets its stamp in a later step.
-    pub(super) fn next_stamp(&self, state: &mut State, op: usize, above: Stamp, why: StampReason) -> Option<Stamp> {
+    pub(super) fn next_stamp(&self, state: &mut State, op: usize, above: Stamp, reason: StampReason) -> Option<Stamp> {
         let running = state.running_mut(op)?;
-        if why == StampReason::Competing && running.retries >= self.retries {
+        if reason == StampReason::Competing && running.retries >= self.retries {
             self.abort(state, op);
             return None;
         }
-        running.retries += u8::from(why == StampReason::Competing);
+        running.retries += u8::from(reason == StampReason::Competing);
         let must_wait = self.must_wait(state, op);
         let running = state.running_mut(op)?;
         if self.restamp == Restamp::CloseOrFar || must_wait {
@@ -271,7 +274,7 @@ impl World {
             self.end_round(state, op);
             return None;
         }
-        running.stamp = close(running.stamp, above);
+        running.stamp = stamp_just_above(running.stamp, above);
         Some(running.stamp)
     }
 
@@ -280,14 +283,14 @@ impl World {
             .ops
             .iter()
             .map(|op| op.clock)
-            .chain(stamps(state))
+            .chain(stamp_times(state))
             .max()
             .unwrap_or(0);
         let running = state.running_mut(op).expect("only running operations wait for stamps");
         let above = running.pending.take().unwrap_or(Stamp::ZERO);
-        running.stamp = close(running.stamp, above);
+        running.stamp = stamp_just_above(running.stamp, above);
         if far {
-            running.stamp.time = highest + FAR;
+            running.stamp.time = highest + FAR_STAMP_GAP;
         }
         let mut coordinator = running.coordinator.fork();
         let step = coordinator.stamped(running.stamp);
@@ -302,23 +305,23 @@ impl World {
     /// Ends an operation's round. Its unserved requests become delayed requests, unless they are reads.
     pub(super) fn end_round(&self, state: &mut State, op: usize) {
         let Some(running) = state.running_mut(op) else { return };
-        let before = running.clone();
-        let drops_late = self.settlers == Settlers::OneAtATime && op >= self.script.deeds.len();
-        let call = running.call.take().filter(|_| before.after.is_some() && !drops_late);
+        let previous = running.clone();
+        let drops_late = self.settlers == Settlers::OneAtATime && op >= self.script.ops().len();
+        let call = running.call.take().filter(|_| previous.after.is_some() && !drops_late);
         let recipients: Vec<usize> = (0..state.columns.len())
-            .filter(|index| self.is_recipient(&before, *index))
+            .filter(|index| self.is_recipient(&previous, *index))
             .collect();
-        for (index, shared) in state.columns.iter_mut().enumerate() {
-            let will_be_late = call.is_some() && recipients.contains(&index) && !shared.dead;
-            if shared.slots[op] == Slot::Open && !will_be_late {
+        for (index, shared_column) in state.columns.iter_mut().enumerate() {
+            let will_be_late = call.is_some() && recipients.contains(&index) && !shared_column.dead;
+            if shared_column.slots[op] == Slot::Open && !will_be_late {
                 continue;
             }
-            let column = Arc::make_mut(shared);
+            let column = Arc::make_mut(shared_column);
             let slot = std::mem::replace(&mut column.slots[op], Slot::Open);
             if let (Slot::Open, true, Some(Call::Row(key, request))) = (slot, will_be_late, &call)
                 && !matches!(request, Request::Read(_))
             {
-                column.late.push((before.view, *key, request.clone()));
+                column.late.push((previous.view, *key, request.clone()));
             }
         }
     }
@@ -332,7 +335,7 @@ pub(crate) fn flush(column: &mut Column) {
     }
 }
 
-fn close(last: Stamp, above: Stamp) -> Stamp {
+fn stamp_just_above(last: Stamp, above: Stamp) -> Stamp {
     Stamp {
         time: last.time.max(above.time) + 1,
         ..last
@@ -346,6 +349,6 @@ pub(super) fn newest_stamp(state: &State) -> Stamp {
 }
 
 /// The times of the stamps of all running operations.
-fn stamps(state: &State) -> impl Iterator<Item = u64> + '_ {
+fn stamp_times(state: &State) -> impl Iterator<Item = u64> + '_ {
     (0..state.ops.len()).filter_map(|op| Some(state.running(op)?.stamp.time))
 }
