@@ -111,7 +111,7 @@ impl BlockStore {
         block: Option<Block>,
     ) -> Result<CallReply, BlockStoreError> {
         let (inner, env) = (self.inner.clone(), self.env.clone());
-        self.run_to_completion("keep a block", async move {
+        self.run_to_completion("store a block locally", async move {
             let result = inner.lock_and_store(partition, &reference, block).await;
             if let Ok(reply) = &result {
                 inner.space.record(reply, env.clock.monotonic());

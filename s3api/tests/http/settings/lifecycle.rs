@@ -17,8 +17,8 @@ async fn lifecycle_rules_are_returned_as_they_were_set() {
     assert_eq!(server.get("/bucket?lifecycle").await.error(), missing);
     let rule = "<ID>old logs</ID><Status>Enabled</Status><Filter><And><Prefix>logs/</Prefix><Tag><Key>keep</Key><Value>no</Value></Tag>\
                 </And></Filter><Expiration><Days>30</Days></Expiration>";
-    let response = Request::new("PUT", "/bucket?lifecycle").header(MINIMUM_SIZE, "all_storage_classes_128K");
-    let response = response.body(configuration(rule)).send(&server).await;
+    let request = Request::new("PUT", "/bucket?lifecycle").header(MINIMUM_SIZE, "all_storage_classes_128K");
+    let response = request.body(configuration(rule)).send(&server).await;
     response.expect(200, "");
     let stored = server.get("/bucket?lifecycle").await;
     for (name, value) in [

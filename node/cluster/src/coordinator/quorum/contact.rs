@@ -32,6 +32,6 @@ impl Calls {
                 replica.repairs().compare_after_return(&replica.layouts().now());
             }
         };
-        self.env.spawner.spawn("look after a failure", Box::pin(task));
+        self.env.spawner.spawn("schedule a repair", Box::pin(task));
     }
 }

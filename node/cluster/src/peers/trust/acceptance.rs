@@ -138,7 +138,7 @@ impl PeerTrust {
         if is_duplicate {
             self.peer_logs().record_duplicate(missing);
             let task = persist_duplicate(self.peer_logs.clone());
-            self.env.spawner.spawn("remember copy", Box::pin(task));
+            self.env.spawner.spawn("record a duplicate", Box::pin(task));
         }
         self.changes.changed();
     }
