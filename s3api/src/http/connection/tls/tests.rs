@@ -245,6 +245,17 @@ fn short_lived_certificate_is_reported_only_when_its_renewal_is_overdue() {
 }
 
 #[test]
+fn malformed_certificate_has_no_validity_period() {
+    let directory = tempfile::tempdir().unwrap();
+    let keys = read_all(&[write(directory.path(), &pair(&["a.example"]))]).unwrap();
+    assert!(validity::period(&keys[0]).is_some());
+    for malformed in [&b""[..], b"0", b"0\x82", b"0\x85aaaaaa", b"0\x05abc", b"0\x80"] {
+        let key = CertifiedKey::new(vec![malformed.to_vec().into()], keys[0].key.clone());
+        assert_eq!(validity::period(&key), None, "{malformed:?}");
+    }
+}
+
+#[test]
 fn reload_applies_new_files_at_once_and_reports_unusable_ones() {
     let directory = tempfile::tempdir().unwrap();
     let certificates = Certificates::load(vec![write(directory.path(), &pair(&["a.example"]))]).unwrap();
