@@ -5,9 +5,11 @@
 use std::cell::RefCell;
 use std::pin::pin;
 
+use crate::http::delayed::EarlyResponse;
 use crate::reads::SessionToken;
 use crate::reads::offline::Offline;
 use crate::settings::events::Cause;
+use crate::store::reservation::Reservation;
 
 /// The data that a server and its store exchange about a request, apart from arguments and results.
 #[derive(Clone, Default)]
@@ -18,6 +20,10 @@ pub(crate) struct TaskContext {
     pub(crate) offline: Option<Offline>,
     /// The session token of the request's write.
     pub(crate) write_token: Option<SessionToken>,
+    /// The reserved version ID of a copy or a multipart completion.
+    pub(crate) reservation: Option<Reservation>,
+    /// The means to start the response before the operation has finished.
+    pub(crate) early_response: Option<EarlyResponse>,
 }
 
 tokio::task_local! {

@@ -59,6 +59,7 @@ use crate::settings::cors::CorsRequest;
 use crate::settings::events::Cause;
 use crate::store::ObjectStore;
 use crate::store::erased::AnyStore;
+use crate::store::reservation::Reservation;
 use crate::task_context::{self, TaskContext};
 
 /// An S3 server for a store. Clones share all state.
@@ -241,13 +242,18 @@ impl ServerState {
             });
         }
         let server = Arc::clone(self);
-        // The work can outlive this call, so it has its own context.
-        let context = TaskContext {
-            cause: Some(cause),
-            ..TaskContext::default()
-        };
-        let work = Box::pin(context.scope(async move { ops::run(&server, operation, request).await }));
-        delayed::respond(work, &raw_body, Duration::from_millis(self.config.early_answer_ms)).await
+        let wait = Duration::from_millis(self.config.early_answer_ms);
+        delayed::respond(wait, |early_response| {
+            // The work can outlive this call, so it has its own context.
+            let context = TaskContext {
+                cause: Some(cause),
+                early_response: Some(early_response),
+                reservation: Some(Reservation::default()),
+                ..TaskContext::default()
+            };
+            Box::pin(context.scope(async move { ops::run(&server, operation, request).await }))
+        })
+        .await
     }
 
     /// Starts the request's access log entry, if the log is enabled.

@@ -4,6 +4,9 @@
 //! documents, the server then sends `200`, keeps the connection alive with white space, and ends the body with the
 //! result or an `<Error>`. SDKs expect this for these operations. An operation that succeeds or fails quickly has its
 //! normal status.
+//!
+//! SDKs read the version ID and the encryption of the new object only from the headers, never from trailers or the
+//! body. A response therefore starts only once its operation has determined all headers.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,13 +15,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_core::Stream;
 use futures_util::stream::unfold;
-use tokio::time::timeout;
+use hyper::header::HeaderMap;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until, timeout};
 
-use super::error::S3Error;
-use super::raw_body::RawBody;
+use super::connection::now;
+use super::error::{Code, S3Error};
 use super::response::{Content, ResponseContext, S3Response};
 use super::xml::DECLARATION;
 use crate::error::StoreError;
+use crate::object::version::VERSION_ID;
 
 /// The interval between keep-alive spaces. The AWS SDK for C++ aborts if it receives less than 1 byte/s for three
 /// seconds.
@@ -27,26 +33,58 @@ const WHITE_SPACE_INTERVAL_MS: u64 = 1_000;
 /// An operation in progress.
 pub(super) type PendingOperation = Pin<Box<dyn Future<Output = Result<S3Response, S3Error>> + Send>>;
 
-/// Returns the result of the operation or, if it takes longer than `wait`, a `200` response that streams the result
-/// later.
-pub(crate) async fn respond(
-    mut operation: PendingOperation,
-    raw_body: &RawBody,
-    wait: Duration,
-) -> Result<S3Response, S3Error> {
-    loop {
-        match timeout(wait, &mut operation).await {
-            Ok(result) => return result,
-            // Keep waiting, because many clients read nothing until they have sent the complete request.
-            Err(_) if !raw_body.is_ended() => {}
-            Err(_) => {
-                return Ok(S3Response {
-                    content: Content::Delayed(operation),
-                    ..S3Response::xml(Bytes::new())
-                });
-            }
-        }
+/// The handle with which an operation starts its response early.
+#[derive(Clone)]
+pub(crate) struct EarlyResponse {
+    due: Instant,
+    headers: mpsc::Sender<HeaderMap>,
+}
+
+impl EarlyResponse {
+    /// Returns when the operation has become slow enough for its response to start.
+    pub(crate) async fn until_due(&self) {
+        sleep_until(self.due).await;
     }
+
+    /// Starts the response. The operation must have read the request body, because many clients read nothing until they
+    /// have sent all of it.
+    pub(crate) fn start(self, headers: HeaderMap) {
+        // The receiver is dropped only together with the request.
+        let _ = self.headers.try_send(headers);
+    }
+}
+
+/// Returns the result of the operation that `start` creates or, if that starts its response first, a `200` response
+/// that streams the result later. The early response is due after `wait`.
+pub(crate) async fn respond(
+    wait: Duration,
+    start: impl FnOnce(EarlyResponse) -> PendingOperation,
+) -> Result<S3Response, S3Error> {
+    let (sender, mut receiver) = mpsc::channel(1);
+    let mut operation = start(EarlyResponse {
+        due: now() + wait,
+        headers: sender,
+    });
+    let headers = tokio::select! {
+        biased;
+        result = &mut operation => return result,
+        Some(headers) = receiver.recv() => headers,
+    };
+    let announced_version = headers.get(VERSION_ID).cloned();
+    let verified_operation = async move {
+        let response = operation.await?;
+        if response.headers.get(VERSION_ID) != announced_version.as_ref() {
+            let text = "The version ID in the headers of this response is not valid, because of a concurrent change to \
+                        the object or the bucket. Retry the request.";
+            return Err(S3Error::with(Code::SlowDown, text));
+        }
+        Ok(response)
+    };
+    Ok(S3Response {
+        headers,
+        content: Content::Delayed(Box::pin(verified_operation)),
+        ..S3Response::xml(Bytes::new())
+    })
 }
 
 enum Stage {

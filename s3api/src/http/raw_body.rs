@@ -121,11 +121,6 @@ impl RawBody {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner).received_bytes
     }
 
-    /// Whether the body has been received completely.
-    pub(super) fn is_ended(&self) -> bool {
-        self.progress() == Progress::Ended
-    }
-
     /// Handles the unread remainder of the body, and returns whether the connection can be reused.
     pub(crate) async fn discard_remainder(&self, version: Version) -> KeepAlive {
         let progress = self.progress();

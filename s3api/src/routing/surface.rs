@@ -47,7 +47,8 @@ const CLOSING: &str = "\
 - **Addressing.** Path-style requests always work. Virtual-hosted-style requests work for `BUCKET.localhost`,
   `BUCKET.s3.localhost` and subdomains of `s3.domain`.
 - **Slow operations.** As on AWS, a slow copy or multipart completion starts its response with `200` and white space. A
-  later failure appears as an `<Error>` document in that response.
+  later failure appears as an `<Error>` document in that response. Its headers are complete, including the [version
+  ID](../use/versioning.md#slow-copies-and-completions).
 - **Checksums.** CRC32, CRC32C, CRC64NVME, SHA1, SHA256, SHA512, MD5, XXHASH64, XXHASH3 and XXHASH128 are supported in
   headers and trailers. For multipart objects, the CRCs can be `FULL_OBJECT`, and all but CRC64NVME can be `COMPOSITE`.
   The default is CRC64NVME. A mismatch fails with `BadDigest`, and nothing is stored.

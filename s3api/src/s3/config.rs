@@ -49,7 +49,8 @@ pub struct S3ServerConfig {
     /// and 120 s for older .NET and Caddy.
     pub idle_timeout_ms: u64,
     /// How long a copy or a multipart completion may run before its response starts, with white space that keeps the
-    /// connection alive. As on AWS, a later error is reported in the body of the `200` response.
+    /// connection alive. As on AWS, a later error is reported in the body of the `200` response. The response starts
+    /// later if its headers are not known yet.
     pub early_answer_ms: u64,
     /// The encryption of objects for which neither the request nor the bucket specifies one.
     pub default_encryption: Option<Defaults>,

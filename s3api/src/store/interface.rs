@@ -478,6 +478,17 @@ pub trait ObjectStore: KeyRing + 'static {
         None
     }
 
+    /// An ID for the version that a copy or a completion in progress is going to add; see
+    /// [`reservation`](super::reservation). Called only while versioning is enabled. While this returns `None`, the
+    /// response does not start before the write has finished.
+    fn reserve_version(
+        &self,
+        _bucket: &BucketInfo,
+        _key: &ObjectKey,
+    ) -> impl Future<Output = Option<VersionId>> + Send {
+        ready(None)
+    }
+
     /// Like [`put_annotation`](Self::put_annotation), for one version. Annotations have no versions of their own, so a
     /// lock that prevents the deletion of the version also makes replacing or deleting one fail with
     /// [`StoreError::ObjectLocked`].

@@ -30,6 +30,7 @@ pub mod memory;
 pub mod multipart;
 mod reader;
 mod requests;
+pub mod reservation;
 pub mod scan;
 pub mod search;
 pub mod versions;

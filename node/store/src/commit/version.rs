@@ -36,6 +36,8 @@ pub(crate) struct VersionMode {
     pub logs: Vec<(row::VersionId, LogUse)>,
     /// The deadline of the references to those logs.
     pub until_us: u64,
+    /// The stamp that the version must have, because the client has already received its ID.
+    pub reserved_stamp: Option<Stamp>,
 }
 
 impl VersionMode {
@@ -45,6 +47,7 @@ impl VersionMode {
             condition,
             logs: Vec::new(),
             until_us: u64::MAX,
+            reserved_stamp: None,
         }
     }
 }
@@ -64,13 +67,18 @@ pub(super) fn object_id(content: &Content<Row>) -> row::VersionId {
 }
 
 impl Committer {
-    /// A default retention normally starts at the version's stamp. If the key has a ballot from the future, it starts
-    /// now instead.
+    /// A default retention normally starts at the version's stamp. If the key has a ballot from the future, or the stamp
+    /// was reserved earlier, it starts now instead.
     #[boxed]
-    async fn retention_by_clock<'a>(&'a self, target: &'a KeyTarget, default: DefaultRetention) -> Option<Retention> {
+    async fn retention_by_clock<'a>(
+        &'a self,
+        target: &'a KeyTarget,
+        default: DefaultRetention,
+        is_reserved: bool,
+    ) -> Option<Retention> {
         let (coordinator, current) = (&self.coordinator, target.key.row(RowId::Current));
-        let is_ahead = coordinator.deadline_extension_us(&current).await > 0;
-        is_ahead.then(|| default.starting_at(Stamp::new(coordinator.latest_us(), 0)))
+        let needs_clock = is_reserved || coordinator.deadline_extension_us(&current).await > 0;
+        needs_clock.then(|| default.starting_at(Stamp::new(coordinator.latest_us(), 0)))
     }
 
     /// Proposes a version. Retries if a gate rejects it and the bucket turns out to be active.
@@ -96,6 +104,7 @@ impl Committer {
             lock,
             ..NewVersion::unlocked(body)
         };
+        let is_reserved = mode.reserved_stamp.is_some();
         for attempt in 0..GATE_ATTEMPTS {
             let mut state = self.versions.state(bucket).await?;
             let was_rolled_back = || self.coordinator.recovery.metadata_lost() > LayoutVersion::default();
@@ -103,12 +112,16 @@ impl Committer {
                 state = self.verify_suspension(bucket, key, state).await?;
             }
             let (target, is_null) = (target(bucket, key, state), state.is_suspended());
+            // The reserved stamp serves one attempt, and a null version has no ID.
+            if is_reserved && (is_null || attempt > 0) {
+                return Err(StoreError::OutcomeUnknown);
+            }
             version_to_add.default_retention = state.default_retention;
             if let Some(default) = version_to_add
                 .default_retention
                 .filter(|_| version_to_add.lock.retention.is_none())
             {
-                version_to_add.lock.retention = self.retention_by_clock(&target, default).await;
+                version_to_add.lock.retention = self.retention_by_clock(&target, default, is_reserved).await;
             }
             let command = match (mode.condition.clone(), is_null) {
                 (None, false) => KeyCommand::Put(version_to_add.clone()),
@@ -120,13 +133,15 @@ impl Committer {
             let options = KeyOptions {
                 op,
                 logs: logs.as_mut(),
+                reserved_stamp: mode.reserved_stamp,
                 ..KeyOptions::default()
             };
             let mut result = self.coordinator.run_key(&target, command, options).await;
             if result.outcome == Err(ClusterError::Gated) && mode.condition.is_none() && !is_null {
                 result.rejected.push(result.stamp);
             }
-            if !result.rejected.is_empty() && matches!(result.outcome, Ok(_) | Err(ClusterError::Gated)) {
+            let has_replies = is_reserved || matches!(result.outcome, Ok(_) | Err(ClusterError::Gated));
+            if !result.rejected.is_empty() && has_replies {
                 Box::pin(self.retract(&target, &result.rejected)).await;
             }
             match result.outcome {

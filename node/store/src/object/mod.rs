@@ -51,6 +51,7 @@ use crate::common::support::{CoordinatorExt, deadline_for};
 use crate::encryption::keyring::EncryptionKeys;
 use crate::events::Notifier;
 use crate::versions::Versions;
+use crate::versions::reservation::take_reserved_stamp;
 use annotation_rows::AnnotationRows;
 use authenticated::AuthenticatedBody;
 use envelope::{Envelope, EnvelopeParams, Envelopes};
@@ -390,6 +391,7 @@ impl Objects {
                 condition: self.committer.version_condition(condition),
                 logs: own_log.into_iter().chain(shared_log).collect(),
                 until_us: owner.until_us,
+                reserved_stamp: take_reserved_stamp(),
             }),
         };
         match self.committer.commit(commit).await?.finish()? {

@@ -103,9 +103,8 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         change: InternalMetadataChange,
     ) -> Result<ObjectInfo, StoreError> {
-        self.objects
-            .change_headers(ObjectRef::current(bucket, key), &change)
-            .await
+        let current = ObjectRef::current(bucket, key);
+        self.objects.change_headers(current, &change).await
     }
 
     async fn put_annotation(
@@ -148,9 +147,8 @@ impl ObjectStore for ClusterStore {
         name: &AnnotationName,
         condition: WriteCondition,
     ) -> Result<(), StoreError> {
-        self.objects
-            .remove_annotation(ObjectRef::current(bucket, key), name, &condition, Bypass::None)
-            .await
+        let (current, bypass) = (ObjectRef::current(bucket, key), Bypass::None);
+        self.objects.remove_annotation(current, name, &condition, bypass).await
     }
 
     async fn put_object(
@@ -246,9 +244,8 @@ impl ObjectStore for ClusterStore {
         object: ObjectVersion<'_>,
         key: Option<&CustomerKey>,
     ) -> Result<ObjectInfo, StoreError> {
-        self.objects
-            .head_with_key(ObjectRef::version(bucket, object)?, key)
-            .await
+        let version = ObjectRef::version(bucket, object)?;
+        self.objects.head_with_key(version, key).await
     }
 
     async fn change_version_beside(
@@ -258,9 +255,8 @@ impl ObjectStore for ClusterStore {
         object: ObjectVersion<'_>,
         change: InternalMetadataChange,
     ) -> Result<ObjectInfo, StoreError> {
-        self.objects
-            .change_headers(ObjectRef::version(bucket, object)?, &change)
-            .await
+        let version = ObjectRef::version(bucket, object)?;
+        self.objects.change_headers(version, &change).await
     }
 
     async fn change_lock(
@@ -289,6 +285,10 @@ impl ObjectStore for ClusterStore {
 
     async fn scan_versions(&self, bucket: &BucketInfo, scan: VersionScan) -> Result<VersionPage, StoreError> {
         self.objects.scan_versions(bucket, &scan).await
+    }
+
+    async fn reserve_version(&self, bucket: &BucketInfo, key: &ObjectKey) -> Option<VersionId> {
+        self.objects.versions.reserve(bucket, key).await
     }
 
     fn marker_before(&self, version: &VersionId) -> Option<VersionId> {

@@ -20,6 +20,7 @@ use crate::commit::{Commit, CommitMode, CommitResult, VersionMode};
 use crate::common::cause::ChangeCause;
 use crate::common::index::BucketIndex;
 use crate::read_failed;
+use crate::versions::reservation::take_reserved_stamp;
 
 /// The outcome of all earlier attempts to complete an upload.
 pub(super) enum EarlierAttempts {
@@ -39,6 +40,10 @@ impl Uploads {
         condition: &WriteCondition,
     ) -> Result<CommitResult, StoreError> {
         let object = completion.object.version;
+        // A completion can leave several versions, and `versions_of_object` relies on none being older than the object.
+        let skew_ms = self.coordinator.limits.clock_skew_max_ms;
+        let earliest_ms = completion.object.modified_ms.saturating_sub(skew_ms);
+        let reserved_stamp = take_reserved_stamp().filter(|stamp| stamp.time / 1000 >= earliest_ms);
         // A later request acknowledges any attempt that it finds stored, even a rejected one. Reading the current
         // version advances this node's clock, so that no attempt is older than a version that was acknowledged before
         // this request.
@@ -61,6 +66,7 @@ impl Uploads {
                 condition: self.committer.version_condition(condition),
                 logs: vec![(object, LogUse::Exclusive(log))],
                 until_us: completion.until,
+                reserved_stamp,
             }),
         };
         self.committer.commit(commit).await?.finish()

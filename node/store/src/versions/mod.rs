@@ -9,6 +9,7 @@
 pub mod convert;
 mod listing;
 pub(crate) mod locked;
+pub(crate) mod reservation;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

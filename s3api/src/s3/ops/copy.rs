@@ -7,6 +7,7 @@ use std::pin::pin;
 
 use hyper::header::{HeaderMap, HeaderName};
 
+use super::early::{Predictor, with_early_response};
 use super::multipart::target;
 use super::read::now;
 use super::response::{with_new_version, write_object_checksum, write_part_checksum};
@@ -84,15 +85,23 @@ pub(crate) async fn copy_object(server: &ServerState, request: S3Request) -> Res
         checksum: headers::algorithm(&request.headers, "x-amz-checksum-algorithm")?,
         annotations: annotations::copy_directive(server, &request, source_address, &bucket).await?,
     };
-    let info = server.store.copy_object(&origin, source, &bucket, &key, copy).await?;
+    let (predictor, metadata) = (Predictor::new(server, &request, &bucket, &key), copy.metadata.clone());
+    let size = source.info().size;
+    let prediction = async {
+        Some(with_source(
+            predictor.object(&metadata, size).await?,
+            source_version.as_ref(),
+        ))
+    };
+    let write = server.store.copy_object(&origin, source, &bucket, &key, copy);
+    let info = with_early_response(write, prediction).await?;
     let mut writer = Writer::new("CopyObjectResult");
     writer
         .optional("ChecksumType", info.checksum.map(|checksum| checksum.kind.name()))
         .etag(&info.etag)
         .time("LastModified", info.modified);
     write_object_checksum(&mut writer, &info);
-    let response =
-        S3Response::xml(writer.finish()).opt_header(SOURCE_VERSION_ID, source_version.as_ref().map(VersionId::as_str));
+    let response = with_source(S3Response::xml(writer.finish()), source_version.as_ref());
     let response = with_expiration(
         with_new_version(response, &info),
         &request.context.settings(),
@@ -115,20 +124,35 @@ pub(crate) async fn copy_part(server: &ServerState, request: S3Request) -> Resul
     if range.end - range.start > PUT_MAX_BYTES {
         return Err(Code::EntityTooLarge.into());
     }
-    let part = match encryption::customer_key(server, &request, "")? {
-        None => server.store.copy_part(&origin, source, range, &bucket, &target).await?,
-        customer_key => {
-            let size = range.end - range.start;
-            let body = Body::from_stream(source.read(range), size).with_customer_key(customer_key);
-            server.store.put_part(&origin, &bucket, &target, body).await?
+    let customer_key = encryption::customer_key(server, &request, "")?;
+    let write = async {
+        match customer_key {
+            None => server.store.copy_part(&origin, source, range, &bucket, &target).await,
+            customer_key => {
+                let size = range.end - range.start;
+                let body = Body::from_stream(source.read(range), size).with_customer_key(customer_key);
+                server.store.put_part(&origin, &bucket, &target, body).await
+            }
         }
     };
+    let predictor = Predictor::new(server, &request, &bucket, &target.key);
+    let prediction = async {
+        Some(with_source(
+            predictor.part(&target.upload).await?,
+            source_version.as_ref(),
+        ))
+    };
+    let part = with_early_response(write, prediction).await?;
     let mut writer = Writer::new("CopyPartResult");
     writer.etag(&part.etag).time("LastModified", part.modified);
     write_part_checksum(&mut writer, part.checksums.first().copied());
-    let response =
-        S3Response::xml(writer.finish()).opt_header(SOURCE_VERSION_ID, source_version.as_ref().map(VersionId::as_str));
+    let response = with_source(S3Response::xml(writer.finish()), source_version.as_ref());
     Ok(encryption::with_part_encryption(response, &part))
+}
+
+/// Adds the version ID of the source, if it has one.
+fn with_source(response: S3Response, version: Option<&VersionId>) -> S3Response {
+    response.opt_header(SOURCE_VERSION_ID, version.map(VersionId::as_str))
 }
 
 /// The opened source of a copy.

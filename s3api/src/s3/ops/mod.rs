@@ -8,6 +8,7 @@ pub(crate) mod bucket;
 mod content_addressing;
 mod copy;
 pub(crate) mod delete;
+mod early;
 pub(super) mod form;
 mod list;
 mod lock;

@@ -255,6 +255,7 @@ erase! {
             limit: usize,
             customer_key: Option<&CustomerKey>
         ) -> Result<PartPage, StoreError>;
+        fn reserve_version(bucket: &BucketInfo, key: &ObjectKey) -> Option<VersionId>;
         fn scan(bucket: &BucketInfo, scan: Scan) -> Result<ObjectPage, StoreError>;
         fn scan_uploads(bucket: &BucketInfo, scan: UploadScan) -> Result<UploadPage, StoreError>;
         fn head_version(

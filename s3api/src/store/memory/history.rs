@@ -13,6 +13,7 @@ use crate::object::version::VersionId;
 use crate::object::{InternalMetadataChange, ObjectInfo, ObjectKey, Timestamp, unhex};
 use crate::settings::SettingsChange;
 use crate::settings::versioning::Versioning;
+use crate::store::reservation;
 use crate::store::scan::Page;
 use crate::store::versions::{
     DeleteObject, Deletion, ListedVersion, VersionBound, VersionPage, VersionScan, no_object_lock,
@@ -71,6 +72,10 @@ pub(super) fn marker_before(version: &VersionId) -> Option<VersionId> {
 }
 
 impl State {
+    pub(super) fn reserve_version(&mut self) -> Option<VersionId> {
+        id_of(self.allocate_id())
+    }
+
     pub(super) fn write(
         &mut self,
         bucket: &BucketInfo,
@@ -78,9 +83,16 @@ impl State {
         condition: &WriteCondition,
         mut object: Object,
     ) -> Result<ObjectInfo, StoreError> {
-        let sequence = self.allocate_id();
+        let reserved = reservation::take().and_then(|id| sequence_of(&id).ok().flatten());
+        let sequence = reserved.unwrap_or_else(|| self.allocate_id());
         let bucket = self.bucket_mut(bucket)?;
         condition.holds(bucket.object((key, None)).ok().map(|object| &object.info.etag))?;
+        if bucket
+            .version((key, None))
+            .is_ok_and(|current| current.sequence > sequence)
+        {
+            return Err(StoreError::OutcomeUnknown);
+        }
         let (id, modified) = (bucket.new_id(sequence), object.info.modified);
         let metadata = &mut object.info.metadata;
         if bucket.is_versioned() {

@@ -289,6 +289,10 @@ impl ObjectStore for MemoryStore {
         true
     }
 
+    async fn reserve_version(&self, _: &BucketInfo, _: &ObjectKey) -> Option<VersionId> {
+        self.state().reserve_version()
+    }
+
     async fn get_version(&self, bucket: &BucketInfo, object: ObjectVersion<'_>) -> Result<MemoryReader, StoreError> {
         self.open(bucket, (object.key, Some(object.version)))
     }

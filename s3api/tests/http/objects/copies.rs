@@ -63,6 +63,11 @@ async fn server_with_early_responses() -> Server {
 
 /// Sends a request and blocks the store until the response contains `marker`. Returns the complete response.
 async fn send_while_blocked(server: &Server, request: &[u8], marker: &str) -> String {
+    send_around(server, request, marker, async {}).await
+}
+
+/// Like [`send_while_blocked`], and runs `interference` before the store continues.
+async fn send_around(server: &Server, request: &[u8], marker: &str, interference: impl Future<Output = ()>) -> String {
     let store_lock = server.api.store().pause_slow_operations().await;
     let mut stream = server.connect().await;
     stream.write_all(request).await.unwrap();
@@ -71,6 +76,7 @@ async fn send_while_blocked(server: &Server, request: &[u8], marker: &str) -> St
         let read = timeout(Duration::from_secs(20), stream.read_buf(&mut response)).await;
         assert_ne!(read.expect("the response starts").unwrap(), 0, "{response:?}");
     }
+    interference.await;
     drop(store_lock);
     stream.read_to_end(&mut response).await.unwrap();
     String::from_utf8(response).unwrap()
@@ -176,4 +182,82 @@ async fn early_response_waits_for_the_request_body_and_supports_http_1_0() {
     assert_eq!((response.status, response.header("transfer-encoding")), (200, None));
     assert!(response.text().starts_with(&space), "{}", response.text());
     assert!(response.text().ends_with("</CopyObjectResult>"), "{}", response.text());
+}
+
+const VERSION: &str = "x-amz-version-id";
+
+async fn set_versioning(server: &Server, status: &str) {
+    let document = format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
+    server.put("/bucket?versioning", document).await.expect(200, "");
+}
+
+/// Sends a request whose response starts early, and runs `interference` after that.
+async fn send_slowly(server: &Server, request: Request, interference: impl Future<Output = ()>) -> Response {
+    let bytes = request
+        .unsigned("connection", "close")
+        .bytes(&server.address.to_string());
+    parse_chunked(&send_around(server, &bytes, DECLARATION, interference).await)
+}
+
+#[tokio::test]
+async fn early_response_has_the_headers_of_a_fast_one() {
+    let server = server_with_early_responses().await;
+    set_versioning(&server, "Enabled").await;
+    let rule = "<LifecycleConfiguration><Rule><ID>large</ID><Status>Enabled</Status><Filter><ObjectSizeGreaterThan>4\
+        </ObjectSizeGreaterThan></Filter><Expiration><Date>2100-01-01T00:00:00Z</Date></Expiration></Rule>\
+        </LifecycleConfiguration>";
+    server.put("/bucket?lifecycle", rule).await.expect(200, "");
+    let source = server.put("/bucket/source", "hello").await;
+    let (encryption, source_version) = ("x-amz-server-side-encryption", "x-amz-copy-source-version-id");
+    let assert_describes = async |response: &Response, path: &str| {
+        assert_eq!(response.element("Code"), None, "{}", response.text());
+        let stored = server.get(path).await;
+        for name in [VERSION, encryption, "x-amz-expiration"] {
+            assert!(stored.header(name).is_some(), "{name}");
+            assert_eq!(response.header(name), stored.header(name), "{name}");
+        }
+    };
+
+    let request = copy("bucket/source", "/bucket/copy").header(encryption, "AES256");
+    let response = send_slowly(&server, request, async {}).await;
+    assert_describes(&response, "/bucket/copy").await;
+    assert_eq!(response.header(source_version), source.header(VERSION));
+
+    let create = Request::new("POST", "/bucket/parts?uploads").header(encryption, "AES256");
+    let upload = create.send(&server).await.element("UploadId").unwrap();
+    let target = format!("/bucket/parts?partNumber=1&uploadId={upload}");
+    let part = send_slowly(&server, copy("bucket/source", &target), async {}).await;
+    assert_eq!(part.header(source_version), source.header(VERSION));
+    assert_eq!((part.header(encryption), part.header(VERSION)), (Some("AES256"), None));
+
+    let etag = part.element("ETag").unwrap();
+    let list = format!(
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
+    );
+    let complete = Request::new("POST", &format!("/bucket/parts?uploadId={upload}")).body(list);
+    let response = send_slowly(&server, complete.clone(), async {}).await;
+    assert_describes(&response, "/bucket/parts").await;
+    assert_describes(&complete.send(&server).await, "/bucket/parts").await;
+}
+
+#[tokio::test]
+async fn early_response_fails_unless_its_version_id_is_right() {
+    let server = server_with_early_responses().await;
+    let request = || copy("bucket/source", "/bucket/copy");
+    // Each change of the versioning state adds or removes the ID.
+    for status in ["Enabled", "Suspended", "Enabled"] {
+        let response = send_slowly(&server, request(), set_versioning(&server, status)).await;
+        assert_eq!(response.error(), (200, "SlowDown".to_owned()), "{status}");
+        let retry = send_slowly(&server, request(), async {}).await;
+        assert_eq!(retry.element("Code"), None);
+        let stored = server.get("/bucket/copy").await;
+        assert_eq!(retry.header(VERSION), stored.header(VERSION).filter(|id| *id != "null"));
+    }
+
+    let overwrite = async {
+        server.put("/bucket/copy", "newer").await.expect(200, "");
+    };
+    let response = send_slowly(&server, request(), overwrite).await;
+    assert!(response.element("Code").is_some(), "{}", response.text());
+    assert_eq!(server.get("/bucket/copy").await.text(), "newer");
 }

@@ -137,7 +137,8 @@ impl AttemptLogs {
         Ok(self.spare.remove(0))
     }
 
-    async fn record(
+    /// Appends attempts with these stamps to all logs.
+    pub(super) async fn record(
         &mut self,
         coordinator: &Coordinator,
         target: &KeyTarget,

@@ -55,6 +55,9 @@ pub struct KeyOptions<'a> {
     pub needs_all_replicas: bool,
     /// The logs that must contain each creation stamp before it is used.
     pub logs: Option<&'a mut AttemptLogs>,
+    /// The only creation stamp that the operation may use. It was issued earlier in the request, which is equivalent to
+    /// a pause of the coordinator.
+    pub reserved_stamp: Option<Stamp>,
 }
 
 impl Default for KeyOptions<'_> {
@@ -64,6 +67,7 @@ impl Default for KeyOptions<'_> {
             until_us: u64::MAX,
             needs_all_replicas: false,
             logs: None,
+            reserved_stamp: None,
         }
     }
 }
@@ -274,9 +278,17 @@ impl Driver<'_> {
         input: fn(Stamp) -> Input<Object>,
     ) -> Step<Object> {
         let above = above.max(self.stamp);
-        let stamp = match self.options.logs.as_mut().filter(|_| is_creation) {
-            Some(logs) => logs.next_stamp(self.coordinator, self.target, above).await,
-            None => Ok(self.coordinator.stamp(above)),
+        let reserved = self.options.reserved_stamp.filter(|_| is_creation);
+        let stamp = match (reserved, self.options.logs.as_mut().filter(|_| is_creation)) {
+            (Some(stamp), _) if stamp <= above => Err(ClusterError::Unreached),
+            (Some(stamp), Some(logs)) => {
+                let stamps = [stamp];
+                let result = Box::pin(logs.record(self.coordinator, self.target, &stamps)).await;
+                result.map(|()| stamp)
+            }
+            (Some(stamp), None) => Ok(stamp),
+            (None, Some(logs)) => logs.next_stamp(self.coordinator, self.target, above).await,
+            (None, None) => Ok(self.coordinator.stamp(above)),
         };
         match stamp {
             Ok(stamp) if stamp.time <= self.options.until_us => {

@@ -6,6 +6,7 @@ pub(crate) mod uploads;
 use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderName};
 
+use super::early::{Predictor, with_early_response};
 use super::response::{with_new_version, write_object_checksum};
 use super::settings::encryption::{self, with_encryption};
 use super::settings::lifecycle::with_expiration;
@@ -127,6 +128,7 @@ pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result
     let kind = headers::checksum_kind(&request.headers)?;
     let size = declared_size(&request)?;
     let customer_key = encryption::customer_key(server, &request, "")?;
+    let predictor = Predictor::new(server, &request, &bucket, &key);
     // The checksum headers are about the object, not about the document.
     let mut document_headers = request.headers.clone();
     for algorithm in Algorithm::ALL {
@@ -137,6 +139,7 @@ pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result
         .document(&document_headers, server.config.xml_max_bytes)
         .await?;
     let parts = parse_parts(&document)?;
+    let numbers: Vec<u16> = parts.iter().map(|part| part.number).collect();
     let completion = Completion {
         parts,
         checksum,
@@ -145,15 +148,15 @@ pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result
         customer_md5: customer_key.as_ref().map(|key| key.md5().to_owned()),
     };
     let complete_upload = CompleteUpload {
-        upload,
+        upload: upload.clone(),
         completion,
         condition,
         customer_key,
     };
-    let info = server
+    let write = server
         .store
-        .complete_upload_with_key(&origin, &bucket, &key, complete_upload)
-        .await?;
+        .complete_upload_with_key(&origin, &bucket, &key, complete_upload);
+    let info = with_early_response(write, predictor.completion(&upload, &numbers)).await?;
     let location = format!("/{}/{}", bucket.name, uri::encode(key.as_str().as_bytes(), b"/"));
     let mut writer = Writer::new("CompleteMultipartUploadResult");
     writer

@@ -7,7 +7,7 @@ use crate::http::error::{Code, S3Error};
 use crate::http::response::S3Response;
 use crate::http::uri::encode;
 use crate::http::{clock, headers};
-use crate::object::{ObjectInfo, ObjectKey};
+use crate::object::{Metadata, ObjectInfo, ObjectKey, Timestamp};
 use crate::routing::headers::TRANSITION_SIZE;
 use crate::routing::operation::Operation;
 use crate::s3::ops::required_grant;
@@ -27,12 +27,22 @@ pub(crate) fn with_expiration(
     key: &ObjectKey,
     info: &ObjectInfo,
 ) -> S3Response {
+    with_expiration_of(response, settings, key, (info.size, info.modified, &info.metadata))
+}
+
+/// Like [`with_expiration`], given the object's size, modification time and metadata.
+pub(crate) fn with_expiration_of(
+    response: S3Response,
+    settings: &Settings,
+    key: &ObjectKey,
+    (size, modified, metadata): (u64, Timestamp, &Metadata),
+) -> S3Response {
     let expiration = |rules: &Lifecycle| {
         let subject = Subject::Object {
             key: key.as_str(),
-            size: info.size,
-            modified: info.modified,
-            tags: &Tags::from_metadata(&info.metadata),
+            size,
+            modified,
+            tags: &Tags::from_metadata(metadata),
         };
         let (expiration, rule) = rules.expiration_time(subject, DAY_MS)?;
         let id = encode(rule.id.as_bytes(), b"");

@@ -3,6 +3,7 @@
 mod annotations;
 mod collection;
 mod concurrency;
+mod reservations;
 
 use std::ops::Bound;
 
