@@ -20,9 +20,10 @@ services:
       - "127.0.0.1:3904:3904" # console
     # Contains the cluster secret as well as the data.
     volumes: [data:/var/lib/trellis]
-    # Succeeds once the buckets exist. Exit code 3 means that the node is degraded but serves requests.
+    # Succeeds once the buckets exist, and then as /health/serving does. Older images report only the verdict.
     healthcheck:
-      test: trellis status || test $$? -eq 3
+      test: >-
+        trellis status --brief --json | grep -Eq '"serving": true|"verdict": "(well|ailing)"'
       interval: 5s
       start_period: 60s
     restart: unless-stopped

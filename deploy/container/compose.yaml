@@ -8,6 +8,12 @@ name: trellis
 x-node: &node
   image: trellis
   volumes: [cluster:/var/lib/trellis]
+  # Succeeds as /health/serving does. Older images report only the verdict.
+  healthcheck:
+    test: >-
+      trellis status --brief --json | grep -Eq '"serving": true|"verdict": "(well|ailing)"'
+    interval: 5s
+    start_period: 60s
   restart: unless-stopped
   depends_on:
     files: { condition: service_completed_successfully }

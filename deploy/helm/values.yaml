@@ -113,8 +113,9 @@ livenessProbe:
   periodSeconds: 10
   timeoutSeconds: 5
   failureThreshold: 6
+# A pod stays in the Service while it can serve some requests. Images of Trellis 0.2.0 and earlier need /health/ready.
 readinessProbe:
-  httpGet: { path: /health/ready, port: s3 }
+  httpGet: { path: /health/serving, port: s3 }
   periodSeconds: 5
   timeoutSeconds: 5
   failureThreshold: 2

@@ -14,7 +14,7 @@ metadata:
 spec:
   replicas: {{ int .Values.replicas }}
   serviceName: {{ $name }}-peers
-  # No pod is ready without a quorum, so the pods cannot start one after another.
+  # No new pod is ready without a quorum, so the pods cannot start one after another.
   podManagementPolicy: Parallel
   minReadySeconds: {{ int .Values.minReadySeconds }}
   selector:

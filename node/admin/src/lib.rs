@@ -57,6 +57,7 @@ pub use client::{Client, ClientError};
 pub use error::AdminError;
 pub use port::AdminPages;
 pub use socket::{SOCKET_FILE, SocketError};
+pub use status::context::serving::ServingReport;
 pub use status::context::{AdminContext, MeasuredFolders, NodeComponents};
 pub use status::disks::{DiskMonitor, Disks};
 pub use status::health::{Cause, HealthReport, RedundancyReport, RedundancyState};

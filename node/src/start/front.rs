@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
+use serde::Serialize;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -38,9 +39,18 @@ pub(crate) fn configure(config: S3ServerConfig, env: &Env, context: &AdminContex
 
 async fn health(context: AdminContext) -> Health {
     let report = context.health_report().await;
-    let mut json = serde_json::to_string(&report).expect("a health report has only string keys");
+    probe_result(report.serving, &report)
+}
+
+async fn serving_health(context: AdminContext) -> Health {
+    let report = context.serving_report().await;
+    probe_result(report.serving, &report)
+}
+
+fn probe_result(is_serving: bool, report: &impl Serialize) -> Health {
+    let mut json = serde_json::to_string(report).expect("a health report has only string keys");
     json.push('\n');
-    match report.serving {
+    match is_serving {
         true => Health::Well(json),
         false => Health::Unwell(json),
     }
@@ -153,7 +163,9 @@ pub(crate) fn open(
 ) -> ServerTask {
     let clock = config.clock.clone();
     let portal = Portal::new(store.clone(), config.clone(), AdminPages::new(context.clone()));
-    let server = S3Server::new(store, config);
+    let probe_context = context.clone();
+    let server = S3Server::new(store, config)
+        .with_serving_check(Arc::new(move || Box::pin(serving_health(probe_context.clone()))));
     let websites = server.websites(ports.domain);
     let stop_signal = stop.clone();
     let serving = tokio::spawn(async move {

@@ -277,6 +277,11 @@ impl ClusterStore {
         self.access_keys.key_uncached(key)
     }
 
+    /// Whether this node can serve reads in some bucket although the partition of buckets and keys has no quorum.
+    pub fn serves_offline(&self) -> impl Future<Output = bool> {
+        self.buckets.serves_offline()
+    }
+
     /// Reads an access key and its secret from this node's replica. The outer option is `None` if there is no replica.
     pub fn stale_key(&self, key: &AccessKey) -> Option<Option<(KeySummary, Secret)>> {
         self.access_keys.stale_key(key)

@@ -4,7 +4,7 @@
 use std::fs;
 
 use super::access::client::{Caller, Endpoint, Response};
-use super::support::{Running, free_ports, json, ok};
+use super::support::{Running, free_ports, get, json, ok};
 use super::three_servers::ThreeServers;
 
 const WEBSITE: &str = "<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument>\
@@ -71,6 +71,8 @@ fn a_bounded_website_keeps_serving_without_a_quorum() {
         s3.send(&owner, "GET /blog/index.html", "").status == 503
     });
 
+    let probe = |path| get(&servers.endpoints[0], path).unwrap().0;
+    assert_eq!((probe("/health/ready"), probe("/health/serving")), (503, 200));
     assert_eq!(outcome(&visit("/")), (200, "home"));
     assert_eq!(outcome(&visit("/docs/")), (200, "docs"));
     assert_eq!(visit("/docs").header("location"), Some("/docs/"));

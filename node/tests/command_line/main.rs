@@ -22,6 +22,7 @@ mod local_reads;
 mod machines;
 mod no_mutants;
 mod notebook;
+mod outages;
 mod partitions;
 mod routers;
 mod servers;

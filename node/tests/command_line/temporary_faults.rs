@@ -175,14 +175,14 @@ fn block_disk_that_is_read_only_or_out_of_inodes_is_reported_and_used_again() {
 
     // The kernel rejects this while a probe is writing.
     server.process.wait_until("the disk is read-only", || remount("ro"));
-    server.wait_for_status("degraded", "is read-only");
+    server.wait_for_status("unavailable", "is read-only");
     let rejected = upload(2);
     assert!(rejected.body.contains("mounted read-only"), "{}", rejected.body);
     assert!(remount("rw"));
     server.process.wait_until("uploads succeed", || upload(3).status == 200);
 
     assert!(remount("nr_inodes=120"));
-    server.wait_for_status("degraded", "out of inodes");
+    server.wait_for_status("unavailable", "out of inodes");
     assert_eq!(upload(4).status, 503);
     let text = status(&["--config", &server.config]);
     assert!(

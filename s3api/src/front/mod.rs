@@ -76,6 +76,14 @@ impl<S: ObjectStore> S3Server<S> {
         S3Server { store, state }
     }
 
+    /// Sets the function that supplies the result of `GET /health/serving`: whether the server can serve at least some
+    /// requests. Without one, that probe uses [`S3ServerConfig::health`]. Only the first call has an effect.
+    #[must_use]
+    pub fn with_serving_check(self, check: Arc<dyn Fn() -> HealthFuture + Send + Sync>) -> S3Server<S> {
+        self.state.serving_check.get_or_init(|| check);
+        self
+    }
+
     /// The server's store.
     pub fn store(&self) -> &S {
         &self.store

@@ -1,4 +1,4 @@
-//! Liveness and readiness probes, which share the S3 port with buckets.
+//! Health probes, which share the S3 port with buckets.
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use crate::s3::server::ServerState;
 use crate::store::ObjectStore;
 
 pub(super) const HEALTH_PATH: &str = "/health";
+pub(super) const SERVING_PATH: &str = "/health/serving";
 /// The bucket that takes precedence over the paths of MinIO's probes, if it exists.
 const MINIO_BUCKET: &str = "minio";
 /// Looking up a bucket needs a quorum, but a probe must get a response without one. Kubernetes allows 1 s by default.
@@ -23,8 +24,10 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) enum Probe {
     /// Whether the process responds. A restart does not help a node that has no quorum.
     Liveness,
-    /// Whether the node can serve requests.
+    /// Whether the node can serve all requests.
     Readiness,
+    /// Whether the node can serve some requests, and should therefore stay in a load balancer's pool.
+    Serving,
 }
 
 impl Probe {
@@ -33,6 +36,7 @@ impl Probe {
         let path = request.uri.path();
         let probe = match path {
             "/health/live" | "/minio/health/live" => Probe::Liveness,
+            SERVING_PATH => Probe::Serving,
             HEALTH_PATH | "/health/ready" | "/minio/health/ready" | "/minio/health/cluster" => Probe::Readiness,
             _ => return None,
         };
@@ -49,7 +53,7 @@ impl ServerState {
     pub(super) async fn probe(&self, parts: &Parts) -> Option<Probe> {
         let probe = Probe::from_request(parts)?;
         let is_in_bucket = match uri::bucket_in_host(self.host(parts), self.config.domain.as_deref()) {
-            Some(name) if probe == Probe::Liveness => self.has_bucket_in_time(&name).await,
+            Some(name) if probe != Probe::Readiness => self.has_bucket_in_time(&name).await,
             Some(name) => self.has_bucket(&name).await,
             // Otherwise any key could disable the probes by creating a bucket named `health`.
             None if parts.uri.path().starts_with(HEALTH_PATH) => false,
@@ -73,6 +77,7 @@ impl ServerState {
         let health = match probe {
             Probe::Liveness => Health::Well("{\"alive\":true}\n".to_owned()),
             Probe::Readiness => (self.config.health)().await,
+            Probe::Serving => self.serving_check.get().unwrap_or(&self.config.health)().await,
         };
         let (status, text) = match health {
             Health::Well(text) => (StatusCode::OK, text),

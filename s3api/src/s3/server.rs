@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use super::config::S3ServerConfig;
+use super::config::{HealthFuture, S3ServerConfig};
 use super::unsupported_log::UnsupportedLog;
 use crate::bucket::{BucketCreation, BucketId, BucketInfo, Caller, Credential, Delegation};
 use crate::error::StoreError;
@@ -19,6 +19,8 @@ use crate::store::erased::AnyStore;
 pub(crate) struct ServerState {
     pub(crate) store: AnyStore,
     pub(crate) config: S3ServerConfig,
+    /// Supplies the result of `GET /health/serving`, if that differs from readiness.
+    pub(crate) serving_check: OnceLock<Arc<dyn Fn() -> HealthFuture + Send + Sync>>,
     /// A random offset that makes the request IDs of this process differ from those of other processes.
     seed: u64,
     requests: AtomicU64,
@@ -31,6 +33,7 @@ impl ServerState {
         ServerState {
             store,
             config,
+            serving_check: OnceLock::new(),
             seed: RandomState::new().hash_one("request ids"),
             requests: AtomicU64::new(0),
             unsupported_log: UnsupportedLog::default(),

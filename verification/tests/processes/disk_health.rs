@@ -88,10 +88,11 @@ fn full_disk_is_reported_before_a_write() {
         let node = Node::start(disk);
         let mut filler = File::create(disk.join("filler")).unwrap();
         while filler.write_all(&[1; 64 << 10]).is_ok() {}
-        let status = node.wait_for("degraded");
+        let status = node.wait_for("unavailable");
         assert_names_the_disk(&status, "disk-full");
         assert_eq!(status["storage"]["taking"], "nothing");
-        assert_eq!(status["verdict"], "ailing");
+        assert_eq!(status["verdict"], "not-serving");
+        assert_eq!(status["serving"], true, "reads continue");
         filler.set_len(0).unwrap();
         node.wait_for("healthy");
     });

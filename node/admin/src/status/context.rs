@@ -2,6 +2,7 @@
 
 mod replacement;
 mod report;
+pub(crate) mod serving;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -228,7 +229,7 @@ impl AdminContext {
         let (snapshot, now) = (self.layouts(), self.survey_time());
         let is_storage_offline =
             health::is_storage_node_offline(&snapshot.peer.knowledge, |key| self.is_connected(key));
-        let HealthStatus { state, reason } = health_status(self.readiness());
+        let HealthStatus { state, reason } = health_status(self.readiness(self.health()));
         HealthReport {
             serving: state == HealthState::Well,
             // The report is public, so it does not identify the node.
@@ -239,6 +240,11 @@ impl AdminContext {
 
     /// Whether the node can serve.
     pub fn health(&self) -> Health {
+        self.health_during(self.describe_unavailable(&self.inner.components.mesh.status()))
+    }
+
+    /// Whether the node can serve, given the description of an outage that prevents it, if there is one.
+    fn health_during(&self, outage: Option<String>) -> Health {
         if let Err(error) = self.inner.components.rows.check() {
             tracing::debug!(%error, "unwell");
             return Health::Unwell("the row store of this node is closed; see its log for the cause\n".to_owned());
@@ -250,9 +256,7 @@ impl AdminContext {
         if let Some(fenced) = self.layouts().fenced() {
             return Health::Unwell(format!("{fenced}\n"));
         }
-        let unavailable = self
-            .describe_unavailable(&self.inner.components.mesh.status())
-            .or_else(|| peer_trust.clock_differs_us().map(clock_skew_message));
+        let unavailable = outage.or_else(|| peer_trust.clock_differs_us().map(clock_skew_message));
         let stage = *self.inner.stage.borrow();
         match (stage, unavailable) {
             (Stage::Starting, None) => Health::Unwell("starting\n".to_owned()),
@@ -410,8 +414,12 @@ impl AdminContext {
             ),
             _ => String::new(),
         };
+        let scope = match serving::missing_system_replicas(&snapshot, &connected).is_empty() {
+            true => "only the objects in those partitions are unavailable",
+            false => serving::SYSTEM_OUTAGE,
+        };
         Some(format!(
-            "too few replicas are reachable: {} of {} partitions have no quorum (unreachable nodes: {}){advice}",
+            "too few replicas are reachable: {} of {} partitions have no quorum (unreachable nodes: {}); {scope}{advice}",
             unavailable.partitions,
             knowledge.newest().map_or(0, |newest| newest.assignment.len()),
             unavailable.missing.len()

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::join3;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::bandwidth::throughput::Throughput;
 use trellis_cluster::folder::NodeName;
@@ -23,6 +23,8 @@ pub struct StatusReport {
     pub status: Status,
     #[serde(flatten)]
     pub uplink: Uplink,
+    /// Whether the node can serve at least some requests, as `/health/serving` reports.
+    pub serving: bool,
 }
 
 /// The links of a node.
@@ -59,14 +61,22 @@ impl Uplink {
 impl AdminContext {
     /// The response of `/v1/status`.
     pub(crate) async fn status_report(&self) -> StatusReport {
-        let (status, uplink) = join(self.status(), self.uplink()).await;
-        StatusReport { status, uplink }
+        self.report_with(self.status()).await
     }
 
     /// The response of `/v1/status/brief`.
     pub(crate) async fn brief_status_report(&self) -> StatusReport {
-        let (status, uplink) = join(self.recent_status(), self.uplink()).await;
-        StatusReport { status, uplink }
+        self.report_with(self.recent_status()).await
+    }
+
+    async fn report_with(&self, status: impl Future<Output = Status>) -> StatusReport {
+        let (status, uplink, probe) = join3(status, self.uplink(), self.serving_report()).await;
+        let serving = probe.serving;
+        StatusReport {
+            status,
+            uplink,
+            serving,
+        }
     }
 
     /// The links of this node.

@@ -24,6 +24,7 @@ pub(crate) mod uploads;
 pub(crate) mod verdict;
 pub(crate) mod warnings;
 pub(crate) mod workers;
+mod writes;
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::events::WebhookStatus;

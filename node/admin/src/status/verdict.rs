@@ -1,6 +1,7 @@
 //! The overall verdict on the cluster, and the problems behind it.
 //!
-//! `trellis status`, the console and the metrics all show this one assessment. It is a pure function of [`Status`]. Every
+//! `trellis status`, the console and the metrics all show this one assessment. It is a pure function of [`Status`]
+//! and of the partitions that have no quorum. Every
 //! entry of `Status::warnings` and every reason for which a replica is incomplete becomes a problem, so that nothing which
 //! the status reports as wrong can appear under the verdict "healthy".
 //!
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use trellis_cluster::{DiskReport, DiskState, Reason};
 use trellis_storage::{FolderState, WriteAdmission};
 
-use super::copies::{NodeMissingData, PartitionCopies};
+use super::copies::NodeMissingData;
 use super::{HealthState, LinkState, NodeRole, NodeStatus, Status};
 
 /// The length of a node ID as commands print it.
@@ -35,7 +36,7 @@ pub enum Verdict {
     /// No problem is known.
     #[default]
     Healthy,
-    /// Requests are served, but redundancy is reduced or an operator has to act.
+    /// Reads and writes are served, but redundancy is reduced or an operator has to act.
     Degraded,
     /// This node cannot serve some or all requests.
     Unavailable,
@@ -79,6 +80,15 @@ pub enum ProblemKind {
     /// An entry of the `warnings` field of the status, or a category that this version does not know.
     #[serde(other)]
     Warning,
+}
+
+/// The consequences of failures for partitions. A status does not show them, because it omits the layout.
+#[derive(Debug, Default)]
+pub(super) struct Outage {
+    /// The IDs of the unreachable replicas of the buckets and access keys, if those have no quorum.
+    pub system_replicas: Vec<String>,
+    /// A description of the writes that have no quorum.
+    pub writes: Option<String>,
 }
 
 /// The verdict under the names that the JSON field `verdict` has always used.
@@ -127,10 +137,18 @@ impl Verdict {
 }
 
 impl Assessment {
-    /// Assesses a status. Its fields `overall` and `verdict` are ignored, so this also works for older nodes.
+    /// Assesses a status. Older nodes send no `overall`, and only newer ones can report that writes have no quorum.
     pub fn of(status: &Status) -> Self {
+        match status.overall.state {
+            Verdict::Unavailable if !status.overall.problems.is_empty() => status.overall.clone(),
+            Verdict::Unavailable | Verdict::Degraded | Verdict::Healthy => Self::during(status, Outage::default()),
+        }
+    }
+
+    /// Assesses a status, whose fields `overall` and `verdict` are ignored.
+    pub(super) fn during(status: &Status, outage: Outage) -> Self {
         let warning = |text: &String| Problem::new(ProblemKind::Warning, Some(&status.id), text.clone());
-        let mut problems: Vec<Problem> = not_serving(status).into_iter().collect();
+        let mut problems: Vec<Problem> = not_serving(status, outage).into_iter().collect();
         problems.extend(status.nodes.iter().filter_map(|node| node_problem(status, node)));
         problems.extend(disk_problems(status));
         let missing = status.copies.lacks.iter();
@@ -180,31 +198,24 @@ pub(super) fn node_label(nodes: &[NodeStatus], id: &str) -> String {
     }
 }
 
-fn not_serving(status: &Status) -> Option<Problem> {
-    if status.health.state == HealthState::Unwell {
-        let problem = Problem::new(ProblemKind::NotServing, None, status.health.reason.clone());
-        let action = status.odd.as_ref().map(|mismatch| mismatch.advice.clone());
-        return Some(Problem { action, ..problem });
+fn not_serving(status: &Status, outage: Outage) -> Option<Problem> {
+    if status.health.state == HealthState::Well {
+        let problem = Problem::new(ProblemKind::NotServing, None, outage.writes?);
+        return Some(problem.with_action("resolve the problems with nodes and disks; reads continue"));
     }
-    // A node with a stalled disk stays connected, but cannot acknowledge a write.
-    let replicas = usize::from(status.layout.replication_factor);
-    let has_no_quorum = |partition: &PartitionCopies| {
-        let count_with = |reason| {
-            partition
-                .replicas
-                .iter()
-                .filter(|replica| replica.reason == Some(reason))
-                .count()
-        };
-        let stalled = count_with(Reason::DiskStalled);
-        stalled > 0 && replicas.saturating_sub(stalled + count_with(Reason::Away)) <= replicas / 2
+    let problem = Problem::new(ProblemKind::NotServing, None, status.health.reason.clone());
+    let labels: Vec<String> = outage.system_replicas.iter().map(|id| label(status, id)).collect();
+    let restore_system = || {
+        format!(
+            "start these replicas of the buckets and access keys first: {}",
+            labels.join(", ")
+        )
     };
-    let blocked = status.copies.count_partitions(has_no_quorum);
-    (blocked > 0).then(|| {
-        let total = status.layout.partitions;
-        let summary = format!("{blocked} of {total} partitions cannot accept writes because of stalled disks");
-        Problem::new(ProblemKind::NotServing, None, summary)
-    })
+    let action = match &status.odd {
+        Some(mismatch) => Some(mismatch.advice.clone()),
+        None => (!labels.is_empty()).then(restore_system),
+    };
+    Some(Problem { action, ..problem })
 }
 
 fn node_problem(status: &Status, node: &NodeStatus) -> Option<Problem> {

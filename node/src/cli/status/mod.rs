@@ -40,8 +40,8 @@ Exit codes:
   0  healthy: no problem is known
   1  no response: the node is not running or cannot be queried
   2  invalid command line
-  3  degraded: requests are served, but a node, a disk or some replicas need attention
-  4  unavailable: the node cannot serve some or all requests
+  3  degraded: reads and writes are served, but a node, a disk or some replicas need attention
+  4  unavailable: the node cannot serve some or all requests, for example uploads
 With --json the exit code is 0 whenever the node responds, and `overall.state` contains the verdict.")]
 pub(super) struct Status {
     /// Cause less traffic between nodes, for periodic checks. The result can be a few seconds old, and omits the sizes
@@ -67,6 +67,8 @@ impl Status {
             let report = StatusReport {
                 status: admin::Status::deserialize(&json)?,
                 uplink: Uplink::deserialize(&json)?,
+                // Older nodes report only their readiness.
+                serving: json["serving"].as_bool().unwrap_or(json["health"]["state"] == "well"),
             };
             admin.print(&report, |report| {
                 to_text(&report.status, &report.uplink, &admin.options())

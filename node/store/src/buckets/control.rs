@@ -5,6 +5,7 @@
 
 use trellis_cluster::{ClusterError, Coordinator, Found, Replicas, Target};
 use trellis_env::boxed;
+use trellis_s3api::bucket::BucketName;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::reads::offline::{self, Candidate};
 use trellis_spec::local::{Mode, Report};
@@ -45,6 +46,18 @@ pub(crate) async fn read_control(
         }
     };
     found.map_err(read_failed)
+}
+
+/// Whether an anonymous read in this bucket would get its control rows without a quorum.
+pub(super) async fn is_readable_offline(coordinator: &Coordinator, name: BucketName) -> bool {
+    let target = Target::of(Address::name(name.as_str()));
+    let (names, is_signed) = (vec![name], false);
+    match offline_limit_ms(coordinator, &Candidate { names, is_signed }).await {
+        Some(limit_ms) => read_offline(coordinator, &target, Fetch::Head, limit_ms)
+            .await
+            .is_some(),
+        None => false,
+    }
 }
 
 /// The staleness that the request's bucket tolerates, according to a reachable replica; `None` if the request needs a

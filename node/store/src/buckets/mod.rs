@@ -12,6 +12,7 @@ pub(crate) mod gate;
 mod items;
 mod lifecycle;
 mod listing;
+mod offline;
 mod pending;
 pub(crate) mod permissions;
 pub(crate) mod quota;
@@ -46,6 +47,7 @@ use crate::write_failed;
 use control::read_control;
 use items::MarkedBuckets;
 use lifecycle::PausedLifecycles;
+use offline::OfflineBuckets;
 use row::BucketRow;
 use versioning::VersionedBucket;
 
@@ -74,6 +76,7 @@ pub struct Buckets {
     /// The buckets that have K2V items.
     marked: Arc<MarkedBuckets>,
     paused_lifecycles: Arc<PausedLifecycles>,
+    offline: Arc<OfflineBuckets>,
 }
 
 impl Buckets {
@@ -82,6 +85,7 @@ impl Buckets {
             cache: Arc::new(Cache::new(&coordinator)),
             credentials,
             paused_lifecycles: Arc::default(),
+            offline: Arc::default(),
             marked: Arc::new(MarkedBuckets::new(coordinator.recovery.clone())),
             coordinator,
         }
@@ -111,7 +115,10 @@ impl Buckets {
 
     async fn look_up_bucket(&self, name: &BucketName) -> Result<CachedBucket, StoreError> {
         let since = self.cache.now();
-        let Some(cached) = self.current_bucket(name).await? else {
+        let current = self.current_bucket(name).await?;
+        self.offline
+            .record(name, current.as_ref().map(|cached| &*cached.settings));
+        let Some(cached) = current else {
             self.cache.remove(name);
             return Err(StoreError::NoSuchBucket);
         };

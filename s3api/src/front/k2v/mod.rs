@@ -29,7 +29,7 @@ use hyper::{Method, Request, Response};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::probes::{HEALTH_PATH, Probe};
+use super::probes::{HEALTH_PATH, Probe, SERVING_PATH};
 use super::serve::{RequestHandler, ResponseFuture, serve};
 use super::{S3Server, cors};
 use crate::access::rate::Metered;
@@ -188,7 +188,7 @@ impl K2v {
     fn begin_exchange(&self, parts: &Parts, incoming: Incoming) -> Exchange {
         let (config, path) = (self.config(), parts.uri.path());
         let raw_body = RawBody::new(incoming, &parts.headers);
-        let is_health_check = path == HEALTH_PATH && Probe::from_request(parts).is_some();
+        let is_health_check = [HEALTH_PATH, SERVING_PATH].contains(&path) && Probe::from_request(parts).is_some();
         let log = config.log_request.clone().filter(|_| !is_health_check);
         let logged_path = path.strip_prefix(self.0.prefix).unwrap_or(path);
         Exchange {
@@ -224,7 +224,8 @@ impl K2v {
     ) -> Result<Outcome, S3Error> {
         let (server, config, raw_body) = (&self.0.server, self.config(), &exchange.raw_body);
         if exchange.is_health_check {
-            return Ok(Outcome::Response(server.probe_response(Probe::Readiness).await));
+            let probe = Probe::from_request(&parts).unwrap_or(Probe::Readiness);
+            return Ok(Outcome::Response(server.probe_response(probe).await));
         }
         if parts.method == Method::OPTIONS {
             return server.preflight(&parts, target.clone()).await.map(Outcome::Response);

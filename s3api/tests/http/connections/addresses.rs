@@ -106,7 +106,7 @@ async fn health_checks_work_on_any_host_that_is_not_a_bucket() {
 async fn bucket_named_health_does_not_disable_the_probes() {
     let server = Server::start().await;
     server.put("/health", "").await.expect(200, "");
-    for path in ["/health/live", "/health/ready"] {
+    for path in ["/health/live", "/health/ready", "/health/serving"] {
         server.put(path, "an object").await.expect(200, "");
         assert_eq!(server.get(path).await.text(), "an object");
         for method in ["GET", "HEAD"] {

@@ -170,7 +170,9 @@ async fn requests_are_logged_counted_and_rate_limited_but_health_checks_are_not(
         bytes: Some(1),
     };
     k2v.api.store().limit_key(KEY, one_byte_per_second);
-    assert_eq!(k2v_request("GET", "/health").anonymous().send(&k2v).await.status, 200);
+    for path in ["/health", "/health/serving"] {
+        assert_eq!(k2v_request("GET", path).anonymous().send(&k2v).await.status, 200);
+    }
     assert_eq!(k2v_request("PUT", ITEM).body([0; 1000]).send(&k2v).await.status, 204);
     k2v_request("GET", ITEM)
         .send(&k2v)

@@ -15,6 +15,7 @@ import { bytes, shortId, some } from "./text.js";
  * @typedef {{ id: string, told: "told" | "older-version" | "no-answer", disks: Disk[] }} NodeDisks
  * @typedef {{ state: "done" | "moving" } | { state: "copying", shares: number } | { state: "waiting", nodes: string[] }} Transition
  * @typedef {{ id: string, version: string, uptime_seconds: number, overall: { state: Verdict, problems: Problem[] }, nodes: Node[], disks: NodeDisks[],
+ *   health: { state: "well" | "unwell" },
  *   copies: { state: "full" | "lacking", partitions: number, partitions_below: number, worst_missing: number, missing: Missing,
  *     seconds_left: number | null },
  *   work: { id: string, work: { worker: string, bytes_per_s: number, seconds_left: number }[] }[],
@@ -31,7 +32,7 @@ export const VERDICTS = {
     sign: "!",
     title: "Degraded",
     style: "warning",
-    meaning: "Requests are served, but the cluster needs attention.",
+    meaning: "Reads and writes are served, but the cluster needs attention.",
   },
   unavailable: {
     sign: "✕",

@@ -13,9 +13,9 @@ const NOT_READY_REASON: &str = "this node has the address of a node whose replic
     status` for the next steps\n";
 
 impl AdminContext {
-    /// Whether the node can serve, and is not waiting for the data of a lost node.
-    pub(super) fn readiness(&self) -> Health {
-        match self.health() {
+    /// Returns `health`, unless the node is waiting for the data of a lost node.
+    pub(super) fn readiness(&self, health: Health) -> Health {
+        match health {
             // Nodes that are set up by hand have an operator who decides when to continue.
             Health::Well(_) if self.has_predecessor() && was_discovered(&self.inner.components.data_folder) => {
                 Health::Unwell(NOT_READY_REASON.to_owned())

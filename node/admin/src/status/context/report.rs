@@ -1,6 +1,7 @@
 //! Assembles the [`Status`] of a node.
 
 use futures_util::future::{join, join3};
+use trellis_cluster::folder::NodeName;
 use trellis_cluster::{self as cluster, Reason, Redundancy};
 use trellis_config::partitions;
 use trellis_env::boxed;
@@ -9,10 +10,11 @@ use trellis_s3api::object::hex;
 use trellis_spec::layout::Knowledge;
 use trellis_storage::Inodes;
 
-use super::{AdminContext, health_status};
+use super::{AdminContext, health_status, member};
 use crate::status::mismatch::find_mismatch;
 use crate::status::transition::{Transition, transition};
-use crate::status::verdict::Assessment;
+use crate::status::verdict::{Assessment, Outage};
+use crate::status::writes::write_outage;
 use crate::status::{LayoutStatus, LegacyVerdict, NodeDisks, Status, StorageStatus, copies, survey};
 
 /// The number of objects with lost blocks that a status lists.
@@ -104,7 +106,16 @@ impl AdminContext {
             overall: Assessment::default(),
             verdict: LegacyVerdict::default(),
         };
-        status.overall = Assessment::of(&status);
+        let outage = Outage {
+            system_replicas: self.system_outage(),
+            writes: write_outage(&status, |can_write| {
+                let name = |node| member(&snapshot, node).map(|member| NodeName::of(member).to_string());
+                let accepts = |node| name(node).is_some_and(|id| can_write(&id));
+                let blocked = self.quorums(&snapshot).find_unavailable(accepts)?;
+                Some(blocked.partitions)
+            }),
+        };
+        status.overall = Assessment::during(&status, outage);
         status.verdict = status.overall.state.into();
         status
     }

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use trellis_strategies::from_choices;
 
 use super::*;
+use crate::status::writes::write_outage;
 
 fn missing() -> Value {
     let none = json!({"rows": 0, "blocks": 0, "bytes": 0});
@@ -57,8 +58,17 @@ fn set_missing_data(status: &mut Status, missing_data: &[(&str, Reason)]) {
     status.copies.lacks = serde_json::from_value(json!(entries)).unwrap();
 }
 
+/// Assesses a cluster whose only partition is on all three nodes.
 fn assess(status: &Status) -> (Verdict, Vec<String>) {
-    let Assessment { state, problems } = Assessment::of(status);
+    let count_blocked = |can_write: &dyn Fn(&str) -> bool| {
+        let writable = ["a", "b", "c"].into_iter().filter(|id| can_write(id));
+        (writable.count() < 2).then_some(1)
+    };
+    let outage = Outage {
+        writes: write_outage(status, count_blocked),
+        ..Outage::default()
+    };
+    let Assessment { state, problems } = Assessment::during(status, outage);
     (state, problems.into_iter().map(|problem| problem.summary).collect())
 }
 
@@ -86,9 +96,11 @@ fn full_disk_is_reported_once_for_each_node() {
     let mut status = healthy();
     status.storage.taking = WriteAdmission::Nothing;
     status.disks[0].disks[0].state = DiskState::Full;
-    status.disks[1].disks[0].state = DiskState::Full;
     let expected = ["a", "b"].map(|id| format!("disk /data of node {id} is full"));
-    assert_eq!(assess(&status), (Verdict::Degraded, expected.to_vec()));
+    assert_eq!(assess(&status), (Verdict::Degraded, expected[..1].to_vec()));
+    status.disks[1].disks[0].state = DiskState::Full;
+    let (state, summaries) = assess(&status);
+    assert_eq!((state, &summaries[1..]), (Verdict::Unavailable, &expected[..]));
 }
 
 #[test]
@@ -99,9 +111,51 @@ fn stalled_disks_make_the_cluster_unavailable_only_without_a_quorum() {
     let expected = vec!["disk /data of node b is stalled".to_owned()];
     assert_eq!(assess(&status), (Verdict::Degraded, expected));
     set_missing_data(&mut status, &[("b", Reason::DiskStalled), ("c", Reason::Away)]);
+    status.nodes[2].state = LinkState::Failing;
     let (state, summaries) = assess(&status);
     assert_eq!(state, Verdict::Unavailable);
-    assert!(summaries[0].starts_with("1 of 1 partitions cannot accept writes"));
+    assert!(summaries[0].starts_with("uploads fail: 1 of 1 partitions have no quorum"));
+}
+
+#[test]
+fn any_second_node_that_rejects_writes_makes_the_cluster_unavailable() {
+    let mut one_offline = healthy();
+    one_offline.nodes[2].state = LinkState::Failing;
+    for state in [
+        DiskState::NearlyFull,
+        DiskState::Full,
+        DiskState::ReadOnly,
+        DiskState::Resting,
+    ] {
+        let mut status = one_offline.clone();
+        status.disks[1].disks[0].state = state;
+        assert_eq!(assess(&status).0, Verdict::Unavailable, "{state:?}");
+    }
+    for reason in [Reason::OldCopy, Reason::Failing, Reason::Clock] {
+        let mut status = one_offline.clone();
+        set_missing_data(&mut status, &[("b", reason)]);
+        assert_eq!(assess(&status).0, Verdict::Unavailable, "{reason:?}");
+    }
+    // A rejected write is evidence only for a node that cannot report its disks.
+    set_missing_data(&mut one_offline, &[("b", Reason::DiskFull)]);
+    assert_eq!(assess(&one_offline).0, Verdict::Degraded);
+    one_offline.disks[1].told = crate::status::DiskReportState::OlderVersion;
+    assert_eq!(assess(&one_offline).0, Verdict::Unavailable);
+}
+
+#[test]
+fn large_uploads_need_one_usable_block_disk_on_a_majority() {
+    let mut status = healthy();
+    status.nodes[2].state = LinkState::Failing;
+    for (folder, state) in [("/full", "full"), ("/spare", "in-use")] {
+        let disk = json!({"folder": folder, "holds": "blocks", "state": state});
+        status.disks[1].disks.push(serde_json::from_value(disk).unwrap());
+    }
+    assert_eq!(assess(&status).0, Verdict::Degraded);
+    status.disks[1].disks[2].state = DiskState::Away;
+    let (state, summaries) = assess(&status);
+    assert_eq!(state, Verdict::Unavailable);
+    assert!(summaries[0].starts_with("uploads fail, except for small objects"));
 }
 
 proptest! {

@@ -70,7 +70,7 @@ const Totals = ({ usage }) => html`<section class="card">
 function Verdict({ status, shown }) {
   const { state, problems } = status.overall;
   const idle = status.nodes.filter((node) => node.role === "none" && isUp(node));
-  const isReplaceable = (/** @type {string} */ kind) => kind === "node-unreachable" && state !== "unavailable";
+  const isReplaceable = (/** @type {string} */ kind) => kind === "node-unreachable" && status.health.state === "well";
   return html`<section class="card verdict ${shown.style}">
     <h2 role="status"><span aria-hidden="true">${shown.sign}</span> ${shown.title}</h2>
     <p class="hint">${shown.meaning} ${shown !== VERDICTS[state] && `The last known state was ${state}.`}</p>

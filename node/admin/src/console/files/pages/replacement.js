@@ -37,7 +37,8 @@ export function Replacement({ path, status }) {
   const layout = loaded.value;
   const old = layout?.nodes.find((node) => id && node.id.startsWith(id));
   const step = layout ? currentStep(old, layout) : -1;
-  const isUnavailable = status.value?.overall.state === "unavailable";
+  // A node can be replaced while only uploads fail, which may be what restores them.
+  const isUnavailable = status.value?.health.state === "unwell";
   return html`
     <header class="page"><h1><a href="#/cluster">Cluster</a> / Replace node ${called(old, id)}</h1></header>
     <${Live} sources=${[loaded, status]}>

@@ -1,0 +1,101 @@
+//! Probes and the status during outages that leave some requests working.
+
+use std::fs;
+
+use serde_json::Value;
+
+use super::access::client::{Caller, Endpoint};
+use super::support::{Running, free_ports, get, json, text};
+use super::three_servers::ThreeServers;
+
+fn probes(endpoint: &str) -> [Option<u16>; 2] {
+    ["/health/ready", "/health/serving"].map(|path| get(endpoint, path).map(|(status, _)| status))
+}
+
+fn first_problem<'a>(status: &'a Value, field: &str) -> &'a str {
+    status["overall"]["problems"][0][field].as_str().unwrap_or_default()
+}
+
+#[test]
+fn cluster_without_a_write_quorum_is_unavailable_but_keeps_serving_reads() {
+    let servers = ThreeServers::generate();
+    let mut nodes: Vec<Running> = (1..=3).map(|number| servers.start(number)).collect();
+    // The first start of a node needs free space.
+    for (node, endpoint) in nodes.iter_mut().zip(&servers.endpoints) {
+        node.wait_until_healthy(endpoint);
+    }
+    nodes.remove(1).kill();
+    let config = fs::read_to_string(servers.config(2)).unwrap();
+    let full_disk = format!("{config}\n[storage]\nmin_free_bytes = {}\n", 1_u64 << 50);
+    fs::write(servers.config(2), full_disk).unwrap();
+    nodes.insert(1, servers.start(2));
+    nodes[0].wait_until("the full disk is reported", || {
+        probes(&servers.endpoints[0]) == [Some(200); 2] && first_problem(&servers.status(1), "kind") == "disk-full"
+    });
+    assert_eq!(servers.status(1)["overall"]["state"], "degraded");
+
+    nodes.remove(2).kill();
+    nodes[0].wait_until("the failed uploads are reported", || {
+        first_problem(&servers.status(1), "summary").starts_with("uploads fail: 256 of 256 partitions")
+    });
+    let status = servers.status(1);
+    assert_eq!(status["overall"]["state"], "unavailable");
+    assert_eq!(status["serving"], true);
+    assert_eq!(probes(&servers.endpoints[0]), [Some(200); 2]);
+}
+
+/// With one replica of each partition on two nodes, exactly one of them stores the buckets and access keys.
+#[test]
+fn node_keeps_serving_unless_the_partition_of_buckets_and_keys_is_unavailable() {
+    let directory = tempfile::tempdir().unwrap();
+    let (home, s3) = (directory.path(), format!("127.0.0.1:{}", free_ports(4)));
+    let arguments = "config generate --json --nodes 2 --s3".split(' ');
+    let generated = json(
+        &arguments
+            .chain([s3.as_str(), "--folder", text(home)])
+            .collect::<Vec<_>>(),
+    );
+    let endpoint = |index: usize| generated["endpoints"][index].as_str().unwrap();
+    let config = |index: usize| text(&home.join(format!("node-{}.toml", index + 1))).to_owned();
+    for path in [config(0), config(1)] {
+        let original = fs::read_to_string(&path).unwrap();
+        fs::write(
+            path,
+            original.replace("replication_factor = 2", "replication_factor = 1"),
+        )
+        .unwrap();
+    }
+    let start = |index: usize| {
+        Running::start(
+            &["server", "--config", &config(index)],
+            &home.join(format!("{index}.log")),
+        )
+    };
+    let mut nodes = vec![start(0), start(1)];
+    nodes[0].wait_until_healthy(endpoint(0));
+    let owner = Caller::of_key(&json(&["key", "create", "owner", "--json", "--config", &config(0)]));
+
+    let mut serving_nodes = 0;
+    for (survivor, victim) in [(0, 1), (1, 0)] {
+        nodes[0].wait_until_healthy(endpoint(survivor));
+        nodes[1].wait_until_healthy(endpoint(victim));
+        nodes.remove(1).kill();
+        nodes[0].wait_until("the outage is detected", || probes(endpoint(survivor))[0] == Some(503));
+        let status = json(&["status", "--json", "--config", &config(survivor)]);
+        let (summary, action) = (first_problem(&status, "summary"), first_problem(&status, "action"));
+        if probes(endpoint(survivor))[1] == Some(200) {
+            serving_nodes += 1;
+            assert!(summary.contains("only the objects in those partitions"), "{summary}");
+            assert_eq!(Endpoint::new(endpoint(survivor)).send(&owner, "GET /", "").status, 200);
+        } else {
+            assert!(
+                summary.contains("all buckets and access keys has no quorum"),
+                "{summary}"
+            );
+            assert!(action.contains(&format!("zone-{}", victim + 1)), "{action}");
+            assert_eq!(status["serving"], false);
+        }
+        nodes.insert(0, start(victim));
+    }
+    assert_eq!(serving_nodes, 1);
+}
