@@ -69,8 +69,8 @@ enum Command {
     },
     /// Check every client script of up to three operations within a time budget, and report the coverage.
     ///
-    /// Each script runs on three replicas, from an empty and from a partly replicated initial state. Fails if a violation is
-    /// found.
+    /// The scripts run in all worlds of object keys, with up to two options such as a layout change or a shard move. Prints
+    /// the pairs of features that were covered, and fails if a violation is found.
     Sweep(sweep::Options),
     /// Start a web server for exploring the states of a claim in a browser.
     Explore {

@@ -8,13 +8,13 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use serde::Serialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
-use stateright::Model;
+use serde_json::Value;
 
-use crate::claim::transcript::{ReplayError, Scenario, Walk};
-use crate::claim::{self, Claim, Counterexample, Effort, Mutant, Report, Size, Subject};
-use crate::search::check::{Engine, Failure, Search};
+use crate::claim::transcript::Scenario;
+use crate::claim::{self, Claim, Effort, Mutant, Report, Size};
+use crate::parts::AnyWorld;
+use crate::search::check::{self, Engine, Search};
+use crate::search::trail::Trail;
 use crate::story::svg::Picture;
 use crate::trace;
 use crate::workbench::trial::Verdict;
@@ -66,8 +66,9 @@ pub fn check(
     let mut outcome = Outcome::AsClaimed;
     writeln!(out, "{}: {}", claim.name, claim.sentence)?;
     for size in claim.sizes.iter().filter(|size| is_selected(size)) {
-        let (report, duration) = timed(|| size.search_as(engine.equivalent(size.search)));
-        let as_recorded = is_as_recorded(size, &report);
+        let (world, strategy) = (size.subject(None).erased(), engine.equivalent(size.search));
+        let (report, duration) = timed(|| world.search(strategy));
+        let as_recorded = matches_record(size, &report);
         let status = match (as_recorded, size.verdict()) {
             (true, Verdict::Kept) if report.complete => "holds",
             (true, Verdict::Kept) => "no violation found",
@@ -84,9 +85,9 @@ pub fn check(
             writeln!(out, "    {explanation}")?;
         }
         if let Some(failure) = report.failure {
-            let failure = shortest_failure(size, engine).unwrap_or(failure);
+            let trail = shortest_trail(&*world, strategy).unwrap_or(failure.way);
             // Only the first counterexample is saved, because a later one would overwrite it.
-            print_failure(out, (claim.name, &size.title()), failure, save.take())?;
+            print_trail(out, (claim.name, &size.title()), &*world, &trail, save.take())?;
         } else if !report.never.is_empty() {
             writeln!(out, "    never reached: {}", report.never.join(", "))?;
         }
@@ -102,16 +103,20 @@ pub fn check(
 /// Searches breadth first for a short counterexample, because those of a depth-first search are long.
 ///
 /// Returns `None` if the size is not searched depth first, or if no violation is found within the state limit.
-fn shortest_failure(size: &Size, engine: Engine) -> Option<Failure<Counterexample>> {
+fn shortest_trail(world: &dyn AnyWorld, strategy: Search) -> Option<Trail<Value>> {
     const MAX_STATES: usize = 1_000_000;
-    match engine.equivalent(size.search) {
-        Search::Exhaustive => size.search_as(Search::Nearest(MAX_STATES)).failure,
+    match strategy {
+        Search::Exhaustive => Some(world.search(Search::Nearest(MAX_STATES)).failure?.way),
         Search::Nearest(_) | Search::Plain(_) | Search::Strides | Search::Walks { .. } | Search::Biased { .. } => None,
     }
 }
 
 /// Returns whether a report has the verdict and the state count that are recorded for the size.
 pub fn is_as_recorded(size: &Size, report: &Report) -> bool {
+    matches_record(size, report)
+}
+
+fn matches_record<W>(size: &Size, report: &check::Report<W>) -> bool {
     let count_matches = size.unique.is_none_or(|unique| unique == report.unique);
     match size.verdict() {
         Verdict::Kept => report.failure.is_none() && count_matches && (report.never.is_empty() || !report.complete),
@@ -120,7 +125,7 @@ pub fn is_as_recorded(size: &Size, report: &Report) -> bool {
 }
 
 /// Explains how a report without a violation differs from the recorded result, if it does.
-fn explain_difference(size: &Size, report: &Report) -> Option<String> {
+fn explain_difference<W>(size: &Size, report: &check::Report<W>) -> Option<String> {
     let unique = size.unique.filter(|unique| *unique != report.unique);
     match size.verdict() {
         _ if report.failure.is_some() => None,
@@ -146,7 +151,8 @@ pub fn mutants(out: &mut impl Write, only_name: Option<&str>, save: Option<&Path
     for claim in &claims {
         let is_selected = |mutant: &&Mutant| only_name.is_none_or(|only_name| mutant.name == only_name);
         for mutant in claim.mutants.iter().filter(is_selected) {
-            let (report, duration) = timed(|| mutant.search());
+            let world = mutant.size.subject(mutant.flaw).erased();
+            let (report, duration) = timed(|| world.search(mutant.size.search));
             let status = if report.failure.is_some() { "caught" } else { "SURVIVED" };
             let heading = format!("{} | {} | {}", mutant.name, mutant.guard, claim.name);
             writeln!(
@@ -158,7 +164,7 @@ pub fn mutants(out: &mut impl Write, only_name: Option<&str>, save: Option<&Path
             total += 1;
             caught += usize::from(report.failure.is_some());
             if let (Some(_), Some(failure)) = (only_name, report.failure) {
-                print_failure(out, (claim.name, mutant.name), failure, save)?;
+                print_trail(out, (claim.name, mutant.name), &*world, &failure.way, save)?;
             }
         }
     }
@@ -173,38 +179,27 @@ pub fn mutants(out: &mut impl Write, only_name: Option<&str>, save: Option<&Path
 /// Replays a saved scenario, and optionally writes it as a Mermaid diagram and as an SVG image.
 pub fn replay(out: &mut impl Write, file: &Path, mermaid: Option<&Path>, svg: Option<&Path>) -> io::Result<Outcome> {
     let json = fs::read(file).map_err(|error| with_path(file, &error))?;
-    let header: Scenario<IgnoredAny> = serde_json::from_slice(&json).map_err(|error| {
+    let scenario: Scenario<Value> = serde_json::from_slice(&json).map_err(|error| {
         let error = format!("not a scenario written by `--save` ({error}); to replay traces, specify their directory");
         with_path(file, &io::Error::other(error))
     })?;
-    let diagram_paths = DiagramPaths { mermaid, svg };
-    match header.subject() {
-        Ok(Subject::Rows(world)) => replay_with(out, &json, diagram_paths, |scenario| scenario.replay_in(&*world)),
-        Ok(Subject::Blocks(world)) => replay_with(out, &json, diagram_paths, |scenario| scenario.replay_in(&world)),
-        Ok(
-            Subject::Events(_)
-            | Subject::Usage(_)
-            | Subject::Date(_)
-            | Subject::Keys(_)
-            | Subject::OlderPeer(_)
-            | Subject::SoleReplica(_)
-            | Subject::StaleCopy(_)
-            | Subject::Annotations(_)
-            | Subject::DerivedRow(_)
-            | Subject::Lifecycle(_)
-            | Subject::Versions(_)
-            | Subject::Attempts(_)
-            | Subject::Causal(_)
-            | Subject::ItemIndex(_)
-            | Subject::Recovery(_)
-            | Subject::Shards(_),
-        ) => Err(io::Error::other("this claim does not support saved scenarios")),
-        Ok(Subject::Bench(case)) => replay_with(out, &json, diagram_paths, |scenario| case.replay(scenario)),
+    let walk = match scenario.subject().and_then(|world| world.erased().replay(&scenario)) {
+        Ok(walk) => walk,
         Err(error) => {
             writeln!(out, "{error}")?;
-            Ok(Outcome::Otherwise)
+            return Ok(Outcome::Otherwise);
         }
+    };
+    writeln!(out, "{} | {}\n{}", scenario.claim, scenario.world, walk.text)?;
+    let pictures = [
+        mermaid.map(|file| (file, walk.diagram.to_string())),
+        svg.map(|file| (file, Picture::of(&walk).to_string())),
+    ];
+    for (file, picture) in pictures.into_iter().flatten() {
+        write_file(file, picture.as_bytes())?;
+        writeln!(out, "drawn as {}", file.display())?;
     }
+    Ok(Outcome::AsClaimed)
 }
 
 /// Adds the path to an I/O error, which does not include it.
@@ -214,39 +209,6 @@ fn with_path(file: &Path, error: &io::Error) -> io::Error {
 
 fn write_file(file: &Path, bytes: &[u8]) -> io::Result<()> {
     fs::write(file, bytes).map_err(|error| with_path(file, &error))
-}
-
-/// The files to which the diagrams of a scenario are written.
-struct DiagramPaths<'a> {
-    mermaid: Option<&'a Path>,
-    svg: Option<&'a Path>,
-}
-
-fn replay_with<A: DeserializeOwned, V>(
-    out: &mut impl Write,
-    json: &[u8],
-    DiagramPaths { mermaid, svg }: DiagramPaths<'_>,
-    replay: impl FnOnce(&Scenario<A>) -> Result<Walk<V>, ReplayError>,
-) -> io::Result<Outcome> {
-    let scenario: Scenario<A> = serde_json::from_slice(json)?;
-    match replay(&scenario) {
-        Ok(walk) => {
-            writeln!(out, "{} | {}\n{}", scenario.claim, scenario.world, walk.text)?;
-            let pictures = [
-                mermaid.map(|file| (file, walk.diagram.to_string())),
-                svg.map(|file| (file, Picture::of(&walk).to_string())),
-            ];
-            for (file, picture) in pictures.into_iter().flatten() {
-                write_file(file, picture.as_bytes())?;
-                writeln!(out, "drawn as {}", file.display())?;
-            }
-            Ok(Outcome::AsClaimed)
-        }
-        Err(error) => {
-            writeln!(out, "{error}")?;
-            Ok(Outcome::Otherwise)
-        }
-    }
 }
 
 /// Replays the traces in a directory, and prints the result.
@@ -270,84 +232,21 @@ pub fn explore(out: &mut impl Write, size: &Size, address: &str) -> io::Result<(
     // Test the address first, because the explorer panics if it cannot listen.
     TcpListener::bind(address).map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;
     writeln!(out, "{} at http://{address}", size.title())?;
-    // Replicas are not sorted, so that each keeps its name from step to step.
-    match size.subject(None) {
-        Subject::Rows(world) => _ = world.unsorted().checker().serve(address),
-        Subject::Blocks(world) => _ = world.unsorted().checker().serve(address),
-        Subject::Events(world) => _ = world.checker().serve(address),
-        Subject::Date(world) => _ = world.checker().serve(address),
-        Subject::Keys(world) => _ = world.checker().serve(address),
-        Subject::OlderPeer(world) => _ = world.checker().serve(address),
-        Subject::SoleReplica(world) => _ = world.checker().serve(address),
-        Subject::StaleCopy(world) => _ = world.checker().serve(address),
-        Subject::Annotations(world) => _ = world.checker().serve(address),
-        Subject::DerivedRow(world) => _ = world.checker().serve(address),
-        Subject::Lifecycle(world) => _ = world.checker().serve(address),
-        Subject::Attempts(world) => _ = world.checker().serve(address),
-        Subject::Versions(world) => _ = world.checker().serve(address),
-        Subject::Causal(world) => _ = world.checker().serve(address),
-        Subject::ItemIndex(world) => _ = world.checker().serve(address),
-        Subject::Shards(world) => _ = world.checker().serve(address),
-        Subject::Recovery(world) => _ = world.checker().serve(address),
-        Subject::Usage(world) => _ = world.checker().serve(address),
-        Subject::Bench(case) => case.serve(address),
-    }
+    size.subject(None).unsorted().erased().serve(address);
     Ok(())
 }
 
 /// Prints a counterexample for the given claim and the given size or mutant, and optionally saves it.
-fn print_failure(
+pub(crate) fn print_trail(
     out: &mut impl Write,
     (claim, name): (&str, &str),
-    failure: Failure<Counterexample>,
+    world: &dyn AnyWorld,
+    trail: &Trail<Value>,
     save: Option<&Path>,
 ) -> io::Result<()> {
-    let subject = claim::find(claim).and_then(|claim| claim.subject(name));
-    match (failure.way, subject) {
-        (Counterexample::Walked(trace), Some(Subject::Rows(world))) => {
-            let scenario = Scenario::of(claim, name, &*world, trace);
-            print_scenario(out, &scenario, scenario.replay_in(&*world), save)
-        }
-        (Counterexample::Blocks(trace), Some(Subject::Blocks(world))) => {
-            let scenario = Scenario::of(claim, name, &world, trace);
-            print_scenario(out, &scenario, scenario.replay_in(&world), save)
-        }
-        (Counterexample::Bench(steps), Some(Subject::Bench(case))) => {
-            let scenario = Scenario {
-                claim: claim.to_owned(),
-                world: name.to_owned(),
-                start: 0,
-                steps,
-            };
-            print_scenario(out, &scenario, case.replay(&scenario), save)
-        }
-        (Counterexample::Told(text), _) => {
-            writeln!(out, "{text}\nviolated: {}", failure.property)?;
-            match save {
-                Some(_) => Err(io::Error::other(
-                    "this counterexample cannot be replayed, so it was not saved",
-                )),
-                None => Ok(()),
-            }
-        }
-        (Counterexample::Walked(_) | Counterexample::Blocks(_) | Counterexample::Bench(_), _) => Err(io::Error::other(
-            format!("claim {claim} has no matching size or mutant named {name}"),
-        )),
-    }
-}
-
-pub(crate) fn print_scenario<A: Serialize, V>(
-    out: &mut impl Write,
-    scenario: &Scenario<A>,
-    replay_result: Result<Walk<V>, ReplayError>,
-    save: Option<&Path>,
-) -> io::Result<()> {
-    match replay_result {
-        Ok(walk) => writeln!(out, "{}", walk.text)?,
-        Err(error) => writeln!(out, "failed to replay the counterexample: {error}")?,
-    }
+    writeln!(out, "{}", trail.transcript(world))?;
     if let Some(file) = save {
-        write_file(file, &serde_json::to_vec_pretty(scenario)?)?;
+        write_file(file, &serde_json::to_vec_pretty(&trail.scenario(claim, name))?)?;
         writeln!(out, "saved as {}", file.display())?;
     }
     Ok(())
@@ -363,7 +262,7 @@ fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     (result, start.elapsed())
 }
 
-fn describe_search(report: &Report, duration: Duration) -> String {
+fn describe_search<W>(report: &check::Report<W>, duration: Duration) -> String {
     let extent = if report.complete { "all" } else { "up to" };
     format!(
         "{extent} {} states, depth {}, {:.1} s",

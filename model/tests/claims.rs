@@ -42,6 +42,10 @@ fn check_claim(name: &str) {
     for mutant in &claim.mutants {
         let report = mutant.search();
         assert!(report.failure.is_some(), "{name} does not detect {}", mutant.name);
+        // A transcript is the result of replaying the steps in their saved form.
+        if let Some(Counterexample::Told(text)) = report.failure.map(|failure| failure.way) {
+            assert!(text.contains("\nviolated: "), "{} is not replayed: {text}", mutant.name);
+        }
     }
 }
 

@@ -22,8 +22,7 @@ impl<A> Scenario<A> {
     /// Returns the world that the scenario names.
     pub fn subject(&self) -> Result<Subject, ReplayError> {
         if self.claim == sweep::NAME {
-            let world = sweep::world_named(&self.world).ok_or_else(|| ReplayError::NoWorld(self.world.clone()))?;
-            return Ok(Subject::Rows(Box::new(world)));
+            return sweep::world_named(&self.world).ok_or_else(|| ReplayError::NoWorld(self.world.clone()));
         }
         let claim = super::find(&self.claim).ok_or_else(|| ReplayError::NoClaim(self.claim.clone()))?;
         claim
@@ -36,37 +35,23 @@ impl<A> Scenario<A> {
 pub fn for_nodes(json: &[u8]) -> io::Result<(String, ReplayPlan)> {
     let header: Scenario<IgnoredAny> = serde_json::from_slice(json)?;
     let (start, title) = (header.start, format!("{} {}", header.claim, header.world));
-    let plan = match header.subject().map_err(io::Error::other)? {
-        Subject::Rows(world) => world.replay_plan(start, &steps(json)?),
-        Subject::Blocks(world) if world.has_relays() => {
-            return Err(io::Error::other(
-                "nodes cannot be made to relay a block at a given step; use `trellis-model replay` instead",
-            ));
+    let subject = header.subject().map_err(io::Error::other)?;
+    let unsupported = |reason: &str| {
+        Err(io::Error::other(format!(
+            "{reason}; use `trellis-model replay` instead"
+        )))
+    };
+    let plan = if let Subject::Rows(world) = &subject {
+        world.replay_plan(start, &steps(json)?)
+    } else if let Subject::Blocks(world) = &subject {
+        if world.has_relays() {
+            return unsupported("nodes cannot be made to relay a block at a given step");
         }
-        Subject::Blocks(world) => world.replay_plan(start, &steps(json)?),
-        Subject::Events(_)
-        | Subject::Usage(_)
-        | Subject::Date(_)
-        | Subject::Keys(_)
-        | Subject::Lifecycle(_)
-        | Subject::OlderPeer(_)
-        | Subject::SoleReplica(_)
-        | Subject::StaleCopy(_)
-        | Subject::Annotations(_)
-        | Subject::DerivedRow(_)
-        | Subject::Versions(_)
-        | Subject::Attempts(_)
-        | Subject::ItemIndex(_)
-        | Subject::Shards(_)
-        | Subject::Recovery(_)
-        | Subject::Causal(_) => {
-            return Err(io::Error::other("this claim does not support saved scenarios"));
-        }
-        Subject::Bench(_) => {
-            return Err(io::Error::other(
-                "the scenario uses a workbench protocol, which nodes do not run; use `trellis-model replay` instead",
-            ));
-        }
+        world.replay_plan(start, &steps(json)?)
+    } else if let Subject::Bench(_) = &subject {
+        return unsupported("the scenario uses a workbench protocol, which nodes do not run");
+    } else {
+        return unsupported("nodes can follow only scenarios of rows and blocks");
     };
     let error = |error| match error {
         ReplayPlanError::NoStart => ReplayError::NoStart(start),

@@ -3,6 +3,7 @@
 //! A [`Size`] is a bounded configuration of one world. A [`Mutant`] is a size with one guard removed, so its search
 //! must find a counterexample. This module builds the [world](crate::worlds) for either of them, and runs the search.
 
+mod erased;
 mod exception;
 mod mutant;
 mod size;
@@ -11,29 +12,30 @@ use stateright::Path;
 
 use trellis_spec::flaw::Flaw;
 
+pub(crate) use self::erased::AnyWorld;
 use crate::operations::script::Script;
 use crate::search::check::{self, Search};
 use crate::workbench;
 use crate::workbench::trial::{Case, Trial, Verdict};
-use crate::worlds::annotations::{self, AnnotationWorld};
+use crate::worlds::annotations::AnnotationWorld;
 use crate::worlds::blocks::{self, BlockWorld, Plan};
-use crate::worlds::causal::index::{self, IndexWorld};
+use crate::worlds::causal::index::IndexWorld;
 use crate::worlds::causal::{self, CausalWorld};
-use crate::worlds::date::{self, DateWorld};
-use crate::worlds::derived_rows::{self, DerivedRowWorld};
-use crate::worlds::events::{self, EventWorld};
-use crate::worlds::key_deletion::{self, KeyWorld};
-use crate::worlds::lifecycle_pause::{self, LifecycleWorld};
-use crate::worlds::older_peers::{self, OlderPeerWorld};
+use crate::worlds::date::DateWorld;
+use crate::worlds::derived_rows::DerivedRowWorld;
+use crate::worlds::events::EventWorld;
+use crate::worlds::key_deletion::KeyWorld;
+use crate::worlds::lifecycle_pause::LifecycleWorld;
+use crate::worlds::older_peers::OlderPeerWorld;
 use crate::worlds::recovery::{self, RecoveryWorld};
 use crate::worlds::rows::World;
 use crate::worlds::rows::search::{self as rows, Trace};
 use crate::worlds::shards::{self, ShardWorld};
-use crate::worlds::sole_replica::{self, SoleReplicaWorld};
-use crate::worlds::stale_copy::{self, StaleCopyWorld};
-use crate::worlds::usage::{self, Layouts, UsageWorld};
-use crate::worlds::versions::attempts::{self, AttemptWorld};
-use crate::worlds::versions::{self, Setup, VersionWorld};
+use crate::worlds::sole_replica::SoleReplicaWorld;
+use crate::worlds::stale_copy::StaleCopyWorld;
+use crate::worlds::usage::{Layouts, UsageWorld};
+use crate::worlds::versions::attempts::AttemptWorld;
+use crate::worlds::versions::{Setup, VersionWorld};
 
 /// A property that the model checker verifies.
 pub struct Claim {
@@ -192,7 +194,7 @@ pub enum Counterexample {
     Blocks(Path<blocks::State, blocks::Action>),
     /// The actions from the only initial state of a workbench world.
     Bench(Vec<workbench::world::Action>),
-    /// A path that is available only as text, and cannot be replayed.
+    /// The transcript of a path in any other world. [`crate::program`] saves and replays such paths too.
     Told(String),
 }
 
@@ -331,27 +333,17 @@ impl Size {
     }
 
     fn search_without(&self, flaw: Option<Flaw>, strategy: Search) -> Report {
-        match self.subject(flaw) {
-            Subject::Rows(world) => rows::search(&world, strategy)
-                .map(|path| path.map_or_else(Counterexample::Told, Counterexample::Walked)),
-            Subject::Blocks(world) => blocks::search(world, strategy).map(Counterexample::Blocks),
-            Subject::Events(world) => events::search(world, strategy).map(Counterexample::Told),
-            Subject::Date(world) => date::search(world, strategy).map(Counterexample::Told),
-            Subject::Keys(world) => key_deletion::search(world, strategy).map(Counterexample::Told),
-            Subject::OlderPeer(world) => older_peers::search(world, strategy).map(Counterexample::Told),
-            Subject::SoleReplica(world) => sole_replica::search(world, strategy).map(Counterexample::Told),
-            Subject::StaleCopy(world) => stale_copy::search(world, strategy).map(Counterexample::Told),
-            Subject::Annotations(world) => annotations::search(world, strategy).map(Counterexample::Told),
-            Subject::DerivedRow(world) => derived_rows::search(world, strategy).map(Counterexample::Told),
-            Subject::Lifecycle(world) => lifecycle_pause::search(world, strategy).map(Counterexample::Told),
-            Subject::Attempts(world) => attempts::search(world, strategy).map(Counterexample::Told),
-            Subject::Versions(world) => versions::search(world, strategy).map(Counterexample::Told),
-            Subject::Causal(world) => causal::search(world, strategy).map(Counterexample::Told),
-            Subject::ItemIndex(world) => index::search(world, strategy).map(Counterexample::Told),
-            Subject::Shards(world) => shards::search(world, strategy).map(Counterexample::Told),
-            Subject::Recovery(world) => recovery::search(world, strategy).map(Counterexample::Told),
-            Subject::Usage(world) => usage::search(world, strategy).map(Counterexample::Told),
-            Subject::Bench(case) => case.search(strategy).map(Counterexample::Bench),
+        let subject = self.subject(flaw);
+        if let Subject::Rows(world) = &subject {
+            let convert = |path: rows::FailureTrace| path.map_or_else(Counterexample::Told, Counterexample::Walked);
+            rows::search(world, strategy).map(convert)
+        } else if let Subject::Blocks(world) = &subject {
+            blocks::search(*world, strategy).map(Counterexample::Blocks)
+        } else if let Subject::Bench(case) = &subject {
+            case.search(strategy).map(Counterexample::Bench)
+        } else {
+            let world = subject.erased();
+            (world.search(strategy)).map(|trail| Counterexample::Told(trail.transcript(&*world)))
         }
     }
 

@@ -25,6 +25,12 @@ impl Diagram {
         }
     }
 
+    /// Adds the participants that the diagram does not have yet, such as a shard that a step has created.
+    pub(crate) fn include(&mut self, mut parties: Vec<(Party, String)>) {
+        parties.retain(|(party, _)| self.parties.iter().all(|(known, _)| known != party));
+        self.parties.extend(parties);
+    }
+
     /// Adds the events of a step, and labels the first one with the step's number.
     pub fn step(&mut self, number: usize, events: Vec<Event>) {
         let numbered = events.into_iter().enumerate().map(|(index, mut event)| {

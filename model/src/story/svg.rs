@@ -11,7 +11,7 @@ use super::elements::{Event, Line, NoteScope, Party, Table, wrap_words};
 use super::mermaid::Diagram;
 use super::walk::{Replayable, Walk, walk};
 
-const COLUMN_PX: usize = 230;
+const COLUMN_PX: usize = 190;
 const MARGIN_PX: usize = 20;
 const LINE_PX: usize = 16;
 /// A generous estimate of the width of a character.
@@ -19,6 +19,8 @@ const CHARACTER_PX: usize = 7;
 const STYLE: &str = "text{font:12px sans-serif;fill:#222}.title{font-weight:bold}.party,.note,td{stroke:#999}\
     .party{fill:#e8eef7}.note{fill:#fff6d5}.cell{fill:#fff;stroke:#ccc}.head{fill:#e8eef7;stroke:#ccc}\
     .life{stroke:#bbb;stroke-dasharray:2 4}.ask,.answer,.lost{stroke:#333;fill:none}.answer,.lost{stroke-dasharray:5 3}";
+/// The colours assume a white page, whereas the Explorer and some viewers have a dark one.
+const BACKGROUND: &str = "<rect width=\"100%\" height=\"100%\" fill=\"#fff\"/>";
 const MARKERS: &str = "<defs><marker id=\"tip\" viewBox=\"0 0 8 8\" refX=\"8\" refY=\"4\" markerWidth=\"8\" \
     markerHeight=\"8\" orient=\"auto\"><path d=\"M0 0L8 4L0 8z\"/></marker><marker id=\"cross\" viewBox=\"0 0 8 8\" \
     refX=\"8\" refY=\"4\" markerWidth=\"9\" markerHeight=\"9\" orient=\"auto\"><path d=\"M0 0L8 8M8 0L0 8\" \
@@ -63,7 +65,7 @@ impl Display for Picture<'_> {
         write!(
             f,
             "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" viewBox=\"0 0 {width} \
-             {height}\"><style>{STYLE}</style>{MARKERS}{lines}{}</svg>",
+             {height}\"><style>{STYLE}</style>{MARKERS}{BACKGROUND}{lines}{}</svg>",
             canvas.markup
         )
     }
@@ -90,9 +92,10 @@ impl Canvas {
     }
 
     fn heading(&mut self, title: &str) {
-        self.y += LINE_PX;
-        self.text("title", "start", MARGIN_PX, self.y, title);
-        self.y += LINE_PX;
+        for text_line in wrapped(title, self.width - 2 * MARGIN_PX) {
+            self.text("title", "start", MARGIN_PX, self.y, &text_line);
+            self.y += LINE_PX;
+        }
     }
 
     /// Draws the participants, and returns the x coordinates of their lifelines.

@@ -30,10 +30,20 @@ pub trait Replayable: Model<Action: Copy + PartialEq, State: Clone + PartialEq> 
 
     /// Returns whether `step` is enabled in `state`.
     fn is_possible(&self, state: &Self::State, step: Self::Action) -> bool {
-        let mut actions = Vec::new();
-        self.actions(state, &mut actions);
-        actions.contains(&step)
+        is_enabled(self, state, step)
     }
+
+    /// Returns the initial state with this index.
+    fn start_state(&self, index: usize) -> Option<Self::State> {
+        self.init_states().into_iter().nth(index)
+    }
+}
+
+/// Returns whether [`Model::actions`] lists `step` for `state`.
+pub(super) fn is_enabled<M: Model<Action: PartialEq>>(world: &M, state: &M::State, step: M::Action) -> bool {
+    let mut actions = Vec::new();
+    world.actions(state, &mut actions);
+    actions.contains(&step)
 }
 
 /// A replayable path: the name of a world, and the steps taken in it.
@@ -90,8 +100,7 @@ impl<A: Copy + PartialEq> Scenario<A> {
 
     /// Replays the scenario in `world`, which need not be the world that the scenario names.
     pub fn replay_in<W: Replayable<Action = A>>(&self, world: &W) -> Result<Walk<W::Verdict>, ReplayError> {
-        let mut starts = world.init_states().into_iter();
-        let start = starts.nth(self.start).ok_or(ReplayError::NoStart(self.start))?;
+        let start = world.start_state(self.start).ok_or(ReplayError::NoStart(self.start))?;
         walk(world, format!("{} {}", self.claim, self.world), start, &self.steps)
     }
 }
@@ -115,6 +124,7 @@ pub fn walk<W: Replayable>(
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{:>3}. {line}", index + 1);
         (state, names) = (next, next_names);
+        diagram.include(world.parties(&state));
     }
     let (table, verdict) = (world.table(&state, &names), world.verdict(&state));
     let _ = writeln!(text, "\n{table}");
@@ -134,7 +144,7 @@ pub fn walk<W: Replayable>(
 }
 
 /// Lists the `always` properties that the state violates. A violation need not be visible in any client's result.
-fn violated_properties<W: Replayable>(world: &W, state: &W::State) -> String {
+pub(super) fn violated_properties<W: Model>(world: &W, state: &W::State) -> String {
     let mut properties = world.properties();
     properties.retain(|property| property.expectation == Expectation::Always && !(property.condition)(world, state));
     let names: Vec<&str> = properties.iter().map(|property| property.name).collect();

@@ -1,6 +1,6 @@
-//! One configuration of a sweep: a script, an initial state, a write mode and an assumption about clocks.
+//! One case of the register: a script, an initial state, a write mode and an assumption about clocks.
 //!
-//! A [sweep](super) searches every short script in the [world of rows](crate::worlds::rows), whose *columns* are its
+//! A [sweep](super) searches every short script on one key of the [world of rows](crate::worlds::rows), whose *columns* are its
 //! replicas.
 
 use std::collections::BTreeSet;
@@ -11,16 +11,15 @@ use stateright::Model;
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::WriteMode;
 
+use super::configuration::worlds_like;
 use super::scripts::{distinct_scripts, scripts};
-use crate::claim;
+use crate::claim::{self, Mutant};
 use crate::operations::script::Script;
 use crate::worlds::rows::{Action, Clocks, Collection, World};
 
 /// The number of operations in the longest scripts.
 pub const MAX_OPERATIONS: usize = 3;
 const REPLICAS: u8 = 3;
-/// Separates a case from the name of its mutant in the title of a saved scenario.
-const MUTANT_SEPARATOR: &str = " without a guard: ";
 
 /// Two replicas acknowledge the first write. Columns are sorted, so column 0 is a different replica each time.
 static FIRST_WRITE: [Action; 2] = [Action::Deliver { op: 0, column: 0 }; 2];
@@ -50,8 +49,8 @@ pub struct Case {
 /// A guard of the specification that a sweep leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemovedGuard {
-    name: &'static str,
-    flaw: Flaw,
+    pub(super) name: &'static str,
+    pub(super) flaw: Flaw,
 }
 
 impl Case {
@@ -94,7 +93,7 @@ impl Case {
     }
 
     /// Describes the assumption about clocks.
-    pub(super) fn clock_order(&self) -> &'static str {
+    fn clock_order(&self) -> &'static str {
         match self.clocks {
             Clocks::InOrder => "order",
             Clocks::AnyOrder => "any order",
@@ -123,14 +122,6 @@ impl Case {
         }
         world
     }
-
-    /// Names the world in a saved scenario.
-    pub(super) fn title(&self, removed: Option<RemovedGuard>) -> String {
-        removed.map_or_else(
-            || self.to_string(),
-            |removed| format!("{self}{MUTANT_SEPARATOR}{}", removed.name),
-        )
-    }
 }
 
 /// Starts the world after its first write is acknowledged. With a guard removed, that can take fewer steps.
@@ -145,34 +136,29 @@ fn complete_first_write(world: &mut World) {
     }
 }
 
-/// Returns the world that a saved scenario of a sweep names.
-pub(crate) fn world_named(title: &str) -> Option<World> {
-    let (title, removed) = match title.split_once(MUTANT_SEPARATOR) {
-        Some((title, mutant)) => (title, Some(RemovedGuard::named(mutant).ok()?)),
-        None => (title, None),
-    };
-    let cases = Case::all(MAX_OPERATIONS);
-    let case = cases.iter().find(|case| case.to_string() == title)?;
-    Some(case.world(removed))
-}
-
 impl RemovedGuard {
-    /// Returns the guard that a mutant removes. Only its rule is used, not the script or the size at which it is
-    /// usually checked.
+    /// Returns the guard that a mutant removes. Only its rule and its kind of world are used, not the script or the
+    /// options with which it is usually checked.
     pub fn named(name: &str) -> Result<Self, String> {
-        let claims = claim::all();
-        let mutants = claims.iter().flat_map(|claim| &claim.mutants);
-        let row_mutants = mutants.filter(|mutant| matches!(mutant.size.particulars, claim::WorldConfig::Rows(_)));
-        let mut guards = row_mutants.filter_map(|mutant| {
-            let (name, flaw) = (mutant.name, mutant.flaw?);
-            Some(RemovedGuard { name, flaw })
-        });
-        guards.find(|guard| guard.name == name).ok_or_else(|| {
+        let mutant = find_mutant(name).filter(|mutant| !worlds_like(&mutant.size).is_empty());
+        let guard = mutant.and_then(|Mutant { name, flaw, .. }| Some(RemovedGuard { name, flaw: flaw? }));
+        guard.ok_or_else(|| {
             format!(
-                "{name} is not a mutant of the register's rules; `trellis-model list` shows those of C1 to C5 and C9"
+                "{name} is not a mutant of a rule in the worlds of object keys; `trellis-model list` shows the mutants \
+                 of each claim"
             )
         })
     }
+
+    /// The names of the worlds that are of the same kind as that of the mutant.
+    pub(super) fn worlds(self) -> Vec<&'static str> {
+        find_mutant(self.name).map_or_else(Vec::new, |mutant| worlds_like(&mutant.size))
+    }
+}
+
+fn find_mutant(name: &str) -> Option<Mutant> {
+    let mut mutants = claim::all().into_iter().flat_map(|claim| claim.mutants);
+    mutants.find(|mutant| mutant.name == name)
 }
 
 impl Display for InitialState {

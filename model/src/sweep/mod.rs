@@ -1,29 +1,38 @@
-//! `trellis-model sweep`: checks every short client script on one key, instead of hand-picked ones.
+//! `trellis-model sweep`: checks every short client script in the worlds of object keys, instead of hand-picked ones.
 //!
-//! A *case* combines a [script](crate::operations::script) with an initial state, a write mode and an order of clocks.
+//! A *case* combines a script with an initial state and up to two options of its world, such as a layout change. In the
+//! world `register`, a [`Case`] has a write mode and an order of clocks instead of options.
 
 mod case;
+mod configuration;
+mod feature;
 mod report;
 mod schedule;
 mod scripts;
+mod worlds;
 
 use std::io::{self, Write};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::thread;
+use std::time::Duration;
 
-pub(crate) use case::world_named;
+use clap::builder::PossibleValuesParser;
+
 pub use case::{Case, InitialState, MAX_OPERATIONS, RemovedGuard};
+pub(crate) use configuration::world_named;
+use configuration::{Configuration, world_names};
 use report::Totals;
 use schedule::{Schedule, Violation};
 pub use scripts::{distinct_scripts, scripts};
 
-use crate::claim::transcript::Scenario;
-use crate::program::{Outcome, print_scenario};
+use crate::program::{Outcome, print_trail};
 
 /// Takes the place of the claim's name in a saved scenario.
 pub(crate) const NAME: &str = "sweep";
+/// How often the progress is printed.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What to sweep, and for how long.
 #[derive(Debug, clap::Args)]
@@ -34,10 +43,18 @@ pub struct Options {
     /// The maximum number of operations in a script.
     #[arg(long, default_value_t = MAX_OPERATIONS as u8, value_parser = clap::value_parser!(u8).range(1..=MAX_OPERATIONS as i64))]
     operations: u8,
+    /// Search only this world; can be repeated. The default is every world or, with `--without`, those of the same kind
+    /// as the mutant's.
+    #[arg(long = "world", value_name = "WORLD", value_parser = PossibleValuesParser::new(world_names()))]
+    worlds: Vec<String>,
+    /// The seed for the order of the cases and for the random walks.
+    #[arg(long, default_value_t = 0)]
+    seed: u16,
     /// Search only every Nth case, starting with the Kth. The slices 1/N to N/N together cover all cases.
     #[arg(long, value_name = "K/N", default_value = "1/1")]
     slice: Slice,
     /// The maximum number of states to visit in one case, counting repeats. It bounds the memory that each thread uses.
+    /// In worlds that are searched only by random walks, a walk counts as ten states.
     #[arg(long, default_value = "16000000")]
     max_states: NonZeroUsize,
     /// The number of cases to search in parallel. The default is the number of CPU cores.
@@ -65,9 +82,9 @@ struct Slice {
 /// Runs a sweep until it finds a violation, has searched everything, or has used its budget, and prints what it
 /// covered.
 pub fn run(out: &mut impl Write, options: &Options) -> io::Result<Outcome> {
-    let all = Case::all(options.operations.into());
+    let all = Configuration::all(&options.worlds(), options.operations.into());
     let (total, Slice { index, count }) = (all.len(), options.slice);
-    let mut cases = Schedule::plan(all.into_iter().skip(index - 1).step_by(count).collect());
+    let cases = Vec::from_iter(all.iter().skip(index - 1).step_by(count).cloned());
     if cases.is_empty() {
         return Err(io::Error::other(format!(
             "slice {index}/{count} is empty, because there are only {total} cases; use fewer slices"
@@ -79,33 +96,40 @@ pub fn run(out: &mut impl Write, options: &Options) -> io::Result<Outcome> {
         cases.len(),
         options.seconds
     )?;
-    let schedule = Schedule::new(options);
-    for limit in schedule.limits() {
-        if !schedule.pass(&mut cases, limit) {
-            break;
-        }
-        let (seconds, exhaustive) = (schedule.elapsed().as_secs(), Totals::of(&cases).exhaustive);
+    let (schedule, mut continues) = (Schedule::new(options, &cases), true);
+    while continues {
+        continues = schedule.run_for(PROGRESS_INTERVAL);
+        let (seconds, totals) = (schedule.elapsed().as_secs(), Totals::of(&schedule.groups()));
+        let (started, exhaustive) = (totals.started, totals.exhaustive);
         writeln!(
             out,
-            "{seconds:>6} s  up to {limit} states per case: {exhaustive} cases exhausted"
+            "{seconds:>6} s  {started} cases started, {exhaustive} cases exhausted"
         )?;
     }
+    let groups = schedule.groups();
     if options.verbose {
-        report::details(out, &cases)?;
+        report::details(out, &groups)?;
     }
-    report::summary(out, &cases)?;
-    let Some(Violation { case, trace }) = schedule.into_violation() else {
+    report::summary(out, &groups)?;
+    report::pairs(out, &groups, all.iter().map(Configuration::features))?;
+    let Some(Violation { case, trail }) = schedule.violation() else {
         writeln!(out, "\nno violation found")?;
         return Ok(Outcome::AsClaimed);
     };
     writeln!(out, "\nVIOLATION in {case}")?;
-    let world = case.world(options.without);
-    let scenario = Scenario::of(NAME, &case.title(options.without), &world, trace);
-    print_scenario(out, &scenario, scenario.replay_in(&world), options.save.as_deref())?;
+    let (world, title) = (case.subject(options.without).erased(), case.title(options.without));
+    print_trail(out, (NAME, &title), &*world, trail, options.save.as_deref())?;
     Ok(Outcome::Otherwise)
 }
 
 impl Options {
+    fn worlds(&self) -> Vec<&str> {
+        match self.worlds.is_empty() {
+            true => self.without.map_or_else(world_names, RemovedGuard::worlds),
+            false => self.worlds.iter().map(String::as_str).collect(),
+        }
+    }
+
     fn threads(&self) -> usize {
         let cores = || thread::available_parallelism().ok();
         self.threads.or_else(cores).map_or(1, NonZeroUsize::get)

@@ -10,11 +10,40 @@ const OPERATIONS: [&str; 7] = ["W", "DEL", "R", "INM", "IM", "ANY", "CDEL"];
 
 /// Returns every script of exactly `length` operations.
 pub fn scripts(length: usize) -> Vec<String> {
-    let mut texts: Vec<String> = OPERATIONS.map(str::to_owned).into();
-    for _ in 1..length {
-        texts = texts.iter().flat_map(|text| extensions(text)).collect();
+    let scripts = sequences(&OPERATIONS, length).into_iter();
+    scripts.map(|(text, _)| text).collect()
+}
+
+/// Returns every script of `length` of these operations, each with the indices of its operations. An operation either
+/// continues the last client, or starts a new one.
+pub(super) fn sequences(operations: &[&str], length: usize) -> Vec<(String, Vec<usize>)> {
+    let mut scripts = vec![(String::new(), Vec::new())];
+    for position in 0..length.max(1) {
+        let separators: &[&str] = if position == 0 { &[""] } else { &[";", "|"] };
+        for (text, indices) in std::mem::take(&mut scripts) {
+            for separator in separators {
+                for (index, operation) in operations.iter().enumerate() {
+                    scripts.push((
+                        format!("{text}{separator}{operation}"),
+                        [&indices[..], &[index]].concat(),
+                    ));
+                }
+            }
+        }
     }
-    texts
+    scripts
+}
+
+/// Returns every selection of `length` of these ASCII letters, with repetition and regardless of order.
+pub(super) fn multisets(letters: &str, length: usize) -> Vec<String> {
+    if length == 0 {
+        return vec![String::new()];
+    }
+    let starting_with = |(index, first): (usize, char)| {
+        let rests = multisets(&letters[index..], length - 1).into_iter();
+        rests.map(move |rest| format!("{first}{rest}"))
+    };
+    letters.char_indices().flat_map(starting_with).collect()
 }
 
 /// Returns every script of exactly `length` operations, except those that differ only in the order of their clients.
@@ -22,12 +51,6 @@ pub fn distinct_scripts(length: usize) -> Vec<String> {
     let (texts, mut seen) = (scripts(length), BTreeSet::new());
     let distinct = texts.iter().filter(|text| seen.insert(canonical_form(text)));
     distinct.cloned().collect()
-}
-
-/// Appends each operation to the last client, and as a new client.
-fn extensions(text: &str) -> Vec<String> {
-    let extend_with = |separator| OPERATIONS.map(|operation| format!("{text}{separator}{operation}"));
-    [extend_with(';'), extend_with('|')].concat()
 }
 
 /// Describes a script without reference to the order of its clients.

@@ -13,6 +13,7 @@ use super::world::{Action, Bench, FaultProfile, Purge, Suspicion};
 use super::{Protocol, State};
 use crate::operations::script::Script;
 use crate::search::check::{Report, Rng, Search, explore};
+use crate::story::explorer;
 use crate::story::walk::{ReplayError, Replayable, Scenario, Walk};
 use crate::worlds::rows::{Fusion, Table};
 
@@ -129,7 +130,7 @@ impl<P: Protocol> Subject for P {
     }
 
     fn serve(&self, case: &Case, address: &str) {
-        bench(self, case).checker().serve(address);
+        explorer::serve(bench(self, case), address);
     }
 
     fn sheet(&self, zones: &Zones) -> Sheet {

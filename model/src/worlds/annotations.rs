@@ -14,7 +14,7 @@
 //! | `H`, `U` | Place or remove a legal hold. |
 //! | `V`, `C` | Set a retention period in governance or compliance mode. |
 
-use stateright::{Model, Path, Property};
+use stateright::{Model, Property};
 
 use trellis_spec::flaw::Flaw;
 use trellis_spec::register::{Accepted, Change, Content, Decision, OpId};
@@ -24,7 +24,9 @@ use trellis_spec::version::annotation::{Protection, Verdict, guard, rereads_lock
 use trellis_spec::version::lock::{Bypass, Lock, LockChange, Mode, Retention};
 
 use super::rules::{MutantRules, select_rules};
-use crate::search::check::{Report, Search, explore};
+use crate::story::elements::{Event, Party};
+use crate::story::narrated::{Lifeline, Narrated};
+use crate::workbench::show::words;
 
 const NOW_MS: u64 = 10;
 const RETAINED_UNTIL_MS: u64 = 12;
@@ -262,14 +264,65 @@ impl Model for AnnotationWorld {
     }
 }
 
-/// Searches a world.
-pub(crate) fn search(world: AnnotationWorld, strategy: Search) -> Report<String> {
-    explore(world, strategy, |path: Path<State, usize>| {
-        let describe = |(state, request): (State, Option<usize>)| match request {
-            Some(request) => format!("request {request}: {:?}", state.phases[request]),
-            None => format!("{:?}", state.phases),
+const VERSION: Party = Party::Node('V');
+const ANNOTATION: Party = Party::Node('N');
+
+impl AnnotationWorld {
+    fn client(&self, request: usize) -> usize {
+        self.requests[..=request]
+            .iter()
+            .filter(|request| !request.follows)
+            .count()
+            - 1
+    }
+}
+
+fn describe_text(text: Option<Text>) -> String {
+    match text {
+        None => "no annotation".to_owned(),
+        Some(INITIAL_TEXT) => "the initial text".to_owned(),
+        Some(request) => format!("the text of #{request}"),
+    }
+}
+
+impl Narrated for AnnotationWorld {
+    fn lifelines(&self, state: &State) -> Vec<Lifeline> {
+        let client = |(index, request): (usize, &Request)| {
+            let name = match request.kind {
+                Kind::Get => "get",
+                Kind::Write(Some(_), _) => "put",
+                Kind::Write(None, _) => "delete",
+                Kind::Lock(_) => "change the lock",
+            };
+            let result = state.response(index).map(|response| match response {
+                Response::Found(text) => format!("#{index} returns {}", describe_text(text)),
+                Response::Done => format!("#{index} succeeds"),
+                Response::Denied => format!("#{index} is denied"),
+            });
+            Lifeline::client(self.client(index), format!("#{index} {name}")).with_facts(result)
         };
-        let steps: Vec<String> = path.into_vec().into_iter().map(describe).collect();
-        steps.join("\n")
-    })
+        let Protection { lock, revision } = state.version;
+        let version = Lifeline::new(VERSION, "version")
+            .with_facts([format!("revision {revision}")])
+            .with_facts(lock.legal_hold.then_some("legal hold"))
+            .with_facts(lock.retention.map(|retention| words(&retention.mode) + " retention"));
+        let text = describe_text(state.annotation.map(|(_, text)| text));
+        let annotation = Lifeline::new(ANNOTATION, "annotation").with_facts([text]);
+        let clients = self.requests.iter().enumerate().map(client);
+        clients.chain([version, annotation]).collect()
+    }
+
+    fn messages(&self, last: &State, request: usize) -> Vec<Event> {
+        let client = Party::client(self.client(request));
+        let (row, text) = match (last.phases[request], self.requests[request].kind) {
+            (Phase::Start, Kind::Lock(_)) => (VERSION, "change the lock"),
+            (Phase::Start, _) => (VERSION, "read the lock"),
+            (Phase::Read(_), _) => (ANNOTATION, "read"),
+            (Phase::Check(..), _) => (VERSION, "check the lock"),
+            (Phase::Seal(..), _) => (ANNOTATION, "seal"),
+            (Phase::Swap(..), _) => (ANNOTATION, "compare and swap"),
+            (Phase::Returned(_), _) => return vec![client.note(format!("#{request} has returned"))],
+        };
+        vec![client.sends(row, format!("#{request} {text}"))]
+    }
 }

@@ -7,13 +7,18 @@
 //!
 //! A date is *due* when deadlines such as retention periods count as expired. See `docs/design/dates.md`.
 
-use stateright::{Model, Path, Property};
+use std::cmp::Ordering;
+
+use serde::{Deserialize, Serialize};
+use stateright::{Model, Property};
 
 use trellis_spec::date::{Calendar, Dates, Now, Reading, Record, deadline_extension_us};
 use trellis_spec::flaw::Flaw;
 
 use super::rules::{MutantRules, select_rules};
-use crate::search::check::{Report, Search, explore};
+use crate::story::elements::{Event, Party};
+use crate::story::narrated::{Lifeline, Narrated};
+use crate::workbench::show::words;
 
 const SKEW_US: u64 = 10_000_000;
 const YEAR_US: u64 = 365 * 24 * 3_600_000_000;
@@ -27,7 +32,7 @@ pub struct DateWorld {
 }
 
 /// The setting of a clock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Clock {
     /// A year behind.
     Behind,
@@ -47,7 +52,7 @@ pub struct State {
 }
 
 /// One step. A number identifies a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// A clock is set.
     Set(usize, Clock),
@@ -174,11 +179,42 @@ impl Model for DateWorld {
     }
 }
 
-/// Searches a world.
-pub(crate) fn search(world: DateWorld, strategy: Search) -> Report<String> {
-    explore(world, strategy, |path: Path<State, Action>| {
-        let steps = path.into_vec().into_iter().filter_map(|(_, action)| action);
-        let steps: Vec<String> = steps.map(|action| format!("{action:?}")).collect();
-        steps.join("\n")
-    })
+fn describe_date(date_us: u64) -> &'static str {
+    match date_us.cmp(&TODAY_US) {
+        Ordering::Less => "the past",
+        Ordering::Equal => "today",
+        Ordering::Greater => "the future",
+    }
+}
+
+impl Narrated for DateWorld {
+    fn lifelines(&self, state: &State) -> Vec<Lifeline> {
+        let dates = self.dates(state);
+        let observer = Lifeline::node(0, "node").with_facts([
+            format!("deadlines are due up to {}", describe_date(dates.due_us)),
+            format!("stamps are from {}", describe_date(dates.stamp_us)),
+            format!("writes are dated {}", describe_date(dates.creation_us)),
+            format!("trust: {}", words(&dates.trust)),
+        ]);
+        let node = |(index, clock): (usize, &Clock)| {
+            Lifeline::node(index, "node").with_facts([format!("clock is {}", words(clock))])
+        };
+        state.clocks.iter().enumerate().map(node).chain([observer]).collect()
+    }
+
+    fn messages(&self, last: &State, action: Action) -> Vec<Event> {
+        let observer = Party::node(0);
+        match action {
+            Action::Set(node, clock) => vec![Party::node(node).note(format!("the clock is set ({})", words(&clock)))],
+            Action::Reply(peer) | Action::Timeout(peer) => {
+                let reading = describe_date(last.clocks[peer].now().wall_us);
+                vec![
+                    observer.sends(Party::node(peer), "read the clock"),
+                    Party::node(peer).replies(observer, reading, action == Action::Reply(peer)),
+                ]
+            }
+            Action::Restart => vec![observer.note("restarts")],
+            Action::Confirm => vec![observer.note("an operator confirms the date")],
+        }
+    }
 }

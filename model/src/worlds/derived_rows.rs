@@ -4,7 +4,8 @@
 //!
 //! `docs/concepts/glossary.md` defines *gate*, *fence*, *ceiling*, *purge watermark* and *reference*.
 
-use stateright::{Model, Path, Property};
+use serde::{Deserialize, Serialize};
+use stateright::{Model, Property};
 
 use trellis_spec::block::{DropOutcome, InquirySubject, ReferenceState, drop_if_covered, drop_reference, removable};
 use trellis_spec::derived::{self, Requester};
@@ -18,7 +19,9 @@ use trellis_spec::version::lock::Lock;
 
 use super::rules::{MutantRules, select_rules};
 use crate::operations::value::{Body, OpIndex, RowValue};
-use crate::search::check::{Report, Search, explore};
+use crate::story::elements::{Event, Party};
+use crate::story::narrated::{Lifeline, Narrated};
+use crate::workbench::show::words;
 
 /// The successive states of the bucket: whether it is being deleted, the gate of its settings, and the gate that is
 /// written.
@@ -67,7 +70,7 @@ pub struct State {
 }
 
 /// One step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// One of the events that precede the repair.
     Event(usize),
@@ -271,10 +274,70 @@ impl Model for DerivedRowWorld {
     }
 }
 
-/// Searches a world.
-pub(crate) fn search(world: DerivedRowWorld, strategy: Search) -> Report<String> {
-    explore(world, strategy, |path: Path<State, Action>| {
-        let states = path.into_vec().into_iter().map(|(state, _)| format!("{state:?}"));
-        states.collect::<Vec<_>>().join("\n")
-    })
+const REPLICA: Party = Party::Node('A');
+const PEER: Party = Party::Node('B');
+const BUCKET_ROW: Party = Party::Node('R');
+
+fn describe_gate(state: usize) -> String {
+    format!("gate {state}: {}", words(&BUCKET[state].2))
+}
+
+impl Narrated for DerivedRowWorld {
+    fn lifelines(&self, state: &State) -> Vec<Lifeline> {
+        let condition = match (state.is_safe, state.is_lost) {
+            (Some(true), _) => "the replacement is safe",
+            (Some(false), _) => "the replacement is less restrictive than the row",
+            (None, true) => "the row is corrupt",
+            (None, false) => "the row is intact",
+        };
+        let replica = Lifeline::new(REPLICA, "replica").with_facts([condition]);
+        let lock = |is_locked| if is_locked { "locked" } else { "unlocked" };
+        match state.replica {
+            Replica::Gate {
+                bucket,
+                local,
+                peer,
+                read,
+            } => vec![
+                Lifeline::new(BUCKET_ROW, "bucket's row").with_facts([describe_gate(bucket)]),
+                replica
+                    .with_facts([describe_gate(local)])
+                    .with_facts(read.map(|read| format!("the repair has read {}", describe_gate(read)))),
+                Lifeline::new(PEER, "peer").with_facts([describe_gate(peer)]),
+            ],
+            Replica::Bound { clock, newest, .. } => {
+                vec![replica.with_facts([format!("clock {clock}"), format!("newest stamp {newest}")])]
+            }
+            Replica::Reference { is_shared } => {
+                vec![replica.with_facts(is_shared.then_some("another version shares the block"))]
+            }
+            Replica::Version {
+                is_locked,
+                is_copy_locked,
+            } => vec![replica.with_facts([
+                format!("the version is {}", lock(is_locked)),
+                format!("its copy is {}", lock(is_copy_locked)),
+            ])],
+        }
+    }
+
+    /// The events are numbered as in `Replica::successors`.
+    fn messages(&self, last: &State, action: Action) -> Vec<Event> {
+        let Action::Event(number) = action else {
+            let text = if action == Action::Lose { "loses" } else { "replaces" };
+            return vec![REPLICA.note(format!("{text} the row"))];
+        };
+        vec![match (last.replica, number) {
+            (Replica::Gate { .. }, 0) => BUCKET_ROW.note("the bucket changes"),
+            (Replica::Gate { .. }, 1) => BUCKET_ROW.sends(PEER, "write the gate"),
+            (Replica::Gate { .. }, _) if last.is_lost => REPLICA.sends(BUCKET_ROW, "read"),
+            (Replica::Gate { .. }, _) => BUCKET_ROW.sends(REPLICA, "write the gate"),
+            (Replica::Bound { is_ceiling: true, .. }, _) => REPLICA.note("accepts a stamp from a fast clock"),
+            (Replica::Bound { .. }, 0) => REPLICA.note("purges a tombstone"),
+            (Replica::Bound { .. }, _) => REPLICA.note("the clock is set back"),
+            (Replica::Reference { .. }, _) => REPLICA.note("stores another reference"),
+            (Replica::Version { .. }, 0) => REPLICA.note("changes the lock"),
+            (Replica::Version { .. }, _) => REPLICA.note("copies the version to the current row"),
+        }]
+    }
 }

@@ -6,7 +6,8 @@
 //! A [`DeliveryBarrier`] holds an event back until no node has a pending event for an earlier change. A *stamp* is the
 //! version number of a change.
 
-use stateright::{Model, Path, Property};
+use serde::{Deserialize, Serialize};
+use stateright::{Model, Property};
 
 use trellis_spec::events::{DeliveryBarrier, OrderQuery, PendingChange, serve_query};
 use trellis_spec::flaw::Flaw;
@@ -14,7 +15,8 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::stamp::Stamp;
 
 use super::rules::{MutantRules, select_rules};
-use crate::search::check::{Report, Search, explore};
+use crate::story::elements::{Event, Party};
+use crate::story::narrated::{Lifeline, Narrated};
 
 /// The changes, and the node that coordinates each.
 #[derive(Clone, Debug)]
@@ -49,7 +51,7 @@ pub struct State {
 }
 
 /// One step. The number identifies a change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// The change advances to its next stage.
     MovesOn(usize),
@@ -195,11 +197,49 @@ impl Model for EventWorld {
     }
 }
 
-/// Searches a world.
-pub(crate) fn search(world: EventWorld, strategy: Search) -> Report<String> {
-    explore(world, strategy, |path: Path<State, Action>| {
-        let steps = path.into_vec().into_iter().filter_map(|(_, action)| action);
-        let steps: Vec<String> = steps.map(|action| format!("{action:?}")).collect();
-        steps.join("\n")
-    })
+const ROW: Party = Party::Node('R');
+const LISTENER: Party = Party::Node('L');
+
+impl Narrated for EventWorld {
+    fn lifelines(&self, state: &State) -> Vec<Lifeline> {
+        let change = |(change, stage): (usize, &Stage)| {
+            let progress = match stage {
+                Stage::NotStarted => "has not started".to_owned(),
+                Stage::Recorded(number) => format!("is recorded as number {number}"),
+                Stage::Proposed(_, stamp) => format!("has stamp {}", stamp.time),
+                Stage::Accepted(..) => "is accepted".to_owned(),
+                Stage::Waiting(_, barrier) if barrier.is_clear() => "can be delivered".to_owned(),
+                Stage::Waiting(..) => "waits for earlier events".to_owned(),
+                Stage::Delivered => "is delivered".to_owned(),
+            };
+            Lifeline::node(self.coordinators[change].0 as usize, "node").with_facts([format!("#{change} {progress}")])
+        };
+        let nodes = self.nodes().map(|node| Lifeline::node(node.0 as usize, "node"));
+        let delivered = state.delivered.iter().map(|stamp| format!("stamp {}", stamp.time));
+        let others = [
+            Lifeline::new(ROW, "row").with_facts([format!("stamp {}", state.row.time)]),
+            Lifeline::new(LISTENER, "webhook").with_facts(delivered),
+        ];
+        let changes = state.changes.iter().enumerate().map(change);
+        nodes.chain(changes).chain(others).collect()
+    }
+
+    fn messages(&self, last: &State, action: Action) -> Vec<Event> {
+        let (Action::MovesOn(change) | Action::Hears(change, ..)) = action;
+        let coordinator = Party::node(self.coordinators[change].0 as usize);
+        if let Action::Hears(_, node, _) = action {
+            let (peer, pending) = (Party::node(node.0 as usize), self.pending_changes(last, node).len());
+            return vec![
+                coordinator.sends(peer, format!("#{change} query earlier events")),
+                peer.replies(coordinator, format!("{pending} pending"), true),
+            ];
+        }
+        vec![match &last.changes[change] {
+            Stage::NotStarted => coordinator.note(format!("#{change} starts")),
+            Stage::Recorded(_) => coordinator.note(format!("#{change} obtains a stamp")),
+            Stage::Proposed(_, stamp) => coordinator.sends(ROW, format!("#{change} write with stamp {}", stamp.time)),
+            Stage::Accepted(..) => ROW.replies(coordinator, format!("#{change} accepted"), true),
+            Stage::Waiting(..) | Stage::Delivered => coordinator.sends(LISTENER, format!("event of #{change}")),
+        }]
+    }
 }

@@ -8,7 +8,8 @@
 //! A writer records an *intent* before it uses the key. The deletion *fences* each intent by settling its row, so that
 //! the write can no longer take effect. See `docs/design/key-deletion.md`.
 
-use stateright::{Model, Path, Property};
+use serde::{Deserialize, Serialize};
+use stateright::{Model, Property};
 
 use trellis_spec::flaw::Flaw;
 use trellis_spec::key_deletion::{
@@ -16,7 +17,9 @@ use trellis_spec::key_deletion::{
 };
 
 use super::rules::{MutantRules, select_rules};
-use crate::search::check::{Report, Search, explore};
+use crate::story::elements::{Event, Party};
+use crate::story::narrated::{Lifeline, Narrated};
+use crate::workbench::show::words;
 
 /// Writes to different rows, and the node that coordinates each.
 #[derive(Clone, Debug)]
@@ -61,7 +64,7 @@ pub struct State {
 }
 
 /// One step. A number identifies a write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// The writer takes its next step.
     Writer(usize),
@@ -213,11 +216,56 @@ impl Model for KeyWorld {
     }
 }
 
-/// Searches a world.
-pub(crate) fn search(world: KeyWorld, strategy: Search) -> Report<String> {
-    explore(world, strategy, |path: Path<State, Action>| {
-        let steps = path.into_vec().into_iter().filter_map(|(_, action)| action);
-        let steps: Vec<String> = steps.map(|action| format!("{action:?}")).collect();
-        steps.join("\n")
-    })
+const DELETION: Party = Party::Node('D');
+const KEY: Party = Party::Node('K');
+const ROWS: Party = Party::Node('R');
+
+impl Narrated for KeyWorld {
+    fn lifelines(&self, state: &State) -> Vec<Lifeline> {
+        let mut rows = Lifeline::new(ROWS, "intents and objects");
+        let mut lifelines = Vec::new();
+        for (index, write) in state.writes.iter().enumerate() {
+            let verb = if self.locks[index] { "lock" } else { "write" };
+            let label = format!("#{index} {verb} through {}", char::from(self.nodes[index]));
+            let has_ended = matches!(write.stage, Stage::Acknowledged | Stage::Failed);
+            let result = has_ended.then(|| format!("#{index} {}", words(&write.stage)));
+            lifelines.push(Lifeline::client(index, label).with_facts(result));
+            let applied = |key: KeyState| format!("#{index} took effect while the key was {}", words(&key));
+            rows = rows
+                .with_facts(write.has_intent.then(|| format!("intent of #{index}")))
+                .with_facts(write.is_fenced.then(|| format!("#{index} is fenced")))
+                .with_facts(write.applied_under.map(applied));
+        }
+        let key = Lifeline::new(KEY, "encryption key").with_facts([words(&state.key)]);
+        lifelines.extend([rows, key, Lifeline::new(DELETION, "key deletion")]);
+        lifelines
+    }
+
+    fn messages(&self, last: &State, action: Action) -> Vec<Event> {
+        select_rules(self.missing_guard);
+        vec![match action {
+            Action::Writer(index) => {
+                let writer = Party::client(index);
+                match last.writes[index].stage {
+                    Stage::Admitting(admission) => match admission.step::<MutantRules>() {
+                        AdmissionStep::RecordIntent => writer.sends(ROWS, "record the intent"),
+                        AdmissionStep::ReadKey => writer.sends(KEY, "read"),
+                        AdmissionStep::Propose => writer.note("sends its proposal"),
+                        AdmissionStep::Reject => writer.note("rejects the write"),
+                    },
+                    Stage::Proposed | Stage::Acknowledged | Stage::Failed => ROWS.replies(writer, "accepted", true),
+                }
+            }
+            Action::Timeout(index) => Party::client(index).note("times out"),
+            Action::Deliver(index) => Party::client(index).sends(ROWS, "proposal"),
+            Action::Deletion => match last.deletion.step::<MutantRules>() {
+                step @ (DeletionStep::Abandon | DeletionStep::Mark | DeletionStep::Erase) => {
+                    DELETION.sends(KEY, words(&step))
+                }
+                step @ (DeletionStep::ScanLocks | DeletionStep::ListIntents | DeletionStep::Fence) => {
+                    DELETION.sends(ROWS, words(&step))
+                }
+            },
+        }]
+    }
 }

@@ -7,14 +7,17 @@
 
 use std::collections::BTreeSet;
 
-use stateright::{Model, Path, Property};
+use serde::{Deserialize, Serialize};
+use stateright::{Model, Property};
 
 use trellis_spec::flaw::Flaw;
 use trellis_spec::layout::LayoutVersion;
 use trellis_spec::recovery::LifecycleConfirmation;
 
 use super::rules::{MutantRules, select_rules};
-use crate::search::check::{Report, Search, explore};
+use crate::story::elements::{Event, Party};
+use crate::story::narrated::{Lifeline, Narrated};
+use crate::workbench::show::words;
 
 /// The requests and forces, which occur in any order.
 #[derive(Clone, Debug)]
@@ -49,7 +52,7 @@ pub struct State {
 }
 
 /// One step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// The request with this letter takes effect. Its node knew of this force.
     Request(char, LayoutVersion),
@@ -152,11 +155,54 @@ impl Model for LifecycleWorld {
     }
 }
 
-/// Searches a world.
-pub(crate) fn search(world: LifecycleWorld, strategy: Search) -> Report<String> {
-    explore(world, strategy, |path: Path<State, Action>| {
-        let steps = path.into_vec().into_iter().filter_map(|(_, action)| action);
-        let steps: Vec<String> = steps.map(|action| format!("{action:?}")).collect();
-        steps.join("\n")
-    })
+const CLIENT: Party = Party::Client(0);
+const ROW: Party = Party::Node('R');
+const WORKER: Party = Party::Node('W');
+
+fn describe_row(row: Row) -> String {
+    match row.has_rule {
+        true => format!("a rule ({})", words(&row.confirmation)),
+        false => "no rule".to_owned(),
+    }
+}
+
+impl Narrated for LifecycleWorld {
+    fn lifelines(&self, state: &State) -> Vec<Lifeline> {
+        let intent = if state.is_wanted {
+            "requires"
+        } else {
+            "does not require"
+        };
+        let applied = state.applied.map(|was_wanted| match was_wanted {
+            true => "has applied a valid rule",
+            false => "has applied a removed rule",
+        });
+        vec![
+            Lifeline::new(CLIENT, "client").with_facts([format!("{intent} the rule")]),
+            Lifeline::new(ROW, "bucket's row")
+                .with_facts([describe_row(state.row), format!("{} forces", state.metadata_lost.0)]),
+            Lifeline::new(WORKER, "lifecycle worker")
+                .with_facts(state.cached.map(|(row, _)| format!("has cached {}", describe_row(row))))
+                .with_facts([format!("knows of {} forces", state.known_force.0)])
+                .with_facts(applied),
+        ]
+    }
+
+    fn messages(&self, _: &State, action: Action) -> Vec<Event> {
+        vec![match action {
+            Action::Request(letter, known_force) => {
+                let request = match letter {
+                    'W' => "write the rule",
+                    'R' => "remove the rule",
+                    'C' => "confirm the rule",
+                    _ => "change another setting",
+                };
+                CLIENT.sends(ROW, format!("{request}, knowing of {} forces", known_force.0))
+            }
+            Action::Force(index) => ROW.note(format!("a forced layout restores earlier row {index}")),
+            Action::Read => WORKER.sends(ROW, "read"),
+            Action::Learn => WORKER.note("learns of the last force"),
+            Action::Apply => WORKER.note("evaluates the cached rule"),
+        }]
+    }
 }

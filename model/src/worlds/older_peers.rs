@@ -6,14 +6,17 @@
 //!
 //! A *gate* is a row that makes a replica reject writes while its bucket is being deleted.
 
-use stateright::{Model, Path, Property};
+use serde::{Deserialize, Serialize};
+use stateright::{Model, Property};
 
 use trellis_spec::compatibility::{Check, admits};
 use trellis_spec::flaw::Flaw;
 use trellis_spec::quorum::majority;
 
 use super::rules::{MutantRules, select_rules};
-use crate::search::check::{Report, Search, explore};
+use crate::story::elements::{Event, Party};
+use crate::story::narrated::{Lifeline, Narrated};
+use crate::workbench::show::words;
 
 const REPLICAS: usize = 3;
 const OLD_FORMAT: u32 = 1;
@@ -83,7 +86,7 @@ struct Replica {
 pub struct State([Replica; REPLICAS]);
 
 /// One step. The numbers identify the write or request, and the replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// A replica applies a write of the upgraded node.
     Write(usize, usize),
@@ -227,11 +230,50 @@ impl Model for OlderPeerWorld {
     }
 }
 
-/// Searches a world.
-pub(crate) fn search(world: OlderPeerWorld, strategy: Search) -> Report<String> {
-    explore(world, strategy, |path: Path<State, Action>| {
-        let steps = path.into_vec().into_iter().filter_map(|(_, action)| action);
-        let steps: Vec<String> = steps.map(|action| format!("{action:?}")).collect();
-        steps.join("\n")
-    })
+const UPGRADED_NODE: Party = Party::Client(0);
+const OLDER_PEER: Party = Party::Client(1);
+
+impl Narrated for OlderPeerWorld {
+    fn lifelines(&self, state: &State) -> Vec<Lifeline> {
+        let acknowledged = (0..self.writes.len()).filter(|number| state.is_acknowledged(*number));
+        let succeeded = (0..self.requests.len()).filter(|number| state.has_succeeded(*number));
+        let nodes = [
+            Lifeline::new(UPGRADED_NODE, "upgraded node")
+                .with_facts(acknowledged.map(|number| format!("acknowledged: {}", words(&self.writes[number])))),
+            Lifeline::new(OLDER_PEER, "older peer")
+                .with_facts(succeeded.map(|number| format!("succeeded: {}", words(&self.requests[number])))),
+        ];
+        let replica = |(index, replica): (usize, &Replica)| {
+            Lifeline::node(index, "replica")
+                .with_facts([format!("format {}", replica.format)])
+                .with_facts(replica.is_closed.then_some("gate closed"))
+                .with_facts(replica.has_object.then_some("new object"))
+                .with_facts((!replica.has_original).then_some("original deleted"))
+        };
+        let replicas = state.0.iter().enumerate().map(replica);
+        nodes.into_iter().chain(replicas).collect()
+    }
+
+    fn messages(&self, last: &State, action: Action) -> Vec<Event> {
+        let (number, index) = match action {
+            Action::Write(number, index) => {
+                return vec![UPGRADED_NODE.sends(Party::node(index), words(&self.writes[number]))];
+            }
+            Action::Request(number, index) => (number, index),
+        };
+        select_rules(self.missing_guard);
+        let (replica, request) = (Party::node(index), words(&self.requests[number]));
+        let mut next = last.0[index].clone();
+        self.request(&mut next, number);
+        let arrival = last.0[index].requests[number] == Stage::Sent;
+        let arrival = arrival.then(|| OLDER_PEER.sends(replica, &request));
+        let effect = match next.requests[number] {
+            Stage::Sent | Stage::Admitted => None,
+            Stage::Served(_) => Some(replica.note(format!("serves: {request}"))),
+            Stage::Replied(true) => Some(replica.replies(OLDER_PEER, "the deletion can continue", true)),
+            Stage::Replied(false) => Some(replica.replies(OLDER_PEER, "the data is in use", true)),
+            Stage::Rejected => Some(replica.replies(OLDER_PEER, "rejected: newer format", true)),
+        };
+        arrival.into_iter().chain(effect).collect()
+    }
 }

@@ -5,7 +5,8 @@
 //! The *head* is the row without its inline body. To *settle* a row is to have its newest value accepted under a new
 //! ballot. The *ceiling* is an upper bound on the ballots that a replica has promised. See `docs/design/register.md`.
 
-use stateright::{Model, Path, Property};
+use serde::{Deserialize, Serialize};
+use stateright::{Model, Property};
 
 use trellis_spec::flaw::Flaw;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
@@ -15,7 +16,8 @@ use trellis_spec::stamp::Stamp;
 
 use super::rules::{MutantRules, select_rules};
 use crate::operations::value::{Body, OpIndex, RowValue};
-use crate::search::check::{Report, Search, explore};
+use crate::story::elements::{Event, Party};
+use crate::story::narrated::{Lifeline, Narrated};
 
 /// The times of the version, of the ceiling, of the discarding tombstone and of the attempt to settle.
 const WRITE_TIME: u64 = 1;
@@ -42,7 +44,7 @@ pub struct State {
 }
 
 /// One step. The number identifies a replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// The replica serves the current request of the attempt to settle.
     Settle(usize),
@@ -163,11 +165,52 @@ impl Model for SoleReplicaWorld {
     }
 }
 
-/// Searches a world.
-pub(crate) fn search(world: SoleReplicaWorld, strategy: Search) -> Report<String> {
-    explore(world, strategy, |path: Path<State, Action>| {
-        let steps = path.into_vec().into_iter().filter_map(|(_, action)| action);
-        let steps: Vec<String> = steps.map(|action| format!("{action:?}")).collect();
-        steps.join("\n")
-    })
+const SETTLER: Party = Party::Client(0);
+const DISCARDER: Party = Party::Client(1);
+
+fn describe_value(value: &Accepted<RowValue>) -> String {
+    let content = match (value.content.live(), value.content.is_whole()) {
+        (None, _) => "tombstone",
+        (Some(_), true) => "intact version",
+        (Some(_), false) => "version without its body",
+    };
+    format!("{content} at {}", value.ballot.time)
+}
+
+impl Narrated for SoleReplicaWorld {
+    fn lifelines(&self, state: &State) -> Vec<Lifeline> {
+        let coordinators = [
+            Lifeline::new(SETTLER, "settling node").with_facts(state.is_settled.then_some("the row is settled")),
+            Lifeline::new(DISCARDER, "discarding node"),
+        ];
+        let replica = |(index, cell): (usize, &Option<Cell<RowValue>>)| {
+            let facts = match cell {
+                None => vec!["the head is lost".to_owned()],
+                Some(cell) => vec![
+                    cell.accepted.as_ref().map_or("no row".to_owned(), describe_value),
+                    format!("promised {}", cell.promised.time),
+                ],
+            };
+            Lifeline::node(index, "replica").with_facts(facts)
+        };
+        let replicas = state.replicas.iter().enumerate().map(replica);
+        coordinators.into_iter().chain(replicas).collect()
+    }
+
+    fn messages(&self, last: &State, action: Action) -> Vec<Event> {
+        vec![match (action, &last.request) {
+            (Action::Discard(index), _) => DISCARDER.sends(Party::node(index), "discard the version"),
+            (Action::Settle(_), None) => SETTLER.note("has finished"),
+            (Action::Settle(index), Some((_, request))) => {
+                let text = match request {
+                    Request::Read(_) => "read".to_owned(),
+                    Request::Prepare { ballot, .. } => format!("prepare at {}", ballot.time),
+                    Request::Write(new) | Request::WriteBack(new) | Request::Accept(new) => {
+                        format!("accept {}", describe_value(new))
+                    }
+                };
+                SETTLER.sends(Party::node(index), text)
+            }
+        }]
+    }
 }

@@ -7,14 +7,16 @@
 //! A *position* is an incarnation of the node and its number of commits. The node's *history* lists its starts, so that
 //! it can check the position that a peer has stored. See `docs/design/stale-copies.md`.
 
-use stateright::{Model, Path, Property};
+use serde::{Deserialize, Serialize};
+use stateright::{Model, Property};
 
 use trellis_spec::flaw::Flaw;
 use trellis_spec::incarnation::{History, Position, Start, updated_position};
 
 use super::exception::Exception;
 use super::rules::{MutantRules, select_rules};
-use crate::search::check::{Report, Search, explore};
+use crate::story::elements::{self, Party};
+use crate::story::narrated::{Lifeline, Narrated};
 
 const PEERS: usize = 2;
 const FIRST_START: Start = Start {
@@ -32,7 +34,7 @@ pub struct StaleCopyWorld {
 }
 
 /// An event of the script.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Event {
     /// `W`: the node commits a write.
     Write,
@@ -104,7 +106,7 @@ pub struct State {
 }
 
 /// One step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// The event at this index of the script happens.
     Happen(usize, Event),
@@ -338,11 +340,57 @@ impl Model for StaleCopyWorld {
     }
 }
 
-/// Searches a world.
-pub(crate) fn search(world: StaleCopyWorld, strategy: Search) -> Report<String> {
-    explore(world, strategy, |path: Path<State, Action>| {
-        let steps = path.into_vec().into_iter().filter_map(|(_, action)| action);
-        let steps: Vec<String> = steps.map(|action| format!("{action:?}")).collect();
-        steps.join("\n")
-    })
+fn describe_position(position: Position) -> String {
+    format!("commit {} of incarnation {:x}", position.commits, position.incarnation)
+}
+
+fn describe_writes(writes: u8) -> impl Iterator<Item = String> {
+    let indices = (0..u8::BITS).filter(move |index| writes & (1 << index) != 0);
+    indices.map(|index| format!("write #{index}"))
+}
+
+impl Narrated for StaleCopyWorld {
+    fn lifelines(&self, state: &State) -> Vec<Lifeline> {
+        let status = match &state.process {
+            None => "stopped",
+            Some(process) if process.history.rejection().is_some() => "rejected as a stale copy",
+            Some(_) => "running",
+        };
+        let snapshot = state.snapshot.as_ref();
+        let node = Lifeline::node(0, "node")
+            .with_facts([status.to_owned(), format!("{} commits", state.directory.commits)])
+            .with_facts(describe_writes(state.directory.writes))
+            .with_activity(snapshot.map(|snapshot| format!("a snapshot has {} commits", snapshot.commits)));
+        let peer = |(index, peer): (usize, &Peer)| {
+            let trust = state.process.as_ref().map(|process| process.peers[index]);
+            Lifeline::node(index + 1, "peer")
+                .with_facts([format!("has stored {}", describe_position(peer.position))])
+                .with_facts(describe_writes(peer.writes).map(|write| format!("has seen {write}")))
+                .with_facts((trust == Some(Trust::Accepted)).then_some("accepts the node"))
+        };
+        let peers = state.peers.iter().enumerate().map(peer);
+        [node].into_iter().chain(peers).collect()
+    }
+
+    fn messages(&self, last: &State, action: Action) -> Vec<elements::Event> {
+        let node = Party::node(0);
+        vec![match action {
+            Action::Happen(_, event) => match event {
+                Event::Write => node.note("commits a write"),
+                Event::Start => node.note("restarts"),
+                Event::FailedStart => node.note("opens its log, and fails to start"),
+                Event::UnrecordedStart => node.note("restarts, but cannot persist its history"),
+                Event::OlderRelease => node.note("restarts with an earlier release"),
+                Event::Restore => node.note("is restored from the snapshot"),
+                Event::LoseHistory => node.note("loses its history"),
+                Event::PeerCrash => Party::node(1).note("crashes, and loses the stored position"),
+            },
+            Action::Snapshot => node.note("a snapshot is taken"),
+            Action::Check(index) => Party::node(index + 1).sends(node, describe_position(last.peers[index].position)),
+            Action::Report(index) => node.sends(
+                Party::node(index + 1),
+                format!("report commit {}", last.directory.commits),
+            ),
+        }]
+    }
 }

@@ -9,7 +9,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use stateright::{Model, Path, Property};
+use serde::{Deserialize, Serialize};
+use stateright::{Model, Property};
 
 use trellis_spec::flaw::{Flaw, Sound};
 use trellis_spec::layout::{Knowledge, LayoutVersion};
@@ -20,7 +21,8 @@ use super::rows::layout_knowledge;
 use super::rules::{MutantRules, PARTITION, select_rules};
 use crate::operations::script::{Kind, Script, ScriptOp};
 use crate::operations::value::Key;
-use crate::search::check::{self, Search, explore};
+use crate::story::elements::{Event, NoteScope, Party};
+use crate::story::narrated::{Lifeline, Narrated};
 
 /// The replicas of each successive layout.
 pub type Layouts = &'static [&'static [u8]];
@@ -54,7 +56,7 @@ struct Query {
 }
 
 /// A step of the world.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// The operation at this position of the script reaches a replica.
     Deliver(usize, NodeId),
@@ -198,8 +200,7 @@ impl Model for UsageWorld {
                 });
             }
             Action::Report(node) => {
-                let received = (0..self.operations.len()).filter(|op| last.has_received(*op, node));
-                next.query.as_mut()?.reports.insert(node, self.report(received));
+                next.query.as_mut()?.reports.insert(node, self.report_of(last, node));
             }
         }
         Some(next)
@@ -215,10 +216,58 @@ impl Model for UsageWorld {
     }
 }
 
-/// Searches a world. A counterexample is returned as text, one action per line.
-pub(crate) fn search(world: UsageWorld, strategy: Search) -> check::Report<String> {
-    explore(world, strategy, |path: Path<State, Action>| {
-        let steps: Vec<String> = path.into_actions().iter().map(|action| format!("{action:?}")).collect();
-        steps.join("\n")
-    })
+/// The coordinator of the query.
+const QUERY: Party = Party::Node('Q');
+
+/// Node IDs start at 1.
+fn replica_index(node: NodeId) -> usize {
+    node.0 as usize - 1
+}
+
+fn describe_totals(objects: u64, bytes: u64) -> String {
+    format!("{objects} objects, {bytes} bytes")
+}
+
+impl UsageWorld {
+    fn report_of(&self, state: &State, node: NodeId) -> Report {
+        self.report((0..self.operations.len()).filter(|op| state.has_received(*op, node)))
+    }
+
+    fn label(&self, op: usize) -> String {
+        format!("#{op} {} key {}", self.operations[op].kind, self.operations[op].key.0)
+    }
+}
+
+impl Narrated for UsageWorld {
+    fn lifelines(&self, state: &State) -> Vec<Lifeline> {
+        let client = |(op, operation): (usize, &ScriptOp)| {
+            let result = state
+                .acknowledged
+                .contains(&op)
+                .then(|| format!("#{op} is acknowledged"));
+            Lifeline::client(operation.client.into(), self.label(op)).with_facts(result)
+        };
+        let result = |usage: Usage| format!("exact result: {}", describe_totals(usage.objects, usage.bytes));
+        let query = Lifeline::new(QUERY, "usage query").with_facts(self.exact_usage(state).map(result));
+        let replica = |node: NodeId| {
+            let report = self.report_of(state, node);
+            Lifeline::node(replica_index(node), "replica").with_facts([describe_totals(report.objects, report.bytes)])
+        };
+        let replicas = self.write_quorum(state).members().into_iter().map(replica);
+        let clients = self.operations.iter().enumerate().map(client);
+        clients.chain([query]).chain(replicas).collect()
+    }
+
+    fn messages(&self, last: &State, action: Action) -> Vec<Event> {
+        let replica = |node| Party::node(replica_index(node));
+        vec![match action {
+            Action::Deliver(op, node) => Party::Client(self.operations[op].client).sends(replica(node), self.label(op)),
+            Action::ActivateLayout => Event::Note(NoteScope::All, "the next layout becomes active".to_owned()),
+            Action::StartQuery => QUERY.note("starts"),
+            Action::Report(node) => {
+                let report = self.report_of(last, node);
+                replica(node).replies(QUERY, describe_totals(report.objects, report.bytes), true)
+            }
+        }]
+    }
 }

@@ -3,12 +3,13 @@
 //! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `way` is its
 //! counterexample.
 
+use std::collections::HashSet;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
-use std::{fs, thread};
+use std::{fs, mem, thread};
 
 use trellis_model::claim::Counterexample;
 use trellis_model::claim::transcript::{ReplayError, for_nodes};
@@ -140,6 +141,33 @@ fn workbench_counterexample_is_saved_replayed_and_drawn() {
 }
 
 #[test]
+fn counterexample_of_every_kind_of_world_is_saved_replayed_and_drawn() {
+    let directory = std::env::temp_dir().join(format!("trellis-model-worlds-{}", std::process::id()));
+    fs::create_dir_all(&directory).unwrap();
+    let file = |name: &str| directory.join(name).to_str().unwrap().to_owned();
+    let (saved, svg, mermaid) = (file("scenario.json"), file("scenario.svg"), file("scenario.mmd"));
+    let mut kinds = HashSet::new();
+    for mutant in claim::all().into_iter().flat_map(|claim| claim.mutants) {
+        if !kinds.insert(mem::discriminant(&mutant.size.subject(None))) {
+            continue;
+        }
+        let caught = run(&["mutants", mutant.name, "--save", &saved]);
+        let replayed = run(&["replay", &saved, "--svg", &svg, "--mermaid", &mermaid]);
+        let text = String::from_utf8_lossy(&replayed.stdout);
+        assert!(caught.status.success() && replayed.status.success(), "{}", mutant.name);
+        assert!(text.contains("\nviolated: "), "{}: {text}", mutant.name);
+        let [svg, mermaid] = [&svg, &mermaid].map(|path| fs::read_to_string(path).unwrap());
+        assert!(
+            svg.contains(">1. ") && svg.contains("violated:"),
+            "{}: {svg}",
+            mutant.name
+        );
+        assert!(mermaid.contains(": 1. "), "{}: {mermaid}", mutant.name);
+    }
+    fs::remove_dir_all(&directory).unwrap();
+}
+
+#[test]
 fn workbench_scenario_is_rejected_for_nodes() {
     let empty = |claim: &str, world: &str| {
         let saved = format!("{{\"claim\": \"{claim}\", \"world\": \"{world}\", \"start\": 0, \"steps\": []}}");
@@ -147,6 +175,8 @@ fn workbench_scenario_is_rejected_for_nodes() {
     };
     let error = empty("chain", "chain-head-answers").unwrap_err().to_string();
     assert!(error.contains("uses a workbench protocol"), "{error}");
+    let error = empty("V5", "lock-uses-latest-clock").unwrap_err().to_string();
+    assert!(error.contains("only scenarios of rows and blocks"), "{error}");
     let error = empty("C10", "relay-counted-as-vote").unwrap_err().to_string();
     assert!(error.contains("cannot be made to relay"), "{error}");
     let (title, block_scenario) = empty("C10", "data-before-reference").unwrap();
@@ -343,7 +373,7 @@ impl Explorer {
         let mut stream = TcpStream::connect(self.1)?;
         write!(
             stream,
-            "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+            "GET {path} HTTP/1.0\r\nHost: localhost\r\nConnection: close\r\n\r\n"
         )?;
         let mut response = String::new();
         stream.read_to_string(&mut response)?;
@@ -366,5 +396,27 @@ fn explorer_serves_diagrams_for_rows_and_workbench() {
     let chain = Explorer::start("chain").get("/.states/0").unwrap();
     for expected in ["<svg", "#0: queued", "#0 starts to write: request write by #0"] {
         assert!(chain.contains(expected), "no {expected} in {chain}");
+    }
+}
+
+#[test]
+fn explorer_shows_short_states_and_named_steps_on_a_white_diagram() {
+    for (claim, expected_step) in [
+        ("V1", "to replica A: #1 "),
+        ("K1", "to replica A: #0 "),
+        ("S1", "#0 starts with map 0"),
+    ] {
+        let response = Explorer::start(claim).get("/.states/0").unwrap();
+        assert!(response.contains(expected_step), "{claim}: {response}");
+        assert!(
+            response.contains(r##"height=\"100%\" fill=\"#fff\""##),
+            "{claim}: {response}"
+        );
+        let states = response.split("\"state\":\"").skip(1);
+        let lines = states.map(|rest| rest.split('"').next().unwrap().matches("\\n").count());
+        assert!(
+            lines.max().is_some_and(|lines| (3..15).contains(&lines)),
+            "{claim}: {response}"
+        );
     }
 }

@@ -10,6 +10,64 @@ use trellis_spec::register::WriteMode;
 
 use super::run;
 
+/// The guards that protect against combinations of features, and that the sweep finds within a second or two.
+const SHALLOW_GUARDS: &[&str] = &[
+    "compared-tombstone-confirmed",
+    "deletes-before-reconciliation",
+    "absence-spans-force",
+    "lost-fence-not-restored",
+    "surviving-fences-ignored",
+    "interrupted-move-dropped",
+    "surviving-gates-ignored",
+    "surviving-items-ignored",
+    "surviving-locks-ignored",
+    "rolled-back-log-trusted",
+    "rolled-back-suspension-trusted",
+    "rolled-back-lifecycle-applied",
+    "any-change-confirms-lifecycle",
+    "older-peer-served",
+    "older-peer-gets-late-reply",
+    "any-replica-promises-without-body",
+    "any-replica-discards-version",
+    "intact-version-discarded",
+    "restored-gate-open",
+    "older-copy-restored",
+    "restored-ceiling-ignores-skew",
+    "restored-watermark-trusts-clock",
+    "corrupt-reference-dropped",
+    "stale-copy-restored",
+    "unknown-lock-bypassed",
+    "lock-read-before-annotation",
+    "annotation-write-unguarded",
+    "annotation-read-unsealed",
+    "annotation-denial-unsealed",
+    "annotation-lock-trusts-clock",
+    "rejection-not-persisted",
+    "restart-counts-as-progress",
+    "failed-start-counts-as-progress",
+    "unknown-incarnation-accepted",
+    "unconfirmed-history-pruned",
+    "unrecorded-start-rejected",
+    "due-by-own-clock",
+    "stamps-from-own-clock",
+    "disputed-clock-writes",
+    "readings-outlive-jump",
+    "forward-jump-accepted",
+    "backward-jump-accepted",
+];
+
+/// Such guards whose violations are rare. They are searched only if `DEEP_TESTS` is set.
+const DEEP_GUARDS: &[&str] = &[
+    "opens-before-gates",
+    "write-back-follows-force",
+    "closed-gate-promises",
+    "writes-before-reconciliation",
+    "cache-survives-force",
+    "rebuild-without-freeze",
+    "unclaimed-rows-kept",
+    "purged-rows-merged",
+];
+
 fn output_of(arguments: &[&str]) -> (bool, String) {
     let output = run(arguments);
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -70,10 +128,19 @@ fn partly_replicated_object_is_acknowledged_and_missing_on_one_replica() {
 
 #[test]
 fn sweep_reports_which_cases_were_exhausted() {
-    let (passed, text) = output_of(&["sweep", "--operations", "1", "--verbose"]);
+    let (passed, text) = output_of(&["sweep", "--world", "register", "--operations", "1", "--verbose"]);
     assert!(passed && text.contains("36 cases exhausted"), "{text}");
 
-    let (passed, text) = output_of(&["sweep", "--slice", "1000/2000", "--max-states", "40", "--verbose"]);
+    let (passed, text) = output_of(&[
+        "sweep",
+        "--world",
+        "register",
+        "--slice",
+        "1000/2000",
+        "--max-states",
+        "40",
+        "--verbose",
+    ]);
     assert!(
         passed && text.contains(" 0 cases exhausted") && text.contains(" 1 random walks"),
         "{text}"
@@ -99,13 +166,54 @@ fn counterexample_of_a_sweep_is_saved_and_replayed() {
     assert!(passed && text.contains("violated: the specification holds"), "{text}");
 }
 
+/// On one thread, the order of the search does not depend on time.
+#[test]
+fn sweep_finds_each_missing_guard_without_its_script() {
+    let is_deep = std::env::var_os("DEEP_TESTS").is_some();
+    let file = std::env::temp_dir().join(format!("trellis-model-guard-{}.json", std::process::id()));
+    let file = file.to_str().unwrap();
+    for guard in SHALLOW_GUARDS.iter().chain(DEEP_GUARDS.iter().filter(|_| is_deep)) {
+        let arguments = [
+            "--without",
+            guard,
+            "--threads",
+            "1",
+            "--seconds",
+            "3000",
+            "--save",
+            file,
+        ];
+        let (passed, text) = output_of(&[&["sweep"], &arguments[..]].concat());
+        assert!(!passed && text.contains("VIOLATION in "), "{guard}: {text}");
+        let (passed, text) = output_of(&["replay", file]);
+        std::fs::remove_file(file).unwrap();
+        assert!(passed && text.contains("\nviolated: "), "{guard}: {text}");
+    }
+}
+
+#[test]
+fn sweep_reports_covered_and_missed_pairs_of_features() {
+    let sweep = |slice| {
+        let world = ["sweep", "--world", "legacy-shards", "--operations", "1"];
+        output_of(&[&world[..], &["--max-states", "10", "--slice", slice]].concat())
+    };
+    let (passed, text) = sweep("1/1");
+    assert!(passed && text.contains("covered 44 of 44 pairs"), "{text}");
+    assert!(text.contains("\n  x x x x x x layout changes\n"), "{text}");
+    let (passed, text) = sweep("1/1000");
+    assert!(passed && text.contains("covered 1 of 44 pairs"), "{text}");
+    assert!(text.contains("\n  - - - - - - layout changes\n"), "{text}");
+}
+
 #[test]
 fn invalid_options_are_rejected() {
     for (option, value, message) in [
         ("--slice", "0/4", "between 1 and N"),
         ("--slice", "half", "between 1 and N"),
-        ("--slice", "99999/99999", "is empty"),
+        ("--slice", "9999999/9999999", "is empty"),
         ("--operations", "4", "1..=3"),
+        ("--world", "nothing", "legacy-shards"),
+        ("--without", "dot-reused", "is not a mutant"),
         ("--without", "nothing", "is not a mutant"),
     ] {
         let (passed, text) = output_of(&["sweep", option, value]);

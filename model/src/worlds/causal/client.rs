@@ -42,7 +42,7 @@ pub(super) struct Coordinator {
     pub(super) stage: Stage,
     /// The results that clients had received when the operation started.
     results_at_start: Results,
-    task: Task,
+    pub(super) task: Task,
     range: Option<RangeRead>,
     /// The number by which the task knows the current round.
     round: u32,
@@ -56,7 +56,7 @@ pub(super) struct Coordinator {
 
 /// The state machine that a coordinator is running. A range operation runs several, one after another.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Task {
+pub(super) enum Task {
     /// An operation, and its current request.
     Item(Key, Operation<Bytes, MutantRules>, Option<Request<Bytes>>),
     Scan(Key, Scan<Key, Bytes, MutantRules>),
@@ -93,7 +93,7 @@ enum Progress {
 }
 
 /// The script lines that wrote these values. A write's time is its line.
-fn writes_of(values: &[Value<Bytes>]) -> Writes {
+pub(super) fn writes_of(values: &[Value<Bytes>]) -> Writes {
     values.iter().fold(0, |writes, value| writes | 1 << value.entry.time_ms)
 }
 
@@ -157,7 +157,7 @@ impl CausalWorld {
         self.sets[coordinator.stage as usize].verdict(vote) == Verdict::Reached
     }
 
-    fn start(&self, state: &mut State, op: usize, stage: Stage) {
+    pub(super) fn start(&self, state: &mut State, op: usize, stage: Stage) {
         let (line, sets) = (&self.script[op], self.sets[stage as usize].clone());
         let client = &state.clients[line.client];
         let (token, seen) = match line.kind {

@@ -14,6 +14,7 @@
 //! run time.
 
 mod client;
+mod describe;
 mod history;
 pub mod index;
 mod node;
@@ -23,7 +24,7 @@ mod walk;
 
 use std::fmt;
 
-use stateright::{Model, Path, Property};
+use stateright::{Model, Property};
 
 use trellis_spec::causal::{Dot, DotIssuer, Request};
 use trellis_spec::flaw::Flaw;
@@ -39,7 +40,8 @@ use self::script::Line;
 pub use self::steps::Action;
 use super::exception::Exception;
 use super::rules::{MutantRules, PARTITION, select_rules};
-use crate::search::check::{Report, Search, explore};
+use crate::search::check::{Report, Search};
+use crate::search::trail::{self, Trail};
 
 /// The situation that must be reachable for a size to be meaningful.
 const WITNESS: &str = "every operation succeeds, and every transition finishes";
@@ -337,12 +339,10 @@ impl Model for CausalWorld {
 }
 
 /// Searches a world.
-pub(crate) fn search(world: CausalWorld, strategy: Search) -> Report<String> {
+pub(crate) fn search(world: &CausalWorld, strategy: Search) -> Report<Trail<Action>> {
     select_rules(world.missing_guard);
     if let Search::Biased { seed, walks } = strategy {
-        return walk::search(&world, seed, walks);
+        return walk::search(world, seed, walks);
     }
-    explore(world.clone(), strategy, |path: Path<State, Action>| {
-        world.describe(&path.into_actions())
-    })
+    trail::search(world, strategy)
 }

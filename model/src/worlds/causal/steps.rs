@@ -1,18 +1,18 @@
-//! The actions of the world: when they are enabled, what they do, and how they are described.
+//! The actions of the world: when they are enabled, and what they do.
 //!
 //! [`causal`](crate::worlds::causal) defines *item*, *dot*, *vector*, *early*, *stage* and *sync*.
 
-use std::fmt::Write;
+use serde::{Deserialize, Serialize};
 
-use trellis_spec::causal::{Dot, Item};
+use trellis_spec::causal::Item;
 
 use super::client::{Call, Event};
-use super::history::{Guarantee, Writes, lines};
-use super::node::{Node, PullMessage};
+use super::history::{Guarantee, Writes};
+use super::node::Node;
 use super::{CausalWorld, Key, Stage, State};
 
 /// One step. Operations and nodes are identified by their index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// The node serves the operation's request, and the coordinator receives the response.
     Deliver(usize, usize),
@@ -42,17 +42,8 @@ pub enum Action {
     Crash(usize),
 }
 
-fn node_name(node: usize) -> char {
-    char::from(b'A' + node as u8)
-}
-
-fn show_writes(writes: Writes) -> String {
-    let names: Vec<String> = lines(writes).map(|op| format!("#{op}")).collect();
-    format!("[{}]", names.join(" "))
-}
-
 impl CausalWorld {
-    fn nodes_in(&self, mask: u8) -> impl Iterator<Item = usize> + use<> {
+    pub(super) fn nodes_in(&self, mask: u8) -> impl Iterator<Item = usize> + use<> {
         (0..self.nodes).filter(move |node| mask >> node & 1 == 1)
     }
 
@@ -181,86 +172,5 @@ impl CausalWorld {
             let is_early = node.rows.iter().any(|rows| rows.item.early.contains(&dot));
             is_early || (node.replica.vector().contains(dot) && !is_stored)
         })
-    }
-
-    /// Lists the actions of a path, each with the state of the nodes that it changed.
-    pub(super) fn describe(&self, path: &[Action]) -> String {
-        let (mut state, mut text) = (self.initial_state(), String::new());
-        let all = (0..self.nodes).map(|node_index| self.show_node(&state, node_index));
-        let _ = writeln!(text, "initially {}", all.collect::<Vec<_>>().join("; "));
-        for (step, action) in path.iter().enumerate() {
-            let before = state.clone();
-            self.apply(&mut state, *action);
-            let _ = write!(text, "{:>3}. {}", step + 1, self.show_action(&before, *action));
-            for node_index in (0..self.nodes)
-                .filter(|node_index| self.show_node(&before, *node_index) != self.show_node(&state, *node_index))
-            {
-                let _ = write!(text, "; {}", self.show_node(&state, node_index));
-            }
-            for (op, line) in self.script.iter().enumerate() {
-                if state.calls[op] == Call::Succeeded && before.calls[op] != Call::Succeeded {
-                    let _ = match line.kind.is_write() {
-                        true => write!(text, "; #{op} is acknowledged"),
-                        false => write!(
-                            text,
-                            "; #{op} returns, its client has {}",
-                            show_writes(state.clients[line.client].seen())
-                        ),
-                    };
-                }
-            }
-            text.push('\n');
-            if state.violated.is_some() {
-                break;
-            }
-        }
-        text
-    }
-
-    fn show_node(&self, state: &State, node_index: usize) -> String {
-        let node = &state.nodes[node_index];
-        let in_rows = |has: fn(&Item, &Dot) -> bool| {
-            show_writes(self.writes_with_dot(|dot| node.rows.iter().any(|rows| has(&rows.item, &dot))))
-        };
-        format!(
-            "{} has {}, early {}, vector {}",
-            node_name(node_index),
-            in_rows(|item, dot| item.entries.contains_key(dot)),
-            in_rows(|item, dot| item.early.contains(dot)),
-            show_writes(self.writes_with_dot(|dot| node.replica.vector().contains(dot))),
-        )
-    }
-
-    fn show_action(&self, state: &State, action: Action) -> String {
-        let call = |op: usize| format!("#{op} ({})", self.script[op].text);
-        match action {
-            Action::Deliver(op, node) => format!("{} responds to {}", node_name(node), call(op)),
-            Action::LoseResponse(op, node) => {
-                format!("{} serves {}, and the response is lost", node_name(node), call(op))
-            }
-            Action::Timeout(op) => format!("{} stops waiting for stragglers", call(op)),
-            Action::Deadline(op) => format!("{} reaches its deadline", call(op)),
-            Action::Learn(op) => format!("{} learns of the next view", call(op)),
-            Action::DeliverLate(index) => format!("a delayed request reaches {}", node_name(state.late[index].0)),
-            Action::Elect => "the second layout is elected".to_owned(),
-            Action::StartSync(node_index) => format!("{} starts its sync", node_name(node_index)),
-            Action::StartRepair(node_index, source) => {
-                format!("{} starts a repair from {}", node_name(node_index), node_name(source))
-            }
-            Action::DeliverPull(node_index, source) => match &state.nodes[node_index].pulls[&source].1 {
-                PullMessage::Request(pull, _) => {
-                    format!("{} serves {pull:?} for {}", node_name(source), node_name(node_index))
-                }
-                PullMessage::Summary(..) => format!(
-                    "{} receives the summary of {}",
-                    node_name(node_index),
-                    node_name(source)
-                ),
-                PullMessage::Page(..) => format!("{} joins a page of {}", node_name(node_index), node_name(source)),
-            },
-            Action::Prune(node_index, key) => format!("{} prunes item {key}", node_name(node_index)),
-            Action::LoseRow(node_index, key) => format!("{} loses the row of item {key}", node_name(node_index)),
-            Action::Crash(node_index) => format!("{} crashes and restarts", node_name(node_index)),
-        }
     }
 }

@@ -13,6 +13,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use super::client::Call;
 use super::{Action, CausalWorld, State, WITNESS};
 use crate::search::check::{Failure, Report, Rng};
+use crate::search::trail::Trail;
 
 const BURSTS_MAX: usize = 40;
 const BURST_LENGTHS: [usize; 8] = [1, 1, 1, 2, 3, 12, 12, 12];
@@ -20,7 +21,7 @@ const BURST_LENGTHS: [usize; 8] = [1, 1, 1, 2, 3, 12, 12, 12];
 const ACTOR_WEIGHTS: [u64; 3] = [1, 6, 24];
 
 /// Runs `walks` walks, or stops at the first violation. Only the states at the end of a burst are counted.
-pub(super) fn search(world: &CausalWorld, seed: u64, walks: usize) -> Report<String> {
+pub(super) fn search(world: &CausalWorld, seed: u64, walks: usize) -> Report<Trail<Action>> {
     let (initial, mut visited) = (world.initial_state(), HashSet::new());
     let (mut visits, mut depth, mut failure, mut is_witnessed) = (0, 0, None, false);
     for seed in (seed..).take(walks) {
@@ -31,7 +32,7 @@ pub(super) fn search(world: &CausalWorld, seed: u64, walks: usize) -> Report<Str
         if let Some(guarantee) = state.violated {
             failure = Some(Failure {
                 property: guarantee.name(),
-                way: format!("walk with seed {seed}\n{}", world.describe(&path)),
+                way: Trail::walked(0, path, seed),
             });
             break;
         }

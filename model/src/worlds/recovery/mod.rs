@@ -38,14 +38,16 @@ mod walk;
 
 use std::fmt;
 
-use stateright::{Model, Path, Property};
+use serde::{Deserialize, Serialize};
+use stateright::{Model, Property};
 
 use trellis_spec::flaw::Flaw;
 
 use self::client::Operation;
 pub use self::state::State;
 use super::rules::select_rules;
-use crate::search::check::{Report, Search, explore};
+use crate::search::check::{Report, Search};
+use crate::search::trail::{self, Trail};
 
 const PROPERTY: &str = "reconciliation preserves the surviving data";
 
@@ -76,7 +78,7 @@ pub struct RecoveryWorld {
 }
 
 /// One step. Clients, nodes, shards and keys are identified by their index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// A client takes its next step.
     Client(usize),
@@ -250,13 +252,9 @@ impl Model for RecoveryWorld {
 }
 
 /// Searches a world.
-pub(crate) fn search(world: RecoveryWorld, strategy: Search) -> Report<String> {
+pub(crate) fn search(world: &RecoveryWorld, strategy: Search) -> Report<Trail<Action>> {
     if let Search::Biased { seed, walks } = strategy {
-        return walk::search(&world, seed, walks);
+        return walk::search(world, seed, walks);
     }
-    explore(world.clone(), strategy, |path: Path<State, Action>| {
-        let steps = path.into_vec();
-        let actions: Vec<Action> = steps.iter().filter_map(|(_, action)| *action).collect();
-        world.describe(steps[0].0.clone(), &actions)
-    })
+    trail::search(world, strategy)
 }

@@ -11,13 +11,14 @@ use stateright::Model;
 
 use super::{Action, PROPERTY, RecoveryWorld, State};
 use crate::search::check::{Failure, Report, Rng};
+use crate::search::trail::{Trail, start_index};
 
 const STEPS_MAX: usize = 300;
 /// The weights of the clients, of the background work, and of each node's reconciliation.
 const WEIGHTS: [u64; 4] = [2, 8, 32, 128];
 
 /// Runs `walks` walks, or stops at the first violation. Only the final states are counted.
-pub(super) fn search(world: &RecoveryWorld, seed: u64, walks: usize) -> Report<String> {
+pub(super) fn search(world: &RecoveryWorld, seed: u64, walks: usize) -> Report<Trail<Action>> {
     let (initial, mut unreached) = (world.init_states(), world.witnesses());
     let (mut final_states, mut visits, mut depth, mut failure) = (HashSet::new(), 0, 0, None);
     for seed in (seed..).take(walks) {
@@ -40,7 +41,7 @@ pub(super) fn search(world: &RecoveryWorld, seed: u64, walks: usize) -> Report<S
         if state.violation().is_some() {
             failure = Some(Failure {
                 property: PROPERTY,
-                way: format!("walk with seed {seed}\n{}", world.describe(start.clone(), &path)),
+                way: Trail::walked(start_index(world, start), path, seed),
             });
             break;
         }

@@ -33,7 +33,8 @@ mod slot;
 mod state;
 mod walk;
 
-use stateright::{Model, Path, Property};
+use serde::{Deserialize, Serialize};
+use stateright::{Model, Property};
 
 use trellis_spec::flaw::Flaw;
 use trellis_spec::layout::Knowledge;
@@ -47,7 +48,8 @@ pub use self::state::State;
 use super::rows::layout_knowledge;
 use super::rules::{MutantRules, PARTITION, select_rules};
 use super::versions::VersionWorld;
-use crate::search::check::{Report, Search, explore};
+use crate::search::check::{Report, Search};
+use crate::search::trail::{self, Trail};
 
 /// The number of shards that a world can use.
 const SHARDS: usize = 3;
@@ -100,7 +102,7 @@ struct Partition {
 }
 
 /// One step. Actors, replicas and shards are identified by their index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// A client, the collector or a mover starts.
     Start {
@@ -119,6 +121,7 @@ pub enum Action {
         replica: usize,
         /// Ignored.
         #[deprecated(note = "fences and gates are copied like other rows")]
+        #[serde(skip)]
         stores_fence_last: bool,
     },
     /// A replica starts to collect reports about a tombstone.
@@ -167,7 +170,7 @@ pub enum Action {
 }
 
 /// What becomes of a request. Unless the response is received, the request can arrive again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fate {
     /// It is served, and the response is received.
     Received,
@@ -259,6 +262,12 @@ impl ShardWorld {
         }
     }
 
+    /// The same world with the block collector, as if its script ended with `|GC`.
+    pub(crate) fn with_collector(mut self) -> Self {
+        self.roles.insert(self.operations(), Role::Collector);
+        self
+    }
+
     /// Selects this world's rules for the current thread.
     fn select_rules(&self) {
         select_rules(self.missing_guard);
@@ -342,14 +351,10 @@ impl Model for ShardWorld {
 }
 
 /// Searches a world.
-pub(crate) fn search(world: ShardWorld, strategy: Search) -> Report<String> {
+pub(crate) fn search(world: &ShardWorld, strategy: Search) -> Report<Trail<Action>> {
     world.select_rules();
     if let Search::Biased { seed, walks } = strategy {
-        return walk::search(&world, seed, walks);
+        return walk::search(world, seed, walks);
     }
-    explore(world.clone(), strategy, |path: Path<State, Action>| {
-        let steps = path.into_vec();
-        let actions: Vec<Action> = steps.iter().filter_map(|(_, action)| *action).collect();
-        world.describe(steps[0].0.clone(), &actions)
-    })
+    trail::search(world, strategy)
 }

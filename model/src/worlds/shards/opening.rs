@@ -17,6 +17,7 @@ use super::actor::{Actor, Job, shard_id};
 use super::replica::{Replica, View};
 use super::state::State;
 use super::{Action, Bucket, Fate, Role, ShardWorld};
+use crate::search::check::Rng;
 use crate::worlds::versions::initial_rows;
 use crate::worlds::versions::script::{NOW_MS, RETAIN_UNTIL_MS};
 
@@ -86,6 +87,32 @@ impl ShardWorld {
         }
         (0..self.prelude).for_each(|op| reliable.complete(&mut state, op));
         state
+    }
+
+    /// The positions at which a shuffle of the clocks swaps, each with its number of choices.
+    fn clock_swaps(&self) -> impl Iterator<Item = (usize, usize)> {
+        let positions = (self.prelude + 1..self.roles.len()).filter(|_| self.setup.skews_clocks);
+        positions.map(|position| (position, position - self.prelude + 1))
+    }
+
+    /// Draws an order of all actors' clocks. Its digits, in a mixed radix, are the choices of a shuffle.
+    pub(super) fn random_clock_order(&self, rng: &mut Rng) -> usize {
+        let (mut order, mut scale) = (0, 1);
+        for (_, choices) in self.clock_swaps() {
+            order += scale * rng.below(choices as u64) as usize;
+            scale *= choices;
+        }
+        order
+    }
+
+    /// The rank of each actor's clock in an order; `None` if there is no such order.
+    pub(super) fn clock_ranks(&self, mut order: usize) -> Option<Vec<u64>> {
+        let mut ranks: Vec<u64> = (1..=self.roles.len() as u64).collect();
+        for (position, choices) in self.clock_swaps() {
+            ranks.swap(position, self.prelude + order % choices);
+            order /= choices;
+        }
+        (order == 0).then_some(ranks)
     }
 
     /// The state after the opening, with the actors' clocks in this order.

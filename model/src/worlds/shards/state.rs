@@ -314,7 +314,7 @@ impl ShardWorld {
         }
     }
 
-    fn serve(&self, state: &mut State, message: &Message, fate: Fate) -> Option<Reply> {
+    pub(super) fn serve(&self, state: &mut State, message: &Message, fate: Fate) -> Option<Reply> {
         let stored = &state.replicas[message.to];
         let may_purge = matches!(*message.call, Call::Purge(..)) && {
             let partition = &self.partitions[stored.shard];

@@ -12,9 +12,12 @@
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use stateright::Model;
+
 use super::state::State;
 use super::{Action, Fate, PROPERTY, ShardWorld, WITNESSES};
 use crate::search::check::{Failure, Report, Rng};
+use crate::search::trail::Trail;
 
 const BURSTS_MAX: usize = 80;
 /// A purge that cannot succeed is retried forever, so a walk also ends when it has repeated this many states.
@@ -27,19 +30,14 @@ const STALL: u64 = 2048;
 const STALL_ODDS: u64 = 10;
 
 /// Runs `walks` walks, or stops at the first violation.
-pub(super) fn search(world: &ShardWorld, seed: u64, walks: usize) -> Report<String> {
+pub(super) fn search(world: &ShardWorld, seed: u64, walks: usize) -> Report<Trail<Action>> {
     let (mut visited, mut unreached) = (HashSet::new(), WITNESSES.to_vec());
     let (mut visits, mut depth, mut failure) = (0, 0, None);
     let initial = world.initial_state();
     for seed in (seed..).take(walks) {
         let rng = &mut Rng(seed);
-        let mut ranks: Vec<u64> = (1..=world.roles.len() as u64).collect();
-        for position in (world.prelude + 1..ranks.len()).filter(|_| world.setup.skews_clocks) {
-            ranks.swap(
-                position,
-                world.prelude + rng.below((position - world.prelude + 1) as u64) as usize,
-            );
-        }
+        let order = world.random_clock_order(rng);
+        let ranks = world.clock_ranks(order).expect("the order is in range");
         let (mut state, mut path) = (world.after_opening(&initial, &ranks), Vec::new());
         let mut resume_times: Vec<u64> = (0..world.agents()).map(|_| pause(rng)).collect();
         let mut walk_states = HashSet::new();
@@ -56,10 +54,9 @@ pub(super) fn search(world: &ShardWorld, seed: u64, walks: usize) -> Report<Stri
         visited.extend(walk_states);
         (visits, depth) = (visits + path.len(), depth.max(path.len()));
         if state.violated.is_some() {
-            let steps = world.describe(world.after_opening(&initial, &ranks), &path);
             failure = Some(Failure {
                 property: PROPERTY,
-                way: format!("walk with seed {seed}\n{steps}"),
+                way: Trail::walked(world.init_states().len() + order, path, seed),
             });
             break;
         }

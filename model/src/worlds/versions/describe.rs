@@ -1,80 +1,107 @@
-//! Counterexamples as text.
+//! The participants and messages of the world, for transcripts and diagrams.
 //!
 //! [`versions`](crate::worlds::versions) defines *current row*, *stamp*, *gate* and *floor*.
 
-use trellis_spec::register::{self, Accepted};
+use trellis_spec::register::{self, Accepted, Cell, Reply};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::version::{Outcome, Request, RowId, Version, VersionId};
+use trellis_spec::version::{Outcome, Request, Response, RowId, Version, VersionId};
 
+use super::layout::View;
 use super::replica::Replica;
 use super::script::Object;
 use super::state::State;
 use super::{Action, VersionWorld};
+use crate::story::elements::{Event, NoteScope, Party};
+use crate::story::narrated::{Lifeline, Narrated, letter};
+use crate::workbench::show::words;
 
 impl VersionWorld {
-    /// Replays actions, and describes each with the rows that it changed and the responses that it caused.
-    pub(super) fn describe(&self, mut state: State, actions: &[Action]) -> String {
-        let mut lines = Vec::new();
-        for action in actions {
-            let before = state.clone();
-            self.apply(&mut state, *action);
-            lines.push(self.describe_action(&before, *action));
-            for (index, replica) in state.replicas.iter().enumerate() {
-                if *replica != before.replicas[index] {
-                    lines.push(format!("    {}: {}", node(index), rows(replica)));
-                }
-            }
-            for (op, call) in state.calls.iter().enumerate() {
-                if let (None, Some(result)) = (before.calls[op].outcome(), call.outcome()) {
-                    lines.push(format!("    {} returns: {}", self.label(op), outcome(result)));
-                }
-            }
-        }
-        lines.join("\n")
+    /// The index of the client that runs an operation.
+    pub(crate) fn client_of(&self, op: usize) -> usize {
+        self.script.lines[..=op].iter().filter(|line| !line.follows).count() - 1
     }
 
-    fn label(&self, op: usize) -> String {
-        format!("#{op} {}", self.script.lines[op].name)
+    /// The client of an operation, with the operation's result.
+    pub(crate) fn client_lifeline(&self, state: &State, op: usize) -> Lifeline {
+        let result = (state.calls[op].outcome()).map(|result| format!("#{op} returns: {}", outcome(result)));
+        Lifeline::client(self.client_of(op), format!("#{op} {}", self.script.lines[op].name)).with_facts(result)
     }
 
-    fn describe_action(&self, state: &State, action: Action) -> String {
-        let send = |op: usize, replica: usize| {
-            let request_text = state.calls[op]
-                .coordinator()
-                .map(|coordinator| request(&coordinator.request));
-            let request_text = request_text.unwrap_or_else(|| "first request".to_owned());
-            format!("{} to {}: {request_text}", self.label(op), node(replica))
-        };
-        match action {
-            Action::Deliver { op, replica } => send(op, replica),
-            Action::DeliverAndCrash { op, replica } => send(op, replica) + "; the replica responds and crashes",
-            Action::LoseResponse { op, replica } => send(op, replica) + "; the response is lost",
-            Action::DeliverLate(index) => format!(
-                "late to {}: {}",
-                node(state.late[index].0),
-                request(&state.late[index].1)
-            ),
-            Action::Timeout(op) => format!("{} stops waiting for stragglers", self.label(op)),
-            Action::Deadline(op) => format!("{} reaches its deadline", self.label(op)),
-            Action::ChangeView(op) => format!("{} learns of the new layout", self.label(op)),
-            Action::AdvanceLayout => "the layout change advances".to_owned(),
-            Action::Sync { row: index, excluded } => {
-                format!(
-                    "D syncs {} without {}",
-                    row(state.transition.unsynced[index]),
-                    node(excluded)
-                )
-            }
-            Action::Purge { replica, tombstone } => {
-                format!("{} purges {}", node(replica), row(state.purgeable[tombstone].0))
-            }
-            Action::RaiseFloor(replica) => format!("{} purges a tombstone of another key", node(replica)),
+    /// The request of an operation to a replica, and the response.
+    fn exchange(&self, last: &State, op: usize, replica: usize, is_received: bool) -> Vec<Event> {
+        let (client, node, mut state) = (Party::client(self.client_of(op)), Party::node(replica), last.clone());
+        let served = self.serve_call(&mut state, op, replica, false);
+        match (state.calls[op].coordinator(), served) {
+            (Some(coordinator), Some(served)) => vec![
+                client.sends(node, format!("#{op} {}", request(&coordinator.request))),
+                node.replies(client, response(&served), is_received),
+            ],
+            (None, _) | (_, None) => vec![client.note(format!("#{op} sends no request"))],
         }
     }
 }
 
-fn node(index: usize) -> char {
-    char::from(b'A' + index as u8)
+impl Narrated for VersionWorld {
+    fn lifelines(&self, state: &State) -> Vec<Lifeline> {
+        let client = |op: usize| {
+            let activity = state.calls[op].coordinator().map(|coordinator| {
+                let awaited = (0..self.nodes()).filter(|replica| self.awaits(state, op, *replica));
+                let awaited: String = awaited.map(letter).collect();
+                format!("#{op} awaits {awaited}: {}", request(&coordinator.request))
+            });
+            self.client_lifeline(state, op).with_activity(activity)
+        };
+        let clients = (0..state.calls.len()).map(client);
+        let replicas = state.replicas.iter().enumerate();
+        let replicas = replicas.map(|(index, replica)| Lifeline::node(index, "replica").with_facts(rows(replica)));
+        let late = Lifeline::late_requests(state.late.len());
+        clients.chain([late]).chain(replicas).collect()
+    }
+
+    fn messages(&self, last: &State, action: Action) -> Vec<Event> {
+        self.select_rules();
+        let note = |op: usize, text: &str| vec![Party::client(self.client_of(op)).note(format!("#{op} {text}"))];
+        match action {
+            Action::Deliver { op, replica } => self.exchange(last, op, replica, true),
+            Action::LoseResponse { op, replica } => self.exchange(last, op, replica, false),
+            Action::DeliverAndCrash { op, replica } => {
+                let mut events = self.exchange(last, op, replica, true);
+                events.push(Party::node(replica).note("crashes and restarts"));
+                events
+            }
+            Action::DeliverLate(index) => {
+                let late = &last.late[index];
+                vec![Party::UnderWay.sends(Party::node(late.0), request(&late.1))]
+            }
+            Action::Timeout(op) => note(op, "stops waiting for stragglers"),
+            Action::Deadline(op) => note(op, "reaches its deadline"),
+            Action::ChangeView(op) => note(op, "learns of the new layout"),
+            Action::AdvanceLayout => {
+                let text = match last.transition.view == View::Old {
+                    true => "the layout BCD becomes active",
+                    false => "the layout ABC is retired",
+                };
+                vec![Event::Note(NoteScope::All, text.to_owned())]
+            }
+            Action::Sync { row: index, excluded } => {
+                let text = format!(
+                    "syncs {} without {}",
+                    row(last.transition.unsynced[index]),
+                    letter(excluded)
+                );
+                vec![Party::node(self.nodes() - 1).note(text)]
+            }
+            Action::Purge { replica, tombstone } => {
+                vec![Party::node(replica).note(format!("purges {}", row(last.purgeable[tombstone].0)))]
+            }
+            Action::RaiseFloor(replica) => vec![Party::node(replica).note("purges a tombstone of another key")],
+        }
+    }
+
+    fn allows(&self, state: &State, action: Action) -> bool {
+        (0..state.calls.len()).any(|op| self.operation_actions(state, op).contains(&action))
+            || self.background_actions(state).contains(&action)
+    }
 }
 
 /// `301.4` is the stamp with time 301 and incarnation 4.
@@ -107,23 +134,51 @@ pub(crate) fn value(value: &Accepted<Version<Object>>) -> String {
     format!("{content} at {}", stamp(value.ballot))
 }
 
-fn rows(replica: &Replica) -> String {
-    let versions = replica
-        .rows
-        .versions
-        .iter()
-        .map(|(id, cell)| (RowId::Version(*id), cell));
-    let cells = [(RowId::Current, &replica.rows.current)].into_iter().chain(versions);
-    let cells = cells.map(|(id, cell)| {
-        let stored = cell.accepted.as_ref().map_or_else(|| "missing".to_owned(), value);
-        match cell.has_open_promise() {
-            true => format!("{} = {stored}, promised {}", row(id), stamp(cell.promised)),
-            false => format!("{} = {stored}", row(id)),
-        }
-    });
+/// Describes a row and its open promise.
+pub(crate) fn cell(id: RowId, cell: &Cell<Version<Object>>) -> String {
+    let stored = optional_value(cell.accepted.as_ref());
+    match cell.has_open_promise() {
+        true => format!("{} = {stored}, promised {}", row(id), stamp(cell.promised)),
+        false => format!("{} = {stored}", row(id)),
+    }
+}
+
+fn optional_value(accepted: Option<&Accepted<Version<Object>>>) -> String {
+    accepted.map_or_else(|| "missing".to_owned(), value)
+}
+
+fn rows(replica: &Replica) -> impl Iterator<Item = String> {
+    let cells = replica.row_ids().filter_map(|id| Some(cell(id, replica.cell(id)?)));
     let floor = (replica.floor != Stamp::ZERO).then(|| format!("purge watermark = {}", stamp(replica.floor)));
-    let gate = (replica.gate.gate.is_versioned()).then(|| format!("gate = {:?}", replica.gate.gate));
-    cells.chain(floor).chain(gate).collect::<Vec<_>>().join("; ")
+    let gate = (replica.gate.gate.is_versioned()).then(|| format!("gate = {}", words(&replica.gate.gate)));
+    cells.chain(floor).chain(gate)
+}
+
+pub(crate) fn response(response: &Response<Object>) -> String {
+    let (reply, agrees) = match response {
+        Response::Current { reply, agrees, .. } => (register_reply(reply), *agrees),
+        Response::Version { reply, .. } => (register_reply(reply), true),
+        Response::Scan(snapshot) => {
+            let versions: Vec<String> = snapshot.versions.values().map(value).collect();
+            let current = optional_value(snapshot.current.as_ref());
+            (
+                format!("current = {current}, [{}]", versions.join(", ")),
+                snapshot.agrees,
+            )
+        }
+    };
+    if agrees { reply } else { reply + ", rows disagree" }
+}
+
+fn register_reply(reply: &Reply<Version<Object>>) -> String {
+    match reply {
+        Reply::Row { accepted } => optional_value(accepted.as_ref()),
+        Reply::Accept => "accepted".to_owned(),
+        Reply::Promise { accepted, .. } => format!("promised, {}", optional_value(accepted.as_ref())),
+        Reply::Nack { seen } => format!("rejected for {}", stamp(*seen)),
+        Reply::Gated => "rejected by the gate".to_owned(),
+        Reply::TooFarAhead => "rejected as too far ahead".to_owned(),
+    }
 }
 
 pub(crate) fn request(request: &Request<Object>) -> String {
@@ -153,7 +208,7 @@ pub(crate) fn outcome(outcome: &Outcome<Object>) -> String {
         Outcome::Amended(amended) => format!("amended {}", version(amended)),
         Outcome::Denied(locked) => format!("denied by {}", version(locked)),
         Outcome::Completed | Outcome::NoSuchVersion | Outcome::Gated | Outcome::Unknown | Outcome::Unavailable => {
-            format!("{outcome:?}")
+            words(outcome)
         }
     }
 }

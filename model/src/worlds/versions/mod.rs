@@ -27,7 +27,8 @@ mod walk;
 
 use std::fmt;
 
-use stateright::{Model, Path, Property};
+use serde::{Deserialize, Serialize};
+use stateright::{Model, Property};
 
 use trellis_spec::flaw::Flaw;
 use trellis_spec::tombstone;
@@ -42,7 +43,8 @@ pub use self::state::State;
 pub(crate) use self::task::Task;
 use super::exception::Exception;
 use super::rules::select_rules;
-use crate::search::check::{Report, Search, explore};
+use crate::search::check::{Report, Search};
+use crate::search::trail::{self, Trail};
 
 const REPLICAS: usize = 3;
 
@@ -94,7 +96,7 @@ pub struct VersionWorld {
 }
 
 /// One step. Operations and replicas are identified by their index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// The replica serves the operation's request, and the coordinator receives the response.
     Deliver {
@@ -317,14 +319,10 @@ impl Model for VersionWorld {
 }
 
 /// Searches a world.
-pub(crate) fn search(world: VersionWorld, strategy: Search) -> Report<String> {
+pub(crate) fn search(world: &VersionWorld, strategy: Search) -> Report<Trail<Action>> {
     world.select_rules();
     if let Search::Biased { seed, walks } = strategy {
-        return walk::search(&world, seed, walks);
+        return walk::search(world, seed, walks);
     }
-    explore(world.clone(), strategy, |path: Path<State, Action>| {
-        let steps = path.into_vec();
-        let actions: Vec<Action> = steps.iter().filter_map(|(_, action)| *action).collect();
-        world.describe(steps[0].0.clone(), &actions)
-    })
+    trail::search(world, strategy)
 }

@@ -312,7 +312,13 @@ impl VersionWorld {
 
     /// Serves an operation's request. An operation starts when its first request arrives, because an earlier start
     /// would only allow more linearizations.
-    fn serve_call(&self, state: &mut State, op: usize, replica: usize, crashes: bool) -> Option<Response<Object>> {
+    pub(super) fn serve_call(
+        &self,
+        state: &mut State,
+        op: usize,
+        replica: usize,
+        crashes: bool,
+    ) -> Option<Response<Object>> {
         if let Progress::Waiting(clock_us) = state.calls[op].progress {
             self.start(state, op, clock_us);
         }

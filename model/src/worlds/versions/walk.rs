@@ -13,6 +13,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use super::state::State;
 use super::{Action, VersionWorld, WITNESSES};
 use crate::search::check::{Failure, Report, Rng};
+use crate::search::trail::{Trail, start_index};
 
 const BURSTS_MAX: usize = 60;
 const BURST_LENGTHS: [u64; 12] = [1, 1, 1, 2, 2, 3, 4, 5, 7, 60, 60, 60];
@@ -30,7 +31,7 @@ struct Walk<'a> {
 }
 
 /// Runs `walks` walks, or stops at the first violation.
-pub(super) fn search(world: &VersionWorld, seed: u64, walks: usize) -> Report<String> {
+pub(super) fn search(world: &VersionWorld, seed: u64, walks: usize) -> Report<Trail<Action>> {
     let mut visited = HashSet::new();
     let mut unreached = WITNESSES.to_vec();
     let (mut visits, mut depth, mut failure) = (0, 0, None);
@@ -54,10 +55,10 @@ pub(super) fn search(world: &VersionWorld, seed: u64, walks: usize) -> Report<St
         (visits, depth) = (visits + walk.path.len(), depth.max(walk.path.len()));
         unreached.retain(|(_, is_reached)| !is_reached(world, &walk.state));
         if let Some(guarantee) = walk.state.violated {
-            let steps = world.describe(world.initial_state(&ranks), &walk.path);
+            let start = start_index(world, &world.initial_state(&ranks));
             failure = Some(Failure {
                 property: guarantee.name(),
-                way: format!("walk with seed {seed}\n{steps}"),
+                way: Trail::walked(start, walk.path, seed),
             });
             break;
         }

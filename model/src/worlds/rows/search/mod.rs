@@ -10,6 +10,7 @@ use stateright::{Model, Path};
 
 use super::{Action, State, World};
 use crate::search::check::{Failure, Report, Rng, Search, explore};
+use crate::search::trail::Trail;
 
 /// The maximum number of steps in a biased walk.
 pub(crate) const LONGEST_WALK: usize = 160;
@@ -32,6 +33,20 @@ pub fn search(world: &World, search: Search) -> Report<FailureTrace> {
             explore(world.clone(), search, Ok)
         }
     }
+}
+
+/// As [`search`], with a counterexample that can be saved.
+///
+/// The steps of a search in strides may not be a path in single steps. Single steps are then searched instead, breadth
+/// first, until they reach a violation too.
+pub(crate) fn search_trail(world: &World, strategy: Search) -> Report<Trail<Action>> {
+    let in_single_steps = |_| {
+        let failure = explore(world.clone(), Search::Nearest(usize::MAX), |path| path).failure;
+        failure
+            .expect("strides reach only violations that single steps reach")
+            .way
+    };
+    search(world, strategy).map(|trace| Trail::of(world, trace.unwrap_or_else(in_single_steps)))
 }
 
 /// Runs biased random walks. They do not record states, so `unique` counts every visit.

@@ -17,7 +17,8 @@
 
 mod rows;
 
-use stateright::{Model, Path, Property};
+use serde::{Deserialize, Serialize};
+use stateright::{Model, Property};
 
 use trellis_spec::block::{Dead, Finding};
 use trellis_spec::flaw::Flaw;
@@ -26,11 +27,13 @@ use trellis_spec::row::Row;
 use trellis_spec::stamp::{Incarnation, Stamp};
 use trellis_spec::version::attempts::{Attempt, AttemptLog, Ownership, Recording, RecordingStep, must_read_log};
 use trellis_spec::version::lock::Bypass;
-use trellis_spec::version::{Command, Outcome, VersionId};
+use trellis_spec::version::{Command, Outcome, RowId, VersionId};
 
 use self::rows::{KEY, Log, OBJECT, Replicas, null_row};
-use super::REPLICAS;
-use crate::search::check::{Report, Search, explore};
+use super::{REPLICAS, describe};
+use crate::story::elements::{Event, Party};
+use crate::story::narrated::{Lifeline, Narrated};
+use crate::workbench::show::words;
 use crate::worlds::rules::{MutantRules, select_rules};
 
 /// The deadline of the block references, in microseconds.
@@ -89,7 +92,7 @@ pub struct State {
 }
 
 /// One step. The last number is the replica that a request reaches, or that a quorum excludes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// The writer of this attempt takes its next step.
     Record(usize, usize),
@@ -274,11 +277,74 @@ impl Model for AttemptWorld {
     }
 }
 
-/// Searches a world.
-pub(crate) fn search(world: AttemptWorld, strategy: Search) -> Report<String> {
-    explore(world, strategy, |path: Path<State, Action>| {
-        let steps = path.into_vec().into_iter().filter_map(|(_, action)| action);
-        let steps: Vec<String> = steps.map(|action| format!("{action:?}")).collect();
-        steps.join("\n")
-    })
+const DELETER: Party = Party::Node('D');
+const LOG: Party = Party::Node('L');
+const LOG_COLLECTOR: Party = Party::Node('G');
+const BLOCK_COLLECTOR: Party = Party::Node('H');
+/// The replicas are sorted after every step, so they share one lifeline.
+const KEY_ROWS: Party = Party::Node('R');
+
+impl Narrated for AttemptWorld {
+    fn lifelines(&self, state: &State) -> Vec<Lifeline> {
+        let writer = |(index, line): (usize, &Line)| {
+            let progress = match state.attempts[index] {
+                Progress::Recording(_) => None,
+                Progress::Sent => Some("is sent"),
+                Progress::Abandoned => Some("is abandoned"),
+            };
+            let label = format!("attempt {}", describe::stamp(line.attempt.stamp));
+            let progress = progress.map(|progress| format!("{label} {progress}"));
+            Lifeline::client(index, label).with_facts(progress)
+        };
+        let log = state.log.read().and_then(|row| row.content.live());
+        let log = if log.is_some() { "exists" } else { "does not exist" };
+        let others = [
+            Lifeline::new(LOG, "attempt log").with_facts([log]),
+            Lifeline::new(KEY_ROWS, "replicas").with_facts(state.replicas.describe()),
+            Lifeline::new(DELETER, "deleting client"),
+            Lifeline::new(LOG_COLLECTOR, "log collector").with_facts(
+                (state.collection.as_ref()).map(|(_, proofs)| format!("{} attempts are dead", proofs.len())),
+            ),
+            Lifeline::new(BLOCK_COLLECTOR, "block collector")
+                .with_facts([format!("the blocks are {}", words(&state.blocks))]),
+        ];
+        self.lines.iter().enumerate().map(writer).chain(others).collect()
+    }
+
+    fn messages(&self, last: &State, action: Action) -> Vec<Event> {
+        select_rules(self.missing_guard);
+        let on_quorum = |text: &str, excluded: usize| format!("{text}, without replica {excluded}");
+        let version = |id: VersionId| describe::row(RowId::Version(id));
+        vec![match action {
+            Action::Record(index, excluded) => {
+                let appends = matches!(last.attempts[index], Progress::Recording(recording)
+                    if matches!(recording.step::<MutantRules>(), RecordingStep::Append));
+                match appends {
+                    true => Party::client(index).sends(LOG, "append the attempt"),
+                    false => Party::client(index).sends(KEY_ROWS, on_quorum("verify the source", excluded)),
+                }
+            }
+            Action::Deliver(index, replica) => {
+                let text = format!("write {} on replica {replica}", version(self.lines[index].attempt.id));
+                Party::client(index).sends(KEY_ROWS, text)
+            }
+            Action::Delete(index, excluded) => {
+                let text = format!("delete {}", version(self.ids[index]));
+                DELETER.sends(KEY_ROWS, on_quorum(&text, excluded))
+            }
+            Action::CollectLog(excluded) => match &last.collection {
+                None => LOG_COLLECTOR.sends(LOG, "read"),
+                Some((read, proofs)) => {
+                    match AttemptLog::removal::<MutantRules>(read, &KEY.attempt_log(OBJECT), proofs) {
+                        Some(_) => LOG_COLLECTOR.sends(LOG, "remove"),
+                        None => LOG_COLLECTOR.sends(KEY_ROWS, on_quorum("examine an attempt", excluded)),
+                    }
+                }
+            },
+            Action::CollectBlocks(excluded) if self.is_legacy && last.blocks == Blocks::Kept => {
+                BLOCK_COLLECTOR.sends(KEY_ROWS, on_quorum("examine the legacy object", excluded))
+            }
+            Action::CollectBlocks(_) => BLOCK_COLLECTOR.sends(LOG, "examine"),
+        }]
+    }
 }

@@ -16,11 +16,11 @@ use trellis_spec::version::{
 };
 
 use crate::worlds::rules::MutantRules;
-use crate::worlds::versions::REPLICAS;
 use crate::worlds::versions::layout::View;
 use crate::worlds::versions::replica::initial_rows;
 use crate::worlds::versions::script::{Expect, Object};
 use crate::worlds::versions::task::Task;
+use crate::worlds::versions::{REPLICAS, describe};
 
 /// The object whose blocks all versions share.
 pub(super) const OBJECT: row::VersionId = row::VersionId([1; 16]);
@@ -55,6 +55,14 @@ impl Replicas {
 
     pub(super) fn has_row(&self, id: VersionId) -> bool {
         self.0.iter().any(|(rows, _)| rows.versions.contains_key(&id))
+    }
+
+    /// Describes the version rows of each replica.
+    pub(super) fn describe(&self) -> impl Iterator<Item = String> {
+        self.0.iter().enumerate().flat_map(|(index, (rows, _))| {
+            let cells = rows.versions.iter();
+            cells.map(move |(id, cell)| format!("replica {index}: {}", describe::cell(RowId::Version(*id), cell)))
+        })
     }
 
     /// Whether a read of some row from some quorum would return a version.

@@ -11,9 +11,12 @@
 //!
 //! A *gate* is a row that makes a replica reject writes during the deletion.
 
+mod describe;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use stateright::{Model, Path, Property};
+use serde::{Deserialize, Serialize};
+use stateright::{Model, Property};
 
 use trellis_spec::causal::index::{EmptinessCheck, IndexPage, IndexReport, IndexScan, Occupancy, Totals};
 use trellis_spec::causal::{
@@ -29,7 +32,6 @@ use trellis_spec::stamp::{Incarnation, Stamp};
 
 use super::history::{History, Writes, lines};
 use super::{Bytes, Key, node_id};
-use crate::search::check::{Report, Search, explore};
 use crate::worlds::rules::{MutantRules, select_rules};
 
 const NODES: usize = 3;
@@ -107,7 +109,7 @@ enum Task {
 }
 
 /// One step. Operations and nodes are identified by their index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// The node serves the operation's request, and the coordinator receives the response.
     Deliver(usize, usize),
@@ -440,12 +442,4 @@ impl Model for IndexWorld {
             ),
         ]
     }
-}
-
-/// Searches a world. A counterexample is returned as text, one action per line.
-pub(crate) fn search(world: IndexWorld, strategy: Search) -> Report<String> {
-    explore(world, strategy, |path: Path<State, Action>| {
-        let steps: Vec<String> = path.into_actions().iter().map(|action| format!("{action:?}")).collect();
-        steps.join("\n")
-    })
 }

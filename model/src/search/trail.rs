@@ -1,0 +1,52 @@
+//! Counterexamples in the form in which they are saved: an initial state and a list of steps.
+
+use std::fmt::Debug;
+use std::hash::Hash;
+
+use stateright::{Model, Path};
+
+use super::check::{Report, Search, explore};
+
+/// The steps that lead to a violation.
+#[derive(Clone, Debug)]
+pub(crate) struct Trail<A> {
+    /// The index of the initial state.
+    pub(crate) start: usize,
+    pub(crate) steps: Vec<A>,
+    /// The seed with which a random walk repeats these steps.
+    pub(crate) seed: Option<u64>,
+}
+
+impl<A> Trail<A> {
+    /// The trail of the random walk with this seed.
+    pub(crate) fn walked(start: usize, steps: Vec<A>, seed: u64) -> Self {
+        let seed = Some(seed);
+        Trail { start, steps, seed }
+    }
+
+    /// The trail of a path through a world.
+    pub(crate) fn of<M: Model<Action = A, State: PartialEq>>(world: &M, path: Path<M::State, A>) -> Self {
+        let path = path.into_vec();
+        Trail {
+            start: start_index(world, &path[0].0),
+            steps: path.into_iter().filter_map(|(_, action)| action).collect(),
+            seed: None,
+        }
+    }
+}
+
+/// The index of an initial state of a world.
+pub(crate) fn start_index<M: Model<State: PartialEq>>(world: &M, start: &M::State) -> usize {
+    let index = world.init_states().iter().position(|state| state == start);
+    index.expect("a counterexample starts in an initial state")
+}
+
+/// Searches a world that has no random walks of its own.
+pub(crate) fn search<M>(world: &M, strategy: Search) -> Report<Trail<M::Action>>
+where
+    M: Model + Clone + Send + Sync + 'static,
+    M::State: Clone + Debug + PartialEq + Hash + Send + Sync,
+    M::Action: Clone + Debug + PartialEq + Send + Sync,
+{
+    explore(world.clone(), strategy, |path| Trail::of(world, path))
+}
