@@ -573,6 +573,14 @@ flaws! {
     ForwardJumpAccepted,
     /// A single node dates no write by a clock that is far behind its record.
     BackwardJumpAccepted,
+    /// The deletion of a pinned version by its ID first pins the next older version.
+    PinNotPassedOn,
+    /// If the next older version disappears before it is pinned, the deletion searches for another one.
+    MissingVersionTakesPin,
+    /// A pinned version is deleted only if it has not been pinned again since its pin was passed on.
+    RepinnedVersionDeleted,
+    /// A null version counts as pinned, because it may have replaced one that was.
+    ReplacedNullLosesPin,
     /// A replica that fetches a block from another replica counts only by its own reply.
     RelayCountedAsVote,
     /// A replica that fetches a block from another replica checks the request's view after the fetch.

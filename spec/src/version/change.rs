@@ -1,8 +1,12 @@
 //! The compare-and-swap functions that operations run on the rows of a [versioned key](super).
 
+use core::marker::PhantomData;
+
 use super::command::Condition;
 use super::lock::{Bypass, LockChange};
+use super::pin::{Clause, pinned};
 use super::row::{Body, NewVersion, State, Version, VersionId, ballot_of, version_in};
+use crate::flaw::Rules;
 use crate::register::{Accepted, Change, Content, Decision, Value};
 use crate::stamp::Stamp;
 
@@ -22,8 +26,11 @@ pub(super) struct Proposal<P, C> {
 
 /// Any other change of one row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Update<P, C> {
+pub(super) struct Update<P, C, R> {
     pub(super) kind: UpdateKind<P, C>,
+    /// It applies only to a client's command.
+    pub(super) clause: Clause,
+    pub(super) rules: PhantomData<R>,
     /// The time at which locks are evaluated.
     pub(super) now_ms: u64,
 }
@@ -75,10 +82,13 @@ impl<P: Value, C: Condition<P>> Change<Version<P>> for Proposal<P, C> {
     }
 }
 
-impl<P: Value, C: Condition<P>> Change<Version<P>> for Update<P, C> {
+impl<P: Value, C: Condition<P>, R: Rules> Change<Version<P>> for Update<P, C, R> {
     fn decide(&self, row: Option<&Accepted<Version<P>>>) -> Decision<Version<P>> {
         let live = version_in(row).filter(|version| version.is_live());
         let pending = version_in(row).filter(|version| !version.is_live());
+        if self.kind.is_from_client() && live.is_some_and(|live| !self.clause.permits::<P, R>(live)) {
+            return Decision::Refuse;
+        }
         let content = match &self.kind {
             UpdateKind::Delete(bypass, condition) => {
                 let is_deleted = row.is_some_and(|row| row.content == Content::Tombstone);
@@ -94,6 +104,7 @@ impl<P: Value, C: Condition<P>> Change<Version<P>> for Update<P, C> {
                 let lock = live.lock.changed(*change, self.now_ms)?;
                 Some(Content::Value(live.revised(live.body.clone(), lock)))
             }),
+            UpdateKind::Amend(_) if self.clause == Clause::Pin => live.map(|live| Content::Value(pinned(live))),
             UpdateKind::Amend(change) => live.and_then(|live| {
                 let payload = change.amend(live.body.object()?)?;
                 Some(Content::Value(live.revised(Body::Object(payload), live.lock)))

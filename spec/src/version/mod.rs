@@ -136,6 +136,7 @@ pub mod lock;
 mod message;
 mod operation;
 pub mod page;
+pub mod pin;
 pub mod reconcile;
 mod replica;
 mod row;

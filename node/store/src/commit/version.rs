@@ -146,9 +146,8 @@ impl Committer {
             }
             match result.outcome {
                 Ok(KeyOutcome::Written(stamp)) => {
-                    // A conditional write may have been chosen under a later ballot than its stamp.
-                    if mode.condition.is_none() {
-                        self.announce(bucket, &target.key.row(RowId::Current), stamp);
+                    if let Some((row, ballot)) = result.chosen {
+                        self.announce(bucket, &target.key.row(row), ballot);
                     }
                     let id = if is_null {
                         VersionId::Null

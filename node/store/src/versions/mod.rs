@@ -20,7 +20,7 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
 use trellis_spec::derived::{Requester, may_discard};
-use trellis_spec::register::{Fetch, Value};
+use trellis_spec::register::Fetch;
 use trellis_spec::row::{self, Object, VersionedKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{RowId, Version, VersionId, Window};
@@ -145,22 +145,7 @@ impl Versions {
         let Ok(KeyOutcome::Found(version)) = result.outcome else {
             return Err(unexpected());
         };
-
-        match version {
-            // Only a legacy object can be missing its body, if the replicas from which it was requested did not
-            // respond.
-            Some(without_body) if fetch == Fetch::Full && !without_body.is_whole() && id.is_none() => {
-                match Box::pin(self.find_chosen(bucket, key, Some(without_body.id), fetch))
-                    .await?
-                    .0
-                {
-                    Some(full) if full.is_legacy() => Ok((Some(full), None)),
-                    // It has been deleted or replaced since.
-                    Some(_) | None => Box::pin(self.find_chosen(bucket, key, None, fetch)).await,
-                }
-            }
-            version => Ok((version, result.chosen)),
-        }
+        Ok((version, result.chosen))
     }
 
     /// The versions that store an object. None of them is older than the object.

@@ -20,6 +20,7 @@ use self::repair::Scope;
 use super::change::{Proposal, Update, UpdateKind};
 use super::command::{Command, Condition, Input, Outcome, Step};
 use super::message::{Request, Response, Snapshot};
+use super::pin::Clause;
 use super::reconcile::Repair;
 use super::row::{RowId, Version, VersionId, ballot_of};
 use crate::flaw::{Flaw, Rules};
@@ -36,6 +37,9 @@ const FIRST_WINDOW: u32 = 8;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Operation<P, C, R> {
     command: Command<P, C>,
+    clause: Clause,
+    /// The result of [`Operation::chosen`].
+    chosen: Option<(RowId, Stamp)>,
     op: OpId,
     /// The time of the last stamp under which the value may be proposed, in microseconds.
     until: u64,
@@ -82,7 +86,7 @@ enum Phase<P, C, R> {
     Reading(RowId, ReadGoal<P>, Read<Version<P>, R>),
     /// Waiting for the first ballot of an update.
     StartingUpdate(RowId, UpdateKind<P, C>),
-    Updating(RowId, Conditional<Version<P>, Update<P, C>, R>),
+    Updating(RowId, Conditional<Version<P>, Update<P, C, R>, R>),
     Scanning(BTreeMap<NodeId, Snapshot<P>>),
 }
 
@@ -125,6 +129,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     pub fn new(command: Command<P, C>, sets: ReplicaSets, op: OpId, until: u64) -> Self {
         Operation {
             command,
+            clause: Clause::None,
+            chosen: None,
             op,
             until,
             sets,
@@ -150,6 +156,20 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     pub fn with_window(mut self, limit: u32) -> Self {
         self.first_window = limit.max(1);
         self
+    }
+
+    /// Adds a clause to a command that deletes or amends a version.
+    #[must_use]
+    pub fn with_clause(mut self, clause: Clause) -> Self {
+        self.clause = clause;
+        self
+    }
+
+    /// After a [`Command::Get`] or an unconditional PUT has finished: the row that determined the current version, and
+    /// its ballot, if a quorum is known to hold that row in agreement with the version's. The driver can
+    /// [confirm](crate::local::Request::Confirm) the ballot, and return it as a session token.
+    pub fn chosen(&self) -> Option<(RowId, Stamp)> {
+        self.chosen
     }
 
     /// The stamps of the attempts that a [`Command::Put`] has abandoned. The driver should run [`Command::Retract`] for

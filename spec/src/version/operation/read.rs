@@ -5,8 +5,8 @@ use super::{Operation, Phase};
 use crate::flaw::Rules;
 use crate::register::{self, Fetch, Read, ReadOutcome, Value};
 use crate::stamp::Stamp;
-use crate::version::command::{Condition, Outcome, Step};
-use crate::version::row::{RowId, State, Version, version_in};
+use crate::version::command::{Command, Condition, Outcome, Step};
+use crate::version::row::{RowId, State, Version, VersionId, version_in};
 
 /// Why a row is read.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,11 +50,14 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         let version = version_in(row.as_ref()).cloned();
         let finish = |version| Step::Done(Outcome::Found(version));
         match goal {
-            ReadGoal::Current if row.is_some() => finish(version.map(|version| version.with_state(State::Live))),
+            ReadGoal::Current if row.is_some() => {
+                self.chosen = row.map(|row| (RowId::Current, row.ballot));
+                finish(version.map(|version| version.with_state(State::Live)))
+            }
             // Without a current row, the null version's row decides, provided that the whole quorum holds the same
             // value.
             ReadGoal::Current if self.evidence.ballots.len() > 1 => self.scan(),
-            ReadGoal::Current => finish(version_in(self.evidence.null.as_ref()).cloned()),
+            ReadGoal::Current => self.finish_with_legacy(),
             ReadGoal::Version => finish(version.filter(Version::is_live)),
             ReadGoal::Repair => self.next_repair(),
             ReadGoal::Confirm(pending) => match version.filter(|chosen| chosen.is_same(&pending)) {
@@ -69,6 +72,21 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
                 Some(complete) => self.set_current(expected, Some(complete)),
                 None => self.scan(),
             },
+        }
+    }
+
+    /// Returns the null version, which a quorum has reported in place of a missing current row.
+    fn finish_with_legacy(&mut self) -> Step<P> {
+        let (row, null) = (RowId::Version(VersionId::Null), self.evidence.null.as_ref());
+        match version_in(null).cloned() {
+            // The replicas from which the inline body was requested have not responded.
+            Some(head) if !head.is_whole() && matches!(self.command, Command::Get(Fetch::Full)) => {
+                self.read(row, Fetch::Full, ReadGoal::Body(head))
+            }
+            version => {
+                self.chosen = null.map(|null| (row, null.ballot));
+                Step::Done(Outcome::Found(version))
+            }
         }
     }
 }

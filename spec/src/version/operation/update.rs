@@ -1,6 +1,8 @@
 //! Compare-and-swap on one row of a [versioned key](crate::version): deletions, lock changes,
 //! [retractions](Command::Retract) and repairs.
 
+use core::marker::PhantomData;
+
 use super::{Operation, Phase};
 use crate::flaw::{Flaw, Rules};
 use crate::quorum::{NodeId, Verdict, Vote};
@@ -17,7 +19,12 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         // A conditional PUT that is ordered before this update may have activated its null version on a minority.
         let is_null = row == RowId::Version(VersionId::Null);
         let settles_refusals = is_null && kind.is_from_client() && !R::lacks(Flaw::NullRefusalUnsettled);
-        let change = Update { kind, now_ms: 0 };
+        let change = Update {
+            kind,
+            clause: self.clause,
+            rules: PhantomData,
+            now_ms: 0,
+        };
         let mut update = Conditional::new(self.sets.clone(), op_id(self.stamp), change, u64::MAX);
         update.settles_refusals = settles_refusals;
         self.enter(Phase::Updating(row, update));
@@ -107,6 +114,9 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             (UpdateKind::Delete(..), None) => {
                 let tombstone = row.filter(|_| is_written);
                 Outcome::Deleted(tombstone.and_then(|tombstone| self.removed.remove(&tombstone.base)?))
+            }
+            (UpdateKind::Delete(..), Some(version)) if !self.clause.permits::<P, R>(&version) => {
+                Outcome::PreconditionFailed(Some(version))
             }
             (UpdateKind::Delete(_, Some(condition)), Some(version)) if !condition.holds(version.body.object()) => {
                 Outcome::PreconditionFailed(Some(version))

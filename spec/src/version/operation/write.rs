@@ -36,9 +36,12 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     }
 
     pub(super) fn on_write_step(&mut self, stamp: Stamp, step: WriteStep<P>) -> Step<P> {
-        self.forward(RowId::Current, step, |_, outcome| {
+        self.forward(RowId::Current, step, |this, outcome| {
             Step::Done(match outcome {
-                WriteOutcome::Written(_) => Outcome::Written(stamp),
+                WriteOutcome::Written(_) => {
+                    this.chosen = Some((RowId::Current, stamp));
+                    Outcome::Written(stamp)
+                }
                 WriteOutcome::Gated => Outcome::Gated,
                 WriteOutcome::Unknown => Outcome::Unknown,
             })

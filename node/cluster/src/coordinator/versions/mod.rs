@@ -9,7 +9,6 @@
 
 pub(crate) mod attempt_log;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trellis_env::boxed;
@@ -18,10 +17,10 @@ use trellis_link::Lane;
 use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::machine::Machine;
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use trellis_spec::register::{Accepted, Audience, Content, OpId, Reply, Request as RowRequest};
 use trellis_spec::row::{Object, ObjectChange, VersionedKey};
 use trellis_spec::stamp::Stamp;
+use trellis_spec::version::pin::Clause;
 use trellis_spec::version::{self, Input, Operation, Request, Response, RowId, Step, VersionId};
 
 use super::quorum::driver::{Event, Quorum, Timeout};
@@ -53,6 +52,8 @@ pub struct KeyOptions<'a> {
     pub until_us: u64,
     /// Whether every replica must take part, rather than a quorum.
     pub needs_all_replicas: bool,
+    /// The addition to a command that deletes or amends a version.
+    pub clause: Clause,
     /// The logs that must contain each creation stamp before it is used.
     pub logs: Option<&'a mut AttemptLogs>,
     /// The only creation stamp that the operation may use. It was issued earlier in the request, which is equivalent to
@@ -66,6 +67,7 @@ impl Default for KeyOptions<'_> {
             op: OpId::default(),
             until_us: u64::MAX,
             needs_all_replicas: false,
+            clause: Clause::None,
             logs: None,
             reserved_stamp: None,
         }
@@ -82,7 +84,7 @@ pub struct KeyResult {
     pub stamp: Stamp,
     /// The attempts of a PUT that were abandoned, and should be retracted.
     pub rejected: Vec<Stamp>,
-    /// The row that holds the current version and its ballot, if the last round was a read on which a quorum agreed.
+    /// The row that holds the current version and its ballot, if a quorum is known to hold them.
     pub chosen: Option<(RowId, Stamp)>,
 }
 
@@ -97,9 +99,6 @@ struct Driver<'a> {
     stamp: Stamp,
     /// Why a stamp could not be supplied.
     failure: Option<ClusterError>,
-    round: u32,
-    /// The rows that replicas without a disagreement reported as current in this round.
-    current: BTreeMap<NodeId, (RowId, Stamp)>,
 }
 
 impl Coordinator {
@@ -142,7 +141,8 @@ impl Coordinator {
         let driver = Driver {
             coordinator: self,
             target,
-            operation: Operation::new(command, place.sets.clone(), options.op, options.until_us),
+            operation: Operation::new(command, place.sets.clone(), options.op, options.until_us)
+                .with_clause(options.clause),
             options,
             // A key that is reconciled again and again must not postpone the deadline.
             quorum: Quorum::new(self, place).with_strict_deadline(),
@@ -152,8 +152,6 @@ impl Coordinator {
             },
             stamp: Stamp::ZERO,
             failure: None,
-            round: 0,
-            current: BTreeMap::new(),
         };
         driver.run().await
     }
@@ -210,23 +208,6 @@ fn classify(command: &KeyCommand) -> (bool, Option<RowId>) {
         | KeyCommand::Reconcile
         | KeyCommand::Retract(_) => (false, None),
     }
-}
-
-/// The row that determines the current version, according to a replica's response to a read.
-fn current_in(response: &Response<Object>) -> Option<(RowId, Stamp)> {
-    let Response::Current {
-        reply: Reply::Row { accepted },
-        agrees: true,
-        null,
-    } = response
-    else {
-        return None;
-    };
-    let legacy = || Some((RowId::Version(VersionId::Null), null.as_ref()?.ballot));
-    accepted
-        .as_ref()
-        .map(|row| (RowId::Current, row.ballot))
-        .or_else(legacy)
 }
 
 impl Driver<'_> {
@@ -307,8 +288,6 @@ impl Driver<'_> {
             self.target,
             matches!(request, Request::Row(_, request) if proposes(request)),
         );
-        self.round = round;
-        self.current.clear();
         self.quorum
             .send(round, is_proposal, audience, &mut |_, needs_body| Call::Key {
                 key: target.key.clone(),
@@ -326,9 +305,6 @@ impl Driver<'_> {
                 if let Response::Current { reply, .. } | Response::Version { reply, .. } = &response {
                     self.coordinator.observe(reply);
                 }
-                if round == self.round {
-                    self.current.extend(current_in(&response).map(|row| (node, row)));
-                }
                 self.operation.on(Input::Response(round, node, response))
             }
             Event::Reply(..) => Step::Wait,
@@ -339,18 +315,7 @@ impl Driver<'_> {
         }
     }
 
-    /// The row and ballot that a quorum reported as current in this round, if there is one.
-    fn chosen(&self) -> Option<(RowId, Stamp)> {
-        let newest = self.current.values().max_by_key(|(_, ballot)| *ballot)?;
-        let vote = |node| match self.current.get(&node) == Some(newest) {
-            true => Vote::Yes,
-            false => Vote::No,
-        };
-        (self.quorum.place.sets.verdict(vote) == Verdict::Reached).then_some(*newest)
-    }
-
     fn finish(self, outcome: KeyOutcome) -> KeyResult {
-        let chosen = self.chosen();
         let (is_gated, has_proposed) = (self.quorum.tracker.is_gated, self.quorum.tracker.has_proposed());
         let result = self.quorum.finish(outcome);
         let rejections = result.rejections;
@@ -375,7 +340,7 @@ impl Driver<'_> {
             gate: result.gate,
             stamp: self.stamp,
             rejected: self.operation.rejected_attempts().to_vec(),
-            chosen,
+            chosen: self.operation.chosen(),
         }
     }
 }
