@@ -4,6 +4,8 @@
 Unlike CPU time, the count hardly depends on the load of the machine, so it shows small regressions. It excludes the
 kernel. The cheapest of several rounds is reported, because the others also contain background work. Use optimised
 binaries that were built in the same way. Requires valgrind.
+
+With --cache-misses, it counts the misses of simulated first-level caches instead, which explain CPU time better.
 """
 
 import argparse
@@ -24,6 +26,9 @@ from pathlib import Path
 REGION = "us-east-1"
 BODY = bytes(range(256)) * 4
 OPERATIONS = ("PUT", "GET", "HEAD", "DELETE")
+# Fixed cache sizes make the counts independent of the machine.
+CACHE_OPTIONS = ("--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=524288,8,64")
+CACHE_MISS_EVENTS = ("I1mr", "D1mr", "D1mw")
 
 
 class Client:
@@ -61,9 +66,11 @@ class Client:
 
 
 @contextlib.contextmanager
-def cluster(binary: str, nodes: int, port: int, directory: Path) -> Iterator[tuple[int, Client]]:
+def cluster(binary: str, nodes: int, options: argparse.Namespace, directory: Path) -> Iterator[tuple[int, Client]]:
     """Runs `trellis dev` under callgrind, and yields its process ID and a client."""
     valgrind = ["valgrind", "--quiet", "--tool=callgrind", f"--callgrind-out-file={directory}/profile"]
+    valgrind += CACHE_OPTIONS if options.cache_misses else ()
+    port = options.port
     ports = ["--s3", f"127.0.0.1:{port}", "--admin", f"127.0.0.1:{port + 10}"]
     command = [*valgrind, binary, "dev", "--nodes", str(nodes), "--data", f"{directory}/data", *ports]
     with (directory / "log").open("w") as log:
@@ -77,25 +84,29 @@ def cluster(binary: str, nodes: int, port: int, directory: Path) -> Iterator[tup
         server.wait()
 
 
-def instructions(profile: Path) -> int:
-    return int(re.findall(r"^totals: (\d+)", profile.read_text(), re.MULTILINE)[0])
+def total(profile: Path) -> int:
+    """The cache misses in a profile if it has them, and otherwise its instructions."""
+    text = profile.read_text()
+    names, counts = (re.findall(rf"^{field}: (.*)", text, re.MULTILINE)[0].split() for field in ("events", "totals"))
+    totals = dict(zip(names, map(int, counts), strict=False))
+    return sum(totals.get(event, 0) for event in CACHE_MISS_EVENTS) or totals["Ir"]
 
 
 def measure(binary: str, nodes: int, options: argparse.Namespace) -> dict[str, float]:
-    """The instructions per request of each operation."""
+    """The count per request of each operation."""
     profiles: dict[str, list[Path]] = {method: [] for method in OPERATIONS}
-    with tempfile.TemporaryDirectory() as name, cluster(binary, nodes, options.port, Path(name)) as (pid, client):
+    with tempfile.TemporaryDirectory() as name, cluster(binary, nodes, options, Path(name)) as (pid, client):
         client.send("PUT", "/cost")
         # A dump resets the counters, so the first round also contains the startup.
         for number, (round_, method) in enumerate(itertools.product(range(options.rounds), OPERATIONS), 1):
             client.repeat(method, f"key-{round_}", options.requests)
             subprocess.run(["callgrind_control", "--dump", str(pid)], check=True, capture_output=True)
             profiles[method].append(Path(name) / f"profile.{number}")
-        cheapest = {method: min(rounds, key=instructions) for method, rounds in profiles.items()}
+        cheapest = {method: min(rounds, key=total) for method, rounds in profiles.items()}
         if options.profiles:
             for method, profile in cheapest.items():
                 shutil.copy(profile, options.profiles / f"{Path(binary).name}-{nodes}-{method}")
-        return {method: instructions(profile) / options.requests for method, profile in cheapest.items()}
+        return {method: total(profile) / options.requests for method, profile in cheapest.items()}
 
 
 def main() -> None:
@@ -106,10 +117,12 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=8, help="rounds per operation (default: %(default)s)")
     parser.add_argument("--port", type=int, default=27300, help="the first of 20 ports (default: %(default)s)")
     parser.add_argument("--profiles", type=Path, help="an existing directory for the input of callgrind_annotate")
+    parser.add_argument("--cache-misses", action="store_true", help="count cache misses instead of instructions")
     options = parser.parse_args()
     if not shutil.which("valgrind"):
         sys.exit("valgrind is not installed; install it with your package manager")
-    print(f"{'instructions per request':<40}" + "".join(f"{method:>18}" for method in OPERATIONS))
+    title = "cache misses per request" if options.cache_misses else "instructions per request"
+    print(f"{title:<40}" + "".join(f"{method:>18}" for method in OPERATIONS))
     for nodes in options.nodes or [1, 3]:
         first: dict[str, float] = {}
         for binary in options.binaries:
