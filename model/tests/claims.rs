@@ -254,6 +254,8 @@ macro_rules! claim_tests {
 
 claim_tests! {
     usage,
+    holds,
+    version_skips,
     key_deletion,
     lifecycle_pause,
     older_peers,
@@ -439,6 +441,8 @@ fn every_claim_is_tested_above() {
         "L4",
         "A2",
         "usage",
+        "holds",
+        "version-skips",
         "key-deletion",
         "lifecycle-pause",
         "older-peers",

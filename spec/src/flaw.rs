@@ -585,6 +585,18 @@ flaws! {
     RelayCountedAsVote,
     /// A replica that fetches a block from another replica checks the request's view after the fetch.
     ViewCheckedBeforeFetch,
+    /// A replica delays new ballots of a key that an operation holds.
+    HoldIgnored,
+    /// A replica rejects the prepare of a holder while an older operation holds the key.
+    YoungerHolderPrepares,
+    /// A delayed request waits only for the holds that preceded it.
+    LaterHoldDelaysWrite,
+    /// A subset of a scan's snapshots decides only if it is a quorum.
+    ConsistentMinorityDecides,
+    /// A listing that skips deleted versions stops at the position of the null version.
+    SkipPassesNullVersion,
+    /// A listing that skips deleted versions stops at a key whose current row holds a version.
+    SkipIgnoresCurrentRows,
 }
 
 /// Selects the guards that are removed from the protocols.

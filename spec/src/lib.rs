@@ -22,6 +22,7 @@
 //! | [`recovery`] | Reconciling buckets after a forced layout | C13 |
 //! | [`tombstone`] | Purging deleted rows | C9 |
 //! | [`block`] | Storage and garbage collection of blocks | C10 |
+//! | [`hold`] | Priority for reads of a key that is overwritten continuously | `holds` |
 //! | [`listing`] | Range reads | C11 |
 //! | [`search`] | Range reads with a filter | Q1 |
 //! | [`gate`] | Bucket deletion | C12 |
@@ -75,6 +76,7 @@ pub mod digest;
 pub mod events;
 pub mod flaw;
 pub mod gate;
+pub mod hold;
 pub mod incarnation;
 pub mod key_deletion;
 pub mod layout;

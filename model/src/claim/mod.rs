@@ -19,6 +19,7 @@ mod causal;
 mod date;
 mod derived_rows;
 mod durable;
+mod holds;
 mod key_deletion;
 mod layout;
 mod lifecycle_pause;
@@ -32,6 +33,7 @@ mod sole_replica;
 mod stale_copy;
 pub mod transcript;
 mod usage;
+mod version_skips;
 mod versions;
 mod whole;
 
@@ -84,6 +86,8 @@ pub fn all() -> Vec<Claim> {
         local::l4(),
         local::a2(),
         usage::claim(),
+        holds::claim(),
+        version_skips::claim(),
         key_deletion::claim(),
         lifecycle_pause::claim(),
         older_peers::claim(),

@@ -90,6 +90,7 @@ pub(super) fn v1() -> Claim {
             walks("CNM|CNM|R;L", TIMEOUTS, 41_464),
             walks("N:CM0|DN;R|AN;L", PURGES, 64_544),
             walks("INM+;D0|INM+;R|L", PURGES, 51_662),
+            walks("W;W:D1;R*|IM0*|R*", PURGES, 42_578),
             violation_search(Guarantee::AtomicListing, "W|W;L", SKEWED, 6).expects(Exception::ExtraVersion),
             violation_search(Guarantee::AtomicListing, "CNM|W;L;L", TIMEOUTS, 1_018)
                 .expects(Exception::OvertakenNullPut),
@@ -106,6 +107,7 @@ pub(super) fn v1() -> Claim {
             long_walks("W:CM0|D0;DN;R|CNM;L", PURGES, 2_555_185),
             long_walks("CMN|W;L;D1|N;R", legacy(3, TIMEOUTS), 1_320_967),
             long_walks("CNM+|CNM+;R|DN;L", PURGES, 2_111_697),
+            long_walks("W:CM0*|D0;DN;R*|CNM*;L*", PURGES, None),
         ],
         mutants: vec![
             mutant(Flaw::DeletedVersionUnreported, "W;D0;R", ORDERED, 0),
@@ -208,15 +210,18 @@ pub(super) fn v4() -> Claim {
             walks("N|L;W|M;L", legacy(3, TIMEOUTS), 24_061),
             walks("W;IM0|D0;L|R", VIEWS, 52_233),
             walks("W;W;D1|N|P;P1;L", legacy(2, SHORT_SCANS), 60_963),
+            walks("INM*|W|W;D2;L*|L*", SYNCS, 67_641),
             large(exhaustive("W|L", ORDERED, 7, 209_750)),
             large(exhaustive("W:D0|L", ORDERED, 4, 53_672)),
             long_walks("W;W;D1|W|L;R", PURGES, 1_223_047),
+            long_walks("W;W:D1;D0|IM1*|P1*;R*|N;L*", SHORT_SCANS, None),
             long_walks("INM|INM|W;D2;L|L", TIMEOUTS, 1_609_710),
             long_walks("W;W:D1;D0|IM1|P1;R|N;P", SHORT_SCANS, 1_525_724),
         ],
         mutants: vec![
             mutant(Flaw::NewerVersionUnreported, "W|L;R", ORDERED, 2),
             mutant(Flaw::ConditionOnMinority, "W|IM0;L", ORDERED, 173),
+            mutant(Flaw::ConsistentMinorityDecides, "W;L*", ORDERED, 4),
             mutant(Flaw::PendingVersionNotAborted, "INM|W;L", ORDERED, 27),
             mutant(Flaw::ScanIgnoresCurrentRow, "W:IM0|D0;L", ORDERED, 2),
             mutant(Flaw::NullVersionTakenForLegacy, "N|L;W", SKEWED, 786),
@@ -363,12 +368,12 @@ fn walks(script: &'static str, setup: Setup, states: usize) -> Size {
     size(script, setup, Search::Biased { seed: 0, walks: 800 }, Some(states))
 }
 
-fn long_walks(script: &'static str, setup: Setup, states: usize) -> Size {
+fn long_walks(script: &'static str, setup: Setup, states: impl Into<Option<usize>>) -> Size {
     large(size(
         script,
         setup,
         Search::Biased { seed: 0, walks: 25_000 },
-        Some(states),
+        states.into(),
     ))
 }
 

@@ -55,6 +55,8 @@ impl Subject {
             Subject::DerivedRow(world) => Box::new(Searchable(world, trail::search)),
             Subject::StaleCopy(world) => Box::new(Searchable(world, trail::search)),
             Subject::Lifecycle(world) => Box::new(Searchable(world, trail::search)),
+            Subject::Holds(world) => Box::new(Searchable(world, trail::search)),
+            Subject::VersionSkips(world) => Box::new(Searchable(world, trail::search)),
             Subject::Bench(case) => Box::new(case),
         }
     }

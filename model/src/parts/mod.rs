@@ -24,6 +24,7 @@ use crate::worlds::causal::{self, CausalWorld};
 use crate::worlds::date::DateWorld;
 use crate::worlds::derived_rows::DerivedRowWorld;
 use crate::worlds::events::EventWorld;
+use crate::worlds::holds::HoldWorld;
 use crate::worlds::key_deletion::KeyWorld;
 use crate::worlds::lifecycle_pause::LifecycleWorld;
 use crate::worlds::older_peers::OlderPeerWorld;
@@ -34,6 +35,7 @@ use crate::worlds::shards::{self, ShardWorld};
 use crate::worlds::sole_replica::SoleReplicaWorld;
 use crate::worlds::stale_copy::StaleCopyWorld;
 use crate::worlds::usage::{Layouts, UsageWorld};
+use crate::worlds::version_skips::SkipWorld;
 use crate::worlds::versions::attempts::AttemptWorld;
 use crate::worlds::versions::{Setup, VersionWorld};
 
@@ -114,6 +116,10 @@ pub enum WorldConfig {
     Lifecycle,
     /// Blocks that replicas can fetch from each other, with this plan of operations and faults.
     RelayedBlocks(Plan),
+    /// A read beside writers that never stop.
+    Holds,
+    /// A listing that skips deleted versions.
+    VersionSkips,
 }
 
 #[doc(hidden)]
@@ -159,6 +165,10 @@ pub enum Subject {
     StaleCopy(StaleCopyWorld),
     /// A lifecycle rule that a forced layout rolls back.
     Lifecycle(LifecycleWorld),
+    /// A read beside writers that never stop.
+    Holds(HoldWorld),
+    /// A listing that skips deleted versions.
+    VersionSkips(SkipWorld),
 }
 
 /// The cost of searching a size.
@@ -227,6 +237,8 @@ impl Subject {
             | Subject::Annotations(_)
             | Subject::DerivedRow(_)
             | Subject::Lifecycle(_)
+            | Subject::Holds(_)
+            | Subject::VersionSkips(_)
             | Subject::Versions(_)
             | Subject::Attempts(_)
             | Subject::Causal(_)
@@ -265,6 +277,8 @@ impl Size {
             WorldConfig::Annotations => Subject::Annotations(AnnotationWorld::new(self.script, flaw)),
             WorldConfig::DerivedRow => Subject::DerivedRow(DerivedRowWorld::new(self.script, flaw)),
             WorldConfig::Lifecycle => Subject::Lifecycle(LifecycleWorld::new(self.script, flaw)),
+            WorldConfig::Holds => Subject::Holds(HoldWorld::new(self.script, flaw)),
+            WorldConfig::VersionSkips => Subject::VersionSkips(SkipWorld::new(self.script, flaw)),
             WorldConfig::Attempts => Subject::Attempts(AttemptWorld::new(self.script, flaw)),
             WorldConfig::Versions(setup) => {
                 Subject::Versions(VersionWorld::new(self.script, setup, flaw).expecting(self.exception()))
@@ -301,6 +315,8 @@ impl Size {
             | WorldConfig::Annotations
             | WorldConfig::DerivedRow
             | WorldConfig::Lifecycle
+            | WorldConfig::Holds
+            | WorldConfig::VersionSkips
             | WorldConfig::Attempts
             | WorldConfig::ItemIndex
             | WorldConfig::Shards(_)

@@ -62,6 +62,8 @@ fn trial(size: &Size) -> Option<Trial> {
         | WorldConfig::Date
         | WorldConfig::Keys
         | WorldConfig::Lifecycle
+        | WorldConfig::Holds
+        | WorldConfig::VersionSkips
         | WorldConfig::OlderPeer
         | WorldConfig::SoleReplica
         | WorldConfig::StaleCopy

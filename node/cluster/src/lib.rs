@@ -49,6 +49,7 @@ pub use coordinator::blocks::{BlockError, BlockFailure};
 pub use coordinator::fetching::{Download, Verifier};
 pub use coordinator::items::{ItemClient, ItemError, ItemPage};
 pub use coordinator::placing::{Admission, Route, Uplink};
+pub use coordinator::quorum::hold::Hold;
 pub use coordinator::quorum::recorded;
 pub use coordinator::ranges::listing::Listed;
 pub use coordinator::ranges::usage::Usage;

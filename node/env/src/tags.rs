@@ -36,6 +36,10 @@ pub mod message {
         CONNECTIVITY = b'm';
         /// Layout gossip, a layout election, or a query for the state of a node's replicas.
         GOSSIP = b'l';
+        /// A call to a replica that also [holds](trellis_spec::hold) its key.
+        HOLD = b'o';
+        /// The release of an operation's holds.
+        RELEASE = b'O';
         /// A query for the commit position that a peer has stored for the sender. The reply starts with the same tag.
         RECALL = b'r';
         /// A request to store a block that the receiver fetches from another replica.

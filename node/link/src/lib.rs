@@ -91,6 +91,8 @@ pub const SINCE_REVERSED_CONNECTIONS: u16 = 16;
 pub const SINCE_FRAGMENTS: u16 = 16;
 /// The first link version in which a replica can be requested to fetch a new block from another replica.
 pub const SINCE_RELAYS: u16 = 16;
+/// The first link version in which a read can ask replicas to delay the writes of its key.
+pub const SINCE_HOLDS: u16 = 16;
 
 /// A node's identity on the network: its ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]

@@ -119,11 +119,13 @@
 //! | `NullActivatedAfterCurrentRowMoved` | A listing omits a null version that is later acknowledged in an older position. |
 //! | `ProposedNullNotFenced`, `NullRefusalUnsettled` | A null version on a minority appears after its condition has ceased to hold. |
 //! | `ActivatedNullRepeated` | One conditional PUT takes effect twice. |
+//! | `ConsistentMinorityDecides` | A listing shows the state of one replica. |
 //!
 //! # Limits
 //!
 //! - Each window is a separate snapshot, so the pages of a listing need not reflect the same instant.
-//! - Progress is not guaranteed. Concurrent writes can make reconciliation repeat until the deadline.
+//! - Concurrent writes can make reconciliation repeat. Reads and listings therefore [hold](crate::hold) the key, and
+//!   [delegate](Operation::delegating) their repairs, so that these run concurrently.
 //! - The caller chooses between `Put` and `PutNull`, and must not issue `PutNull` or `PutNullIf` in a bucket with
 //!   Object Lock, because they replace the null version regardless of its lock. The [gate](crate::gate) rejects stale
 //!   coordinators.
@@ -140,6 +142,7 @@ pub mod pin;
 pub mod reconcile;
 mod replica;
 mod row;
+pub mod skip;
 mod window;
 
 pub use command::{Command, Condition, Input, Outcome, Step};

@@ -67,7 +67,7 @@ struct Merged<'a, P> {
 
 /// The rows that all snapshots of a quorum examined.
 struct Comparison<'a, P> {
-    snapshots: &'a [Snapshot<P>],
+    snapshots: Vec<&'a Snapshot<P>>,
     window: Window,
     bound: Option<Stamp>,
     current: Merged<'a, P>,
@@ -76,12 +76,17 @@ struct Comparison<'a, P> {
 
 /// Compares the snapshots that a quorum returned for `window`, as far as all of them examined it.
 pub fn plan<P: Value, R: Rules>(snapshots: &[Snapshot<P>], window: Window) -> Plan<P> {
+    plan_window::<P, R>(snapshots.iter().collect(), window)
+}
+
+/// As [`plan`], for snapshots that are not adjacent in memory.
+pub(super) fn plan_window<P: Value, R: Rules>(snapshots: Vec<&Snapshot<P>>, window: Window) -> Plan<P> {
     Comparison::new(snapshots, window).plan::<R>(window.below.is_none())
 }
 
 /// As [`plan`], for a coordinator that needs only the current version and has found no live version above the window.
 /// Rows below the newest live version are left as they are.
-pub(super) fn plan_newest<P: Value, R: Rules>(snapshots: &[Snapshot<P>], window: Window) -> Plan<P> {
+pub(super) fn plan_newest<P: Value, R: Rules>(snapshots: Vec<&Snapshot<P>>, window: Window) -> Plan<P> {
     let mut comparison = Comparison::new(snapshots, window);
     if let Some(stamp) = (comparison.newest_live()).and_then(|newest| (!newest.is_legacy()).then_some(newest.stamp)) {
         comparison.bound = Some(predecessor(stamp));
@@ -91,20 +96,20 @@ pub(super) fn plan_newest<P: Value, R: Rules>(snapshots: &[Snapshot<P>], window:
 }
 
 impl<'a, P: Value> Comparison<'a, P> {
-    fn new(snapshots: &'a [Snapshot<P>], window: Window) -> Self {
+    fn new(snapshots: Vec<&'a Snapshot<P>>, window: Window) -> Self {
         let bound = snapshots.iter().filter_map(|snapshot| snapshot.bound).max();
         let ids: BTreeSet<VersionId> = snapshots
             .iter()
             .flat_map(|snapshot| snapshot.versions.keys().copied())
             .collect();
         let examined = (ids.into_iter()).filter(|id| id.stamp().is_none_or(|stamp| window.covers(bound, stamp)));
-        let rows = examined.map(|id| (id, merge(snapshots, |snapshot| snapshot.versions.get(&id))));
+        let rows = examined.map(|id| (id, merge(&snapshots, |snapshot| snapshot.versions.get(&id))));
         Comparison {
-            snapshots,
             window,
             bound,
-            current: merge(snapshots, |snapshot| snapshot.current.as_ref()),
+            current: merge(&snapshots, |snapshot| snapshot.current.as_ref()),
             rows: rows.collect(),
+            snapshots,
         }
     }
 
@@ -198,12 +203,12 @@ impl<'a, P: Value> Comparison<'a, P> {
 }
 
 fn merge<'a, P>(
-    snapshots: &'a [Snapshot<P>],
+    snapshots: &[&'a Snapshot<P>],
     row: impl Fn(&'a Snapshot<P>) -> Option<&'a Accepted<Version<P>>>,
 ) -> Merged<'a, P> {
-    let newest = snapshots.iter().filter_map(&row).max_by_key(|row| row.ballot);
+    let newest = snapshots.iter().copied().filter_map(&row).max_by_key(|row| row.ballot);
     let is_unanimous = snapshots
         .iter()
-        .all(|snapshot| ballot_of(row(snapshot)) == ballot_of(newest));
+        .all(|&snapshot| ballot_of(row(snapshot)) == ballot_of(newest));
     Merged { newest, is_unanimous }
 }

@@ -14,6 +14,7 @@
 
 pub mod attempts;
 mod check;
+mod delegator;
 pub(crate) mod describe;
 mod embedded;
 mod gate;

@@ -23,7 +23,8 @@
 //!
 //! *n* is the number of the operation that wrote the version. `N` in its place denotes the null version, or in a
 //! condition the legacy object. An operation that needs a version ID waits until a response has revealed it. Operations
-//! that end in `+` share one operation ID, like the retries of one request.
+//! that end in `+` share one operation ID, like the retries of one request. Those that end in `*` delegate
+//! their repairs and skip tombstones, as a node's operations do.
 
 use trellis_spec::register::Value;
 use trellis_spec::version::Condition;
@@ -136,7 +137,7 @@ impl Script {
         let line = |(position, name): (usize, &'static str)| {
             Some(Line {
                 name,
-                kind: Kind::parse(name.trim_end_matches('+'))?,
+                kind: Kind::parse(name.trim_end_matches(['+', '*']))?,
                 follows: position > 0,
                 is_retry: name.ends_with('+'),
             })

@@ -349,7 +349,7 @@ impl VersionWorld {
                 let stale = StaleOperation::new(kind, Object(op as u8), sets, id);
                 Task::Unversioned(Box::new(stale), Default::default())
             }
-            (_, Some(command), _) => Task::command(command, sets, id),
+            (_, Some(command), _) => Task::command(command, sets, id, self.script.lines[op].name.ends_with('*')),
             (_, None, Some(row)) => Task::settle(row, sets),
             (_, None, None) => return None,
         };

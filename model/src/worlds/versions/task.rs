@@ -9,6 +9,7 @@ use trellis_spec::register::{self, OpId, Settle};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{Command, Input, Operation, Outcome, Request, Response, RowId, Step, Version, VersionId};
 
+use super::delegator::Delegator;
 use super::gate::{StaleOperation, map_outcome};
 use super::script::{Expect, Object};
 use crate::worlds::rules::MutantRules;
@@ -17,6 +18,7 @@ use crate::worlds::rules::MutantRules;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Task {
     Command(Box<Operation<Object, Expect, MutantRules>>),
+    Delegating(Box<Delegator>),
     Settle(RowId, Box<Settle<Version<Object>, MutantRules>>),
     Unversioned(Box<StaleOperation>, Gate),
 }
@@ -24,8 +26,12 @@ pub(crate) enum Task {
 impl Task {
     /// Creates the task of a client's command. The search for the newest live version starts with one row, so that
     /// short histories need several scans.
-    pub(super) fn command(command: Command<Object, Expect>, sets: ReplicaSets, op: OpId) -> Self {
-        Task::Command(Box::new(Operation::new(command, sets, op, u64::MAX).with_window(1)))
+    pub(super) fn command(command: Command<Object, Expect>, sets: ReplicaSets, op: OpId, delegates: bool) -> Self {
+        let operation = Operation::new(command, sets, op, u64::MAX).with_window(1);
+        match delegates {
+            true => Task::Delegating(Box::new(Delegator::new(operation))),
+            false => Task::Command(Box::new(operation)),
+        }
     }
 
     pub(super) fn settle(row: RowId, sets: ReplicaSets) -> Self {
@@ -35,6 +41,7 @@ impl Task {
     pub(super) fn first_rejected_attempt(&self) -> Option<Stamp> {
         match self {
             Task::Command(operation) => operation.rejected_attempts().first().copied(),
+            Task::Delegating(delegator) => delegator.operation().rejected_attempts().first().copied(),
             Task::Settle(..) | Task::Unversioned(..) => None,
         }
     }
@@ -49,6 +56,7 @@ impl Task {
     pub(crate) fn on(&mut self, input: Input<Object>) -> Step<Object> {
         match self {
             Task::Command(operation) => operation.on(input),
+            Task::Delegating(delegator) => delegator.on(input),
             Task::Settle(row, settle) => on_row(*row, input, |input| {
                 map_outcome(settle.on(input), |_| Outcome::Completed)
             }),

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_env::{Boxed, Env};
 use trellis_link::{Lane, Network, PeerId};
@@ -54,6 +54,9 @@ use quorum::throttle::Throttle;
 use routing::place::Place;
 use routing::shard_maps::ShardMaps;
 
+/// The number of rows that one read or listing repairs concurrently. Each repair can carry an inline body.
+const REPAIR_BATCH_ROWS: usize = 128;
+
 /// Runs the operations of one node on the rows of the cluster.
 pub struct Coordinator {
     pub env: Env,
@@ -65,6 +68,8 @@ pub struct Coordinator {
     pub download_memory: Arc<Semaphore>,
     /// Memory for messages to replicas that were not needed for the quorum, in KiB.
     linger_memory: Arc<Semaphore>,
+    /// One permit for each repair of a row that a read or a listing is running.
+    repair_permits: Semaphore,
     /// Assigns fetches to their sources.
     pub(crate) scheduler: Scheduler,
     /// Paces and routes the blocks of uploads.
@@ -109,6 +114,7 @@ impl Coordinator {
             upload_memory,
             download_memory,
             linger_memory,
+            repair_permits: Semaphore::new(2 * REPAIR_BATCH_ROWS),
             calls,
             replica,
             issuer,
@@ -205,6 +211,15 @@ impl Coordinator {
         const MIN_BYTES: usize = 32 << 10;
         let kib = u32::try_from(bytes.max(MIN_BYTES) >> 10).unwrap_or(u32::MAX);
         self.linger_memory.clone().try_acquire_many_owned(kib).ok()
+    }
+
+    /// Waits until the node may run one more repair of a batch of `count`. A single repair never waits for the batches
+    /// of other requests.
+    async fn repair_permit(&self, count: usize) -> Option<SemaphorePermit<'_>> {
+        match count {
+            0 | 1 => None,
+            _ => self.repair_permits.acquire().await.ok(),
+        }
     }
 
     /// Throttles background work in favour of clients: sleeps for the time that `steps` steps may take at the current

@@ -15,6 +15,7 @@ mod date;
 pub(crate) mod digest;
 pub(crate) mod fencing;
 mod formats;
+mod holds;
 pub mod items;
 mod partitions;
 mod payload;
@@ -36,6 +37,7 @@ use bytes::Bytes;
 use trellis_env::Env;
 use trellis_link::Network;
 use trellis_spec::gate::{Gate, GateState};
+use trellis_spec::hold::HoldId;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::{Call, CallReply, Envelope, Peer};
 use trellis_spec::register::Fetch;
@@ -58,6 +60,7 @@ use crate::trace::Recorder;
 use cells::{Cells, counters};
 use digest::Digests;
 use fencing::RequestContext;
+use holds::HeldKeys;
 use items::{ItemReplica, Items};
 use rows::RowReplica;
 use rows::corrupt::RowRepair;
@@ -77,6 +80,8 @@ pub struct Replica {
     pub layouts: Arc<Layouts>,
     pub cells: Cells,
     items: Items,
+    /// The keys whose writes are delayed in favour of a read.
+    pub(crate) held_keys: HeldKeys,
     pub shards: ShardState,
     pub block_store: BlockStore,
     repairs: RepairState,
@@ -120,6 +125,7 @@ impl Replica {
         let replica = Replica {
             change_count: AtomicU64::new(env.clock.wall_us()),
             block_store: BlockStore::new(env.clone(), rows.clone(), blocks),
+            held_keys: HeldKeys::new(env.clone(), &limits),
             env,
             layouts,
             cells: Cells::new(rows, Periods::of_age(limits.tombstone_age_us())).with_counters(has_counters),
@@ -194,9 +200,14 @@ impl Replica {
     }
 
     /// Serves a request from this node's own coordinator.
-    pub(crate) async fn serve_own_call(&self, envelope: Envelope, payload: Payload) -> ReplyWithBody {
+    pub(crate) async fn serve_own_call(
+        &self,
+        envelope: Envelope,
+        payload: Payload,
+        holder: Option<HoldId>,
+    ) -> ReplyWithBody {
         match self.may_serve_here().await {
-            true => self.serve_call(envelope, payload).await,
+            true => self.serve_holding(envelope, payload, holder).await,
             false => (CallReply::Failed, Bytes::new()),
         }
     }
@@ -288,9 +299,14 @@ impl Replica {
         self.block_store.hash(data, urgency).await
     }
 
-    /// Serves one request. Rare requests are boxed, because otherwise every call would allocate and copy the largest
-    /// future.
-    pub async fn serve_call(&self, envelope: Envelope, mut payload: Payload) -> ReplyWithBody {
+    /// Serves one request.
+    pub fn serve_call(&self, envelope: Envelope, payload: Payload) -> impl Future<Output = ReplyWithBody> {
+        self.serve_holding(envelope, payload, None)
+    }
+
+    /// Serves one request, which holds its key if `holder` is set. Rare requests are boxed, because otherwise every call
+    /// would allocate and copy the largest future.
+    async fn serve_holding(&self, envelope: Envelope, mut payload: Payload, holder: Option<HoldId>) -> ReplyWithBody {
         let (mut context, mut call) = (RequestContext::of(&envelope), envelope.call);
         if let Call::Shard(header) = &call {
             let inner = std::mem::replace(&mut payload, Payload::Nothing).into_call();
@@ -300,6 +316,11 @@ impl Replica {
                 (Ok(_), None) => return (CallReply::Failed, Bytes::new()),
                 (Err(rejection), _) => return Box::pin(self.reject(rejection)).await,
             };
+        }
+        if (holder.is_some() || self.held_keys.exist())
+            && let Some(rejection) = Box::pin(self.held_keys.admit(&call, holder)).await
+        {
+            return (rejection, Bytes::new());
         }
         let result = match call {
             Call::Row { key, gate, request } => self.rows().serve_row(context, &key, gate.as_deref(), &request).await,

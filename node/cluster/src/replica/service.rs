@@ -6,11 +6,12 @@ use bytes::Bytes;
 use serde::Serialize;
 use trellis_env::Boxed;
 use trellis_env::tags::message::{
-    BANDWIDTH, CHANGES, CONDITION, EVENTS, GOSSIP, GREETING, RECALL, STORE_FROM, USAGE, WATCHES,
+    BANDWIDTH, CHANGES, CONDITION, EVENTS, GOSSIP, GREETING, HOLD, RECALL, RELEASE, STORE_FROM, USAGE, WATCHES,
 };
 use trellis_link::{Message, PeerId, Service, VERSION};
 use trellis_s3api::front::record_small_request;
 use trellis_spec::compatibility::Check;
+use trellis_spec::hold::HoldId;
 use trellis_spec::peer::{CallReply, Envelope};
 
 use super::relay::StoreFrom;
@@ -61,14 +62,27 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message
             }
             Err(error) => reject_malformed(from, &error),
         },
-        // A call has no separate tag, and an unknown tag fails to decode as one.
-        _ => {
+        Some((&RELEASE, request)) => match decode(request) {
+            Ok(id) => {
+                replica.held_keys.release(id);
+                message_of(&())
+            }
+            Err(error) => reject_malformed(from, &error),
+        },
+        // An ordinary call has no separate tag, and an unknown tag fails to decode as one.
+        head => {
             record_small_request();
-            let call = match decode::<Envelope>(&message.head) {
-                Ok(envelope) => envelope,
+            let decoded = match head {
+                Some((&HOLD, request)) => decode::<(HoldId, Envelope)>(request).map(|(id, call)| (Some(id), call)),
+                _ => decode::<Envelope>(&message.head).map(|call| (None, call)),
+            };
+            let (holder, call) = match decoded {
+                Ok(decoded) => decoded,
                 Err(error) => return reject_malformed(from, &error),
             };
-            let (reply, body) = replica.serve_call(call, Payload::Received(message.body)).await;
+            let (reply, body) = replica
+                .serve_holding(call, Payload::Received(message.body), holder)
+                .await;
             if !replica.admits_format(readable, Check::Reply) {
                 return message_of(&CallReply::Failed);
             }

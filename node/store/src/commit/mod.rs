@@ -15,7 +15,7 @@ pub(crate) use version::VersionMode;
 use std::sync::Arc;
 
 use trellis_cluster::events::ChangeGuard;
-use trellis_cluster::{ClusterError, Coordinator, Replicas, Swapped, Target};
+use trellis_cluster::{ClusterError, Coordinator, Hold, Replicas, Swapped, Target};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::encryption::EtagKey;
@@ -75,8 +75,8 @@ pub(crate) enum CommitMode<'a> {
     /// is the stamp of the request's first claim.
     Claimed { stamp: Stamp, first_stamp: Stamp },
     /// Only if the row is still the one that the operation `current` wrote. The content must keep the version or delete
-    /// it.
-    Replace { current: OpId },
+    /// it. With a `hold`, the commit takes priority over the row's other writers.
+    Replace { current: OpId, hold: Option<&'a Hold<'a>> },
     /// As a new version of a versioned key, or as its null version while versioning is suspended. The content is a
     /// [`Row::Object`] with the requested lock in its headers, or a tombstone for a delete marker.
     Version(VersionMode),
@@ -177,9 +177,9 @@ impl Committer {
                 .await
             }
             CommitMode::Claimed { stamp, .. } => self.write_claimed(&row_write(content), stamp, first_stamp).await,
-            CommitMode::Replace { current } => {
+            CommitMode::Replace { current, hold } => {
                 let swap_result = self
-                    .swap(&row_write(content), Guard::MadeBy(current), permit.until_us)
+                    .swap(&row_write(content), Guard::MadeBy(current), permit.until_us, hold)
                     .await;
                 swap_result.map_err(write_failed)
             }
@@ -262,7 +262,7 @@ impl Committer {
                 proposal.await.map(|stamp| self.finish_write(write, stamp, None))
             } else {
                 let guard = Guard::Object(stored_condition(&self.etags, precondition));
-                self.swap(write, guard, until_us).await
+                self.swap(write, guard, until_us, None).await
             };
             match result {
                 Ok(decision) => return Ok(decision),
@@ -321,11 +321,19 @@ impl Committer {
         }
     }
 
-    async fn swap(&self, write: &RowWrite<'_>, guard: Guard, until_us: u64) -> Result<Decision, ClusterError> {
+    async fn swap(
+        &self,
+        write: &RowWrite<'_>,
+        guard: Guard,
+        until_us: u64,
+        hold: Option<&Hold<'_>>,
+    ) -> Result<Decision, ClusterError> {
         let content = write.content.clone();
-        let swap_result = self
-            .coordinator
-            .swap_row(&write.target, write.op, Swap { guard, content }, until_us);
+        let (coordinator, swap) = (&self.coordinator, Swap { guard, content });
+        let swap_result = match hold {
+            Some(hold) => coordinator.swap_row_holding(&write.target, write.op, swap, hold),
+            None => coordinator.swap_row(&write.target, write.op, swap, until_us),
+        };
         Ok(match swap_result.await? {
             Swapped::Written(accepted) => self.finish_write(write, accepted.ballot, Some(accepted)),
             Swapped::Refused(current) => {

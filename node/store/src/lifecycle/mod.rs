@@ -237,7 +237,7 @@ impl LifecycleWorker {
             op: self.coordinator.fresh_op(),
             content,
             cause,
-            mode: CommitMode::Replace { current },
+            mode: CommitMode::Replace { current, hold: None },
         };
         let commit_result = self.committer.commit(commit).await.and_then(Outcome::finish);
         let result = commit_result.map(|commit_result| matches!(commit_result, CommitResult::Done { .. }));

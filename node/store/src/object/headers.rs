@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use trellis_cluster::Hold;
 use trellis_cluster::events::ChangeGuard;
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
@@ -13,7 +14,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{InternalMetadataChange, ObjectInfo, ObjectKey};
 use trellis_spec::register::{Content, Fetch, OpId};
 use trellis_spec::row::{Object, ObjectChange, Row};
-use trellis_spec::version::VersionId;
+use trellis_spec::version::{Condition, VersionId};
 
 use super::Objects;
 use super::locate::{FoundVersion, ObjectRef};
@@ -24,8 +25,8 @@ use crate::common::support::CoordinatorExt;
 use crate::read_failed;
 use crate::versions::unexpected;
 
-/// After this many lost races, a change no longer competes with the writes that supersede it. An unconditional write
-/// takes one round trip and a change takes three, so a steady writer could otherwise win every race.
+/// After this many lost races, a change no longer competes with the writes that supersede it. Older replicas cannot
+/// hold a key, and a steady writer then wins every race.
 const LOST_RACES_MAX: u32 = 3;
 
 /// An attempt that was not confirmed as written.
@@ -58,18 +59,50 @@ impl Objects {
                 Err(error) => return Err(error),
             }
         }
-        let FoundVersion { object, version, .. } = self.locate(object_ref, Fetch::Head).await?;
-        let (id, _) = version.ok_or_else(unexpected)?;
+        self.describe(self.amend_headers(object_ref, change).await?).await
+    }
+
+    /// Changes a version in a versioned bucket. If a competing write makes the outcome unknown, the version is read
+    /// again to decide whether the change must be repeated.
+    async fn amend_headers(
+        &self,
+        object_ref: ObjectRef<'_>,
+        change: &InternalMetadataChange,
+    ) -> Result<FoundVersion, StoreError> {
+        let clock = &self.coordinator.env.clock;
+        let deadline = clock.monotonic() + Duration::from_millis(self.coordinator.limits.request_deadline_ms);
+        let mut original = self.locate(object_ref, Fetch::Head).await?;
+        let (id, _) = original.version.ok_or_else(unexpected)?;
         let amendment = ObjectChange {
             headers: change.clone(),
             ..ObjectChange::default()
         };
-        let result = self.amend(object_ref, (id, &object), amendment, ChangeCause::of_headers(change));
-        self.describe(result.await?.ok_or_else(unexpected)?).await
+        let (cause, mut was_uncertain) = (ChangeCause::of_headers(change), false);
+        loop {
+            let result = self.amend(object_ref, (id, &original.object), amendment.clone(), cause);
+            match result.await {
+                Ok(amended) => return amended.ok_or_else(unexpected),
+                Err(StoreError::OutcomeUnknown) if clock.monotonic() < deadline => was_uncertain = true,
+                Err(_) if was_uncertain => return Err(StoreError::OutcomeUnknown),
+                Err(error) => return Err(error),
+            }
+            let by_id = ObjectRef {
+                id: Some(id),
+                ..object_ref
+            };
+            match self.locate(by_id, Fetch::Head).await {
+                Ok(current) if !is_superseded(&original.object, &current.object, change) => original = current,
+                Ok(_) | Err(StoreError::NoSuchVersion | StoreError::DeleteMarker { .. }) => {
+                    original.object = amendment.amend(&original.object).ok_or_else(unexpected)?;
+                    return Ok(original);
+                }
+                Err(_) => return Err(StoreError::OutcomeUnknown),
+            }
+        }
     }
 
-    /// Changes an object in a bucket without versioning. A race that is lost to another write is retried until the
-    /// request deadline. Returns `None` if the bucket turns out to have versioning.
+    /// Changes an object in a bucket without versioning. After losing a race to another write, it
+    /// [holds](trellis_spec::hold) the key and retries. Returns `None` if the bucket turns out to have versioning.
     async fn swap_headers(
         &self,
         bucket: &BucketInfo,
@@ -79,6 +112,7 @@ impl Objects {
         let (clock, target) = (&self.coordinator.env.clock, BucketIndex::of(bucket).object(key));
         let deadline = clock.monotonic() + Duration::from_millis(self.coordinator.limits.request_deadline_ms);
         let (mut lost_attempt, mut lost_races, mut was_uncertain) = (None::<Attempt>, 0, false);
+        let hold = Hold::new(&self.coordinator);
         loop {
             // Once an attempt may have taken effect, no error may suggest that nothing was written.
             let mask_error = move |error| {
@@ -88,7 +122,7 @@ impl Objects {
                     error
                 }
             };
-            let found = self.coordinator.read_row(&target, Fetch::Full).await;
+            let found = self.coordinator.read_row_holding(&target, Fetch::Full, &hold).await;
             let found = found.map_err(|error| mask_error(read_failed(error)))?;
             self.buckets.check_gate(bucket, found.gate).await.map_err(mask_error)?;
             if found.gate.invalidates_unversioned_read::<NodeRules>() {
@@ -133,7 +167,10 @@ impl Objects {
                 op,
                 content: Content::Value(row),
                 cause: ChangeCause::of_headers(change),
-                mode: CommitMode::Replace { current: accepted.op },
+                mode: CommitMode::Replace {
+                    current: accepted.op,
+                    hold: Some(&hold),
+                },
             };
             let Outcome { result, event } = self.committer.commit(commit).await.map_err(mask_error)?;
             let is_uncertain = match result {
@@ -144,6 +181,7 @@ impl Objects {
             };
             was_uncertain |= is_uncertain;
             lost_races += 1;
+            hold.place();
             let is_past_deadline = clock.monotonic() >= deadline;
             if is_uncertain || (lost_races >= LOST_RACES_MAX && !is_past_deadline) {
                 lost_attempt = Some(Attempt {

@@ -5,17 +5,19 @@
 
 use std::ops::Bound;
 
+use trellis_cluster::KeyPage;
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::encryption::EtagKey;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{ObjectKey, Timestamp};
-use trellis_s3api::store::scan::{ObjectPage, Scan};
+use trellis_s3api::store::scan::{ObjectPage, Page, Scan};
 use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionPage, VersionScan};
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{RowKey, Summary};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::version::{Version, VersionId, Window};
+use trellis_spec::version::skip::Position;
+use trellis_spec::version::{Listed, Version, VersionId};
 
 use super::Versions;
 use super::convert::{client_id, modified, stored_id};
@@ -24,7 +26,7 @@ use crate::listing::scan::{SCAN_MIN_ROWS, just_after, listed_object};
 use crate::read_failed;
 
 impl Versions {
-    /// A page of current objects. It is empty, with a position to resume at, if all its keys have been deleted.
+    /// A page of current objects. Reads or skips deleted keys until it finds an object or the range ends.
     #[boxed]
     pub(crate) async fn scan_current(
         &self,
@@ -33,30 +35,40 @@ impl Versions {
         etags: &EtagKey,
     ) -> Result<ObjectPage, StoreError> {
         let (gate, limit) = (self.state(bucket).await?.gate, scan.limit.max(1));
-        let range = BucketIndex::of(bucket).keys(gate, &scan.prefix, first_key(&scan.from), limit.max(SCAN_MIN_ROWS));
-        let page = self.coordinator.list_current(&range).await.map_err(read_failed)?;
-        self.buckets.check_gate(bucket, page.gate).await?;
+        let mut range =
+            BucketIndex::of(bucket).keys(gate, &scan.prefix, first_key(&scan.from), limit.max(SCAN_MIN_ROWS));
+        let mut can_skip = true;
+        let page = loop {
+            let page = self.coordinator.list_current(&range).await.map_err(read_failed)?;
+            self.buckets.check_gate(bucket, page.gate).await?;
+            match &page.bound {
+                Some(bound) if page.keys.iter().all(|(_, summary)| summary.is_none()) => range.from = bound.clone(),
+                Some(_) | None => break page,
+            }
+            if can_skip {
+                match self.coordinator.skip_deleted_keys(&range).await {
+                    Some(Some(key)) if key != range.from => range.from = key,
+                    // Delete markers are versions, so only pages get past them.
+                    Some(Some(_)) | None => can_skip = false,
+                    Some(None) => return Ok(empty_page()),
+                }
+            }
+        };
 
-        let last_examined = page.keys.last().map(|(key, _)| key.clone());
+        let last_examined = page.bound.and(page.keys.last()).map(|(key, _)| key.clone());
         let mut objects = page
             .keys
             .into_iter()
             .filter_map(|(key, summary)| listed_object(text(key)?, summary?, etags));
         let entries: Vec<_> = objects.by_ref().take(limit).collect();
-        let resume = match (objects.next(), page.bound, last_examined) {
-            (Some(_), ..) => entries.last().map(|last| last.key.to_string()),
-            (None, None, _) => None,
-            (None, Some(_), Some(last)) => text(last),
-            // The page had only rows without a value. A position is exclusive, so the next page must provide it.
-            (None, Some(bound), None) => {
-                let from = text(bound).map_or(Bound::Unbounded, Bound::Included);
-                return self.scan_current(bucket, &Scan { from, ..scan.clone() }, etags).await;
-            }
+        let resume = match objects.next() {
+            Some(_) => entries.last().map(|last| last.key.to_string()),
+            None => last_examined.and_then(text),
         };
         Ok(ObjectPage { entries, resume })
     }
 
-    /// A page of versions and delete markers.
+    /// A page of versions and delete markers. Skips deleted versions until it finds a version or the range ends.
     #[boxed]
     pub async fn scan_versions(
         &self,
@@ -64,31 +76,36 @@ impl Versions {
         scan: &VersionScan,
         etags: &EtagKey,
     ) -> Result<VersionPage, StoreError> {
-        let (from, below) = self.start_of(bucket, scan).await?;
+        let (from, mut below) = self.start_of(bucket, scan).await?;
         let (gate, limit) = (self.state(bucket).await?.gate, scan.limit.max(1));
-        let range = BucketIndex::of(bucket).keys(gate, &scan.prefix, from, limit.max(SCAN_MIN_ROWS));
-        let page = self
-            .coordinator
-            .list_versions(&range, below)
-            .await
-            .map_err(read_failed)?;
-        self.buckets.check_gate(bucket, page.gate).await?;
+        let mut range = BucketIndex::of(bucket).keys(gate, &scan.prefix, from, limit.max(SCAN_MIN_ROWS));
+        let page = loop {
+            let page = self.coordinator.list_versions(&range, below).await;
+            let page = page.map_err(read_failed)?;
+            self.buckets.check_gate(bucket, page.gate).await?;
+            let is_empty = page.keys.iter().all(|(_, history)| history.versions.is_empty());
+            let Some(end) = end_of(&page).filter(|_| is_empty) else {
+                break page;
+            };
+            range.from = end.key;
+            (range.from, below) = match self.coordinator.skip_deleted_versions(&range, end.below).await {
+                Some(Some(next)) => (next.key, next.below),
+                Some(None) => return Ok(empty_page()),
+                None => break page,
+            };
+        };
 
-        let mut resume = page
-            .bound
-            .and_then(text)
-            .map(|key| VersionBound::Key(Bound::Included(key)));
+        let resume = end_of(&page).and_then(|Position { key, below }| {
+            Some(match below {
+                Some(below) => VersionBound::After(text(key)?, client_id(VersionId::Stamped(below))),
+                None => VersionBound::Key(Bound::Included(text(key)?)),
+            })
+        });
         let mut entries = Vec::new();
         for (key, history) in page.keys {
             let Some(key) = text(key).and_then(|key| ObjectKey::parse(key).ok()) else {
                 continue;
             };
-            if let Some(below) = history.bound.and_then(|bound| Window::at_or_below(bound, 1).below) {
-                resume = Some(VersionBound::After(
-                    key.to_string(),
-                    client_id(VersionId::Stamped(below)),
-                ));
-            }
             let mut newer = None;
             for version in history.versions {
                 if entries.len() == limit {
@@ -122,6 +139,17 @@ impl Versions {
         };
         Ok((key.clone().into_bytes(), below))
     }
+}
+
+/// The position after a page of versions, or `None` at the end of the range.
+fn end_of(page: &KeyPage<Listed<Summary>>) -> Option<Position> {
+    let within_key = (page.keys.last()).and_then(|(key, history)| Some(Position::at(key.clone(), history.bound?)));
+    within_key.or_else(|| page.bound.clone().map(|key| Position { key, below: None }))
+}
+
+fn empty_page<T, P>() -> Page<T, P> {
+    let (entries, resume) = (Vec::new(), None);
+    Page { entries, resume }
 }
 
 /// A full page. It resumes at a stamp, because the position of a null version would have to be looked up.

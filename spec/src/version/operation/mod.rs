@@ -6,6 +6,7 @@
 //! The key's *current row* holds a copy of its current version. A version is *pending* until it is *activated*, which
 //! makes it live.
 
+mod delegation;
 mod null;
 mod read;
 mod repair;
@@ -15,6 +16,7 @@ mod write;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
+use self::delegation::Role;
 use self::read::ReadGoal;
 use self::repair::Scope;
 use super::change::{Proposal, Update, UpdateKind};
@@ -69,6 +71,7 @@ pub struct Operation<P, C, R> {
     rejected: Vec<Stamp>,
     /// Whether the read in progress has been replaced by settling, because a replica abstained.
     settles_instead: bool,
+    role: Role<P>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -148,6 +151,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             repairs: Vec::new(),
             rejected: Vec::new(),
             settles_instead: false,
+            role: Role::Standalone,
         }
     }
 
@@ -196,6 +200,9 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     }
 
     fn start(&mut self) -> Step<P> {
+        if let Role::Repairing(task) = &self.role {
+            return self.start_task((**task).clone());
+        }
         match self.command.clone() {
             Command::Put(new) => self.put(&new, false),
             Command::PutNull(new) => self.put(&new, true),
@@ -374,9 +381,11 @@ impl<P: Value, C: Condition<P>, R: Rules> Machine<Input<P>> for Operation<P, C, 
         match input {
             Input::Start(stamp) | Input::Stamp(stamp) => self.on_stamp(stamp),
             Input::Response(round, from, response) => self.on_response(round, from, response),
+            Input::Timeout if matches!(self.phase, Phase::Scanning(_)) => self.compare_snapshots(true),
             Input::Timeout => self.drive(register::Input::Patience),
             Input::View(sets) => {
                 self.sets = sets.clone();
+                self.discard_tasks();
                 // The promises on which the activation of a null version rests are void in a new view.
                 if matches!(self.phase, Phase::Scanning(_) | Phase::ActivatingNull(_)) {
                     return self.scan();

@@ -4,6 +4,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use super::delegation::{Role, Subset};
 use super::read::ReadGoal;
 use super::{Operation, Phase};
 use crate::flaw::{Flaw, Rules};
@@ -13,13 +14,13 @@ use crate::stamp::Stamp;
 use crate::version::change::UpdateKind;
 use crate::version::command::{Command, Condition, Outcome, Step};
 use crate::version::message::{Request, Snapshot};
-use crate::version::reconcile::{Plan, Repair, plan, plan_newest};
+use crate::version::reconcile::{Plan, Repair, plan_newest, plan_window};
 use crate::version::row::{RowId, State, Version, VersionId, ballot_of, version_in};
 use crate::version::window::{Listed, Window};
 
 /// The factor by which the search for the newest live version grows its window, and the limit of that growth.
 const WINDOW_GROWTH: u32 = 8;
-const WINDOW_MAX: u32 = 1000;
+pub(super) const WINDOW_MAX: u32 = 1000;
 
 /// The rows that a scan requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -34,6 +35,9 @@ pub(super) enum Scope {
 
 impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     pub(super) fn scan(&mut self) -> Step<P> {
+        if matches!(self.role, Role::Repairing(_)) {
+            return Step::Done(Outcome::Completed);
+        }
         self.enter(Phase::Scanning(BTreeMap::new()));
         self.start_round(0);
         Step::Send {
@@ -63,6 +67,22 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
             return Step::Wait;
         };
         snapshots.entry(from).or_insert(snapshot);
+        self.compare_snapshots(false)
+    }
+
+    pub(super) fn plan(&self, snapshots: Vec<&Snapshot<P>>) -> Plan<P> {
+        match self.listing_window() {
+            Some(window) => plan_window::<P, R>(snapshots, window),
+            None => plan_newest::<P, R>(snapshots, self.window()),
+        }
+    }
+
+    /// Continues a scan once a quorum has responded. Until the straggler timeout, it waits for further replicas if they
+    /// could make repairs unnecessary.
+    pub(super) fn compare_snapshots(&mut self, has_timed_out: bool) -> Step<P> {
+        let Phase::Scanning(snapshots) = &self.phase else {
+            return Step::Wait;
+        };
         let vote = |node| {
             if snapshots.contains_key(&node) {
                 Vote::Yes
@@ -73,13 +93,32 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         if self.sets.verdict(vote) != Verdict::Reached {
             return Step::Wait;
         }
-        let snapshots: Vec<Snapshot<P>> = core::mem::take(snapshots).into_values().collect();
+        let plan = self.plan(snapshots.values().collect());
+        let subset = match plan {
+            Plan::Consistent(_) => Subset::Missing,
+            Plan::Repair(_) => self.consistent_subset(),
+        };
+        if matches!(subset, Subset::Undecided) && !has_timed_out {
+            return Step::Wait;
+        }
+        let Phase::Scanning(snapshots) = &mut self.phase else {
+            return Step::Wait;
+        };
+        let mut snapshots = core::mem::take(snapshots);
+        let plan = match subset {
+            Subset::Consistent(nodes) => {
+                snapshots.retain(|node, _| nodes.contains(node));
+                self.plan(snapshots.values().collect())
+            }
+            Subset::Undecided | Subset::Missing => plan,
+        };
+        self.follow(plan, &snapshots.into_values().collect::<Vec<_>>())
+    }
+
+    fn follow(&mut self, plan: Plan<P>, snapshots: &[Snapshot<P>]) -> Step<P> {
         let ballots = snapshots.iter().map(|snapshot| ballot_of(snapshot.current.as_ref()));
         let current = ballots.max().unwrap_or_default();
-        let plan = match self.listing_window() {
-            Some(window) => plan::<P, R>(&snapshots, window),
-            None => plan_newest::<P, R>(&snapshots, self.window()),
-        };
+        self.allow_skip(false);
         match plan {
             Plan::Consistent(listed) => self.on_consistent(listed, &snapshots[0]),
             Plan::Repair(_) if matches!(self.scope, Scope::Older(_, scanned_ballot) if scanned_ballot != current) => {
@@ -93,8 +132,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
                 if let [Repair::Read(RowId::Current) | Repair::SetCurrent { .. }] = repairs[..] {
                     self.scope = Scope::Initial;
                 }
-                self.repairs = repairs;
-                self.next_repair()
+                self.repair(repairs, snapshots)
             }
         }
     }
@@ -105,6 +143,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         self.scope = bound.map_or(Scope::Newest, |bound| {
             Scope::Older(Window::at_or_below(bound, limit), current)
         });
+        self.allow_skip(true);
         self.scan()
     }
 

@@ -1,6 +1,7 @@
 //! Fixtures for the tests of [versioning](super): a payload with an inline body, and three replicas that respond
 //! immediately.
 
+mod delegation;
 mod lock;
 mod operation;
 mod replica;
@@ -46,6 +47,10 @@ struct Cluster {
     forced_at: Option<u32>,
     /// The first replica returns at most this number of stamped rows per scan.
     scan_rows_max: u32,
+    /// Whether operations delegate their repairs.
+    delegates: bool,
+    /// The stamp below which the next search continues when it skips.
+    skip_to: Option<Stamp>,
     /// The stamps that the last operation was given as possible creation stamps.
     creation_stamps: Vec<Stamp>,
     /// The round trips of the last operation.
@@ -102,6 +107,8 @@ impl Cluster {
             rounds_max: u32::MAX,
             forced_at: None,
             scan_rows_max: u32::MAX,
+            delegates: false,
+            skip_to: None,
             creation_stamps: Vec::new(),
             rounds: 0,
             rejected: Vec::new(),
@@ -124,10 +131,29 @@ impl Cluster {
         let sets = ReplicaSets::new(vec![(0..3).map(NodeId).collect()]);
         let op = self.op.unwrap_or(OpId(u128::from(self.operations).to_le_bytes()));
         let mut operation = Operation::<_, _, Sound>::new(command, sets, op, u64::MAX);
+        if self.delegates {
+            operation = operation.delegating();
+        }
         let mut issuer = Issuer::new(Incarnation(2 * u64::from(self.operations)));
         self.creation_stamps = vec![issuer.issue(self.clock_us, Stamp::ZERO)];
-        let mut step = operation.on(Input::Start(self.creation_stamps[0]));
+        self.drive(operation, self.creation_stamps[0], &mut issuer)
+    }
+
+    fn drive(
+        &mut self,
+        mut operation: Operation<Object, ExpectName, Sound>,
+        stamp: Stamp,
+        issuer: &mut Issuer,
+    ) -> Outcome<Object> {
+        let mut step = operation.on(Input::Start(stamp));
         loop {
+            for repair in operation.take_repairs() {
+                let stamp = issuer.issue(self.clock_us, Stamp::ZERO);
+                assert_eq!(self.drive(repair, stamp, issuer), Outcome::Completed);
+            }
+            if let Some(below) = self.skip_to.take_if(|_| operation.skippable().is_some()) {
+                step = operation.skip(below, true);
+            }
             step = match step {
                 Step::Send { round, .. } if round > self.rounds_max => operation.on(Input::Deadline),
                 Step::Send { round, .. } if Some(round) == self.forced_at => {

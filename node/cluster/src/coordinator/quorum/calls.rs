@@ -13,8 +13,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use trellis_env::tags::message::HOLD;
 use trellis_env::{Boxed, Env};
-use trellis_link::{Lane, LinkError, Message, Network, PeerId, SINCE_CONDITION, SINCE_PARTS_OF_BLOCKS};
+use trellis_link::{Lane, LinkError, Message, Network, PeerId, SINCE_CONDITION, SINCE_HOLDS, SINCE_PARTS_OF_BLOCKS};
+use trellis_spec::hold::HoldId;
 use trellis_spec::layout::{Partition, Refusal, View};
 use trellis_spec::peer::{CallReply, Envelope};
 use trellis_spec::quorum::NodeId;
@@ -66,6 +68,18 @@ impl Calls {
         envelope: Envelope,
         payload: Payload,
     ) -> Boxed<'static, ReplyWithBody> {
+        self.call_holding(node, lane, envelope, payload, None)
+    }
+
+    /// Like [`Self::call`]. If `holder` is set, the call holds its key on a node that supports holds.
+    pub(in crate::coordinator) fn call_holding(
+        &self,
+        node: NodeId,
+        lane: Lane,
+        envelope: Envelope,
+        payload: Payload,
+        holder: Option<HoldId>,
+    ) -> Boxed<'static, ReplyWithBody> {
         let is_refused = self.replica.peer_trust().is_some_and(PeerTrust::is_refused);
         if is_refused || self.layouts().now().fenced().is_some() {
             // Using only the other replicas would be safe, but a visible failure moves clients to a healthy node.
@@ -80,7 +94,7 @@ impl Calls {
                 while envelope.call.needs_floor() && replica.is_entering(partition) {
                     replica.sleep(resend_delay).await;
                 }
-                replica.serve_own_call(envelope, payload).await
+                replica.serve_own_call(envelope, payload, holder).await
             });
         }
         let calls = self.clone();
@@ -88,6 +102,13 @@ impl Calls {
             head: encode(&envelope),
             body: payload.into_bytes(),
         };
+        let holding = holder.map(|id| {
+            let body = message.body.clone();
+            Box::new(Message {
+                body,
+                ..tagged(HOLD, &(id, &envelope))
+            })
+        });
         Box::pin(async move {
             // The request's view may depend on this node's own sync announcements. They raise the peer's view, so a
             // crash here must not undo them.
@@ -95,7 +116,7 @@ impl Calls {
                 return (CallReply::Failed, Bytes::new());
             }
             loop {
-                let received = calls.send(node, lane, &message).await;
+                let received = calls.send(node, lane, &message, holding.as_deref()).await;
                 match &received.0 {
                     CallReply::Refused(Refusal::NeedLayout(version)) => {
                         calls.deferred.add(node, lane, message.size_bytes());
@@ -134,13 +155,17 @@ impl Calls {
         })
     }
 
-    /// Resends a message until there is a reply.
-    async fn send(&self, node: NodeId, lane: Lane, message: &Message) -> ReplyWithBody {
+    /// Resends a message until there is a reply. A peer that supports holds receives `holding` instead.
+    async fn send(&self, node: NodeId, lane: Lane, message: &Message, holding: Option<&Message>) -> ReplyWithBody {
         let Some(peer) = self.peer_of(node) else {
             return (CallReply::Failed, Bytes::new());
         };
         loop {
-            match self.network.call(peer, lane, message.clone()).await {
+            let call = match holding.filter(|_| self.network.version(peer) >= SINCE_HOLDS) {
+                Some(holding) => self.network.call_since(SINCE_HOLDS, peer, lane, holding.clone()),
+                None => self.network.call(peer, lane, message.clone()),
+            };
+            match call.await {
                 Ok(reply) => return decode_reply(reply),
                 Err(LinkError::NotConnected | LinkError::Lost) => self.env.clock.sleep(self.resend_delay).await,
                 Err(error @ LinkError::TooLarge { .. }) => {

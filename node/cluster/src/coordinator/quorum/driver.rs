@@ -129,6 +129,17 @@ impl<'a> Quorum<'a> {
         }
     }
 
+    /// Discards the calls and replies so far, for a new attempt that numbers its rounds from the start. The deadline
+    /// keeps running.
+    pub(in crate::coordinator) fn restart(&mut self) {
+        (self.calls, self.tracker) = Default::default();
+    }
+
+    /// Completes at the deadline, for a driver that waits for something other than replies.
+    pub(in crate::coordinator) async fn deadline(&mut self) {
+        poll_fn(|context| self.poll_deadline(context)).await;
+    }
+
     /// Adds an outstanding call.
     pub(in crate::coordinator) fn add_call(&mut self, call: Boxed<'static, RoundReply>) {
         self.calls.push(call);
@@ -179,7 +190,8 @@ impl<'a> Quorum<'a> {
     }
 
     fn move_to(&mut self, place: Place) -> ReplicaSets {
-        self.place = place;
+        let holder = self.place.holder.take();
+        self.place = Place { holder, ..place };
         self.place.sets.clone()
     }
 

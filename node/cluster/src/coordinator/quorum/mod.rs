@@ -3,6 +3,7 @@
 pub(crate) mod calls;
 pub(crate) mod contact;
 pub(crate) mod driver;
+pub(crate) mod hold;
 pub(crate) mod misses;
 pub(crate) mod poll;
 mod progress;

@@ -5,30 +5,23 @@
 //! is a partition with its replicas under one view. A *gate* is the row that rejects writes while a bucket is being
 //! deleted, and records whether it has versioning.
 
-use std::time::Duration;
-
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;
-use trellis_env::seeded::NodeRules;
-use trellis_link::{Lane, SINCE_SKIPS, SINCE_SUMMARIES};
+use trellis_link::{Lane, SINCE_SUMMARIES};
 use trellis_spec::gate::Gate;
-use trellis_spec::listing::{ListingStep, Page, ReplyFilter, Skip, SkipStep};
-use trellis_spec::machine::Machine;
-use trellis_spec::peer::{Call, CallReply};
+use trellis_spec::listing::{ListingStep, Page, ReplyFilter};
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, Row, RowKey};
 use trellis_spec::shard::relocate;
 use trellis_spec::trace::ListingEvent;
 
-use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::recorded;
 use crate::coordinator::routing::place::{Place, Spread, Target};
 use crate::coordinator::routing::route::is_redirection;
 use crate::coordinator::rows::operations::ClusterError;
+use crate::coordinator::{Coordinator, REPAIR_BATCH_ROWS};
 use crate::replica::cells::summary::{Listable, Span, map_accepted};
 
-/// The maximum number of tombstones that one round trip skips. A replica that has to read them takes about a second.
-const SKIPPED_MAX: u64 = 1 << 20;
 /// A page that is not full ends after this many shards, so that it is read within the deadline of one request.
 const SHARDS_PER_PAGE_MAX: usize = 4;
 
@@ -68,63 +61,6 @@ impl Coordinator {
     #[boxed]
     pub async fn list_unrepaired(&self, span: &Span, filter: ReplyFilter) -> Result<Listed, ClusterError> {
         self.scan_with_deadline(span, filter).await
-    }
-
-    /// The key after the tombstones at the start of the range, as far as a majority has the same ones. Returns `None`
-    /// if no majority responds; the caller can still read pages.
-    pub async fn skip_deleted(&self, span: &Span) -> Option<RowKey> {
-        let (deadline, mut limit) = (Duration::from_millis(self.limits.request_deadline_ms), SKIPPED_MAX);
-        while limit >= span.limit as u64 {
-            match self.env.timeout(deadline, self.skip(span, limit)).await.ok()? {
-                SkipStep::To(key) => return Some(key.unwrap_or_else(|| span.to.clone())),
-                SkipStep::Differing { fewest } => limit = fewest / 4,
-                SkipStep::Wait => return None,
-            }
-        }
-        Some(span.from.clone())
-    }
-
-    /// Queries a majority once for the run of at most `limit` tombstones at the start of the range.
-    async fn skip(&self, span: &Span, limit: u64) -> SkipStep<RowKey> {
-        let place = self.place_row(&span.placement, &span.from, Spread::Majorities);
-        // Digests include the stored keys, so two shards never agree.
-        if place.is_joint() {
-            return SkipStep::Wait;
-        }
-        // The nodes that support skipping may not be an online majority, and the request would then wait for its
-        // deadline.
-        if !place
-            .sets
-            .members()
-            .iter()
-            .all(|node| self.calls.supports(*node, SINCE_SKIPS))
-        {
-            return SkipStep::Wait;
-        }
-        let mut skip = Skip::<_, NodeRules>::new(place.sets.clone());
-        let (mut calls, end) = (FuturesUnordered::new(), place.row_end(&span.from, &span.to));
-        for node in self.nearest_first(place.sets.members()) {
-            let (from, to) = (span.from.clone(), end.as_ref().unwrap_or(&span.to).clone());
-            let pending_reply = self.call_member(&place, node, Lane::Control, Call::Skip { from, to, limit });
-            calls.push(async move { (node, pending_reply.await.0) });
-        }
-        while let Some((node, reply)) = calls.next().await {
-            let CallReply::Deleted(mut deleted) = reply else {
-                match self.redirect(&place, &span.from, &reply).await {
-                    Some(_) => break,
-                    None => continue,
-                }
-            };
-            if let Some((until, bucket)) = deleted.until.as_mut().zip(place.sharded_bucket()) {
-                relocate(until, bucket);
-            }
-            match skip.on((node, deleted)) {
-                SkipStep::Wait => {}
-                SkipStep::To(key) => return SkipStep::To(key.or(end)),
-                differing @ SkipStep::Differing { .. } => return differing,
-            }
-        }
-        SkipStep::Wait
     }
 
     async fn scan_with_deadline<V: Listable>(
@@ -220,15 +156,16 @@ impl Coordinator {
         Scan::Failed(ClusterError::Unreached)
     }
 
-    /// Repairs every suspect by reading it, with bounded concurrency.
+    /// Repairs every suspect by reading it, in concurrent batches.
     async fn repair_suspects<V: Listable>(
         &self,
         span: &Span,
         mut listed: Listed<V>,
     ) -> Result<Listed<V>, ClusterError> {
-        const REPAIR_CONCURRENCY: usize = 32;
         let suspects = listed.page.suspects.clone();
+        let count = suspects.len();
         let reads = suspects.into_iter().map(|key| async move {
+            let _permit = self.repair_permit(count).await;
             let target = Target {
                 address: Address {
                     placement: span.placement,
@@ -238,7 +175,7 @@ impl Coordinator {
             };
             (key, self.read_row(&target, Fetch::Head).await)
         });
-        let mut reads = futures_util::stream::iter(reads).buffer_unordered(REPAIR_CONCURRENCY);
+        let mut reads = futures_util::stream::iter(reads).buffer_unordered(REPAIR_BATCH_ROWS);
         while let Some((key, row)) = reads.next().await {
             let row = row?.accepted.and_then(|accepted| map_accepted(accepted, V::of));
             listed.page.resolve_suspect(&key, row);

@@ -2,5 +2,6 @@
 
 pub(crate) mod listing;
 pub(crate) mod search;
+mod skip;
 pub(crate) mod usage;
 pub(crate) mod version_listing;

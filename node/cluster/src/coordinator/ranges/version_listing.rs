@@ -25,18 +25,15 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::version::Listed;
 use trellis_spec::version::page::{CurrentPage, KeyListing, merge_versions, suspect_disagreeing};
 
-use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::Spread;
 use crate::coordinator::routing::route::is_redirection;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::coordinator::versions::{KeyCommand, KeyOptions, KeyOutcome, KeyTarget};
+use crate::coordinator::{Coordinator, REPAIR_BATCH_ROWS};
 use crate::replica::cells::summary::summarize;
 use crate::replica::rows::search::hit;
 use crate::replica::versions::convert::map_version;
-
-/// The number of keys that a listing reconciles concurrently.
-const RECONCILE_CONCURRENCY: usize = 32;
 
 /// A page of keys.
 pub struct KeyPage<T> {
@@ -77,7 +74,7 @@ impl Coordinator {
             return self.merge_current(range, call, page_in, convert_row, hit).await;
         }
         // Older nodes list only summaries, so each object is read.
-        let limit = range.limit.min(4 * RECONCILE_CONCURRENCY as u32);
+        let limit = range.limit.min(REPAIR_BATCH_ROWS as u32);
         let KeyPage { keys, bound, gate } = self.list_current(&KeyRange { limit, ..range.clone() }).await?;
         let live = keys.into_iter().filter_map(|(key, summary)| summary.map(|_| key));
         let keys = self
@@ -139,7 +136,7 @@ impl Coordinator {
             };
             Ok((key, current.and_then(|version| version.body.object().map(convert))))
         });
-        reads.buffer_unordered(RECONCILE_CONCURRENCY).try_collect().await
+        reads.buffer_unordered(REPAIR_BATCH_ROWS).try_collect().await
     }
 
     /// The versions of each key in a page of the range. For its first key, only versions below `below` are listed. The
@@ -186,7 +183,7 @@ impl Coordinator {
             };
             Ok((key, listed))
         });
-        let mut keys: Vec<_> = listings.buffer_unordered(RECONCILE_CONCURRENCY).try_collect().await?;
+        let mut keys: Vec<_> = listings.buffer_unordered(REPAIR_BATCH_ROWS).try_collect().await?;
         keys.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
         if let Some(last_index) = keys.iter().position(|(_, listed)| listed.bound.is_some()) {
             keys.truncate(last_index + 1);
@@ -194,12 +191,20 @@ impl Coordinator {
         Ok(KeyPage { keys, bound, gate })
     }
 
-    async fn run_on_key(&self, range: &KeyRange, key: &[u8], command: KeyCommand) -> Result<KeyOutcome, ClusterError> {
+    pub(super) async fn run_on_key(
+        &self,
+        range: &KeyRange,
+        key: &[u8],
+        command: KeyCommand,
+    ) -> Result<KeyOutcome, ClusterError> {
         let (bucket, shard, key, gate) = (range.bucket, range.shard, key.to_vec(), range.gate);
         let key = VersionedKey { bucket, shard, key };
-        self.run_key(&KeyTarget { key, gate }, command, KeyOptions::default())
-            .await
-            .outcome
+        let options = KeyOptions {
+            // The page has already shown that the key's versions differ.
+            is_contended: matches!(command, KeyCommand::List(_)),
+            ..KeyOptions::default()
+        };
+        self.run_key(&KeyTarget { key, gate }, command, options).await.outcome
     }
 
     /// The pages of a quorum, all under one view and shard map. `bound_of` gives access to the bound of a page, which

@@ -14,6 +14,7 @@ use trellis_spec::row::{Address, Placement, RowKey, gate_of};
 
 use super::route::ShardRoute;
 use crate::coordinator::Coordinator;
+use crate::coordinator::quorum::hold::{Hold, Holder};
 use crate::replica::fencing::RequestContext;
 
 /// A row, and the gate that writes to it must pass.
@@ -34,11 +35,13 @@ impl Target {
 }
 
 /// The row that an attempt operates on, within a known partition.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub struct Subject<'a> {
     pub key: &'a RowKey,
     /// The gate that writes to it must pass.
     pub gate: Option<&'a RowKey>,
+    /// The hold with which the attempt takes priority over writers once it has lost to them.
+    pub hold: Option<&'a Hold<'a>>,
 }
 
 impl<'a> From<&'a Target> for Subject<'a> {
@@ -46,6 +49,7 @@ impl<'a> From<&'a Target> for Subject<'a> {
         Subject {
             key: &target.address.key,
             gate: target.gate.as_ref(),
+            hold: None,
         }
     }
 }
@@ -62,6 +66,8 @@ pub struct Place {
     pub(in crate::coordinator) spread: Spread,
     /// Set for the rows of a bucket that has shards. While they move, `sets` include the replicas of the destination.
     pub(in crate::coordinator) route: Option<Arc<ShardRoute>>,
+    /// Set if the requests to this place hold their key.
+    pub(in crate::coordinator) holder: Option<Arc<Holder>>,
 }
 
 impl Place {
@@ -121,6 +127,7 @@ impl Coordinator {
             sets,
             spread,
             route: None,
+            holder: None,
         }
     }
 

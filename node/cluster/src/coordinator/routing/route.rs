@@ -146,6 +146,16 @@ impl Coordinator {
         self.place_of(self.partition_of(&Placement::Index(shard, 0)), spread)
     }
 
+    /// The source and the destination of a joint place, each with its own quorum. Any other place is returned as it is.
+    pub(in crate::coordinator) fn separate_shards(&self, place: Place) -> Vec<Place> {
+        let joint = (place.route.as_ref()).and_then(|route| Some([&route.header, &route.destination.as_ref()?.header]));
+        let shard = |header: &Header| (self.place_shard(header.fence.shard, place.spread)).with_header(header.clone());
+        match joint {
+            Some(headers) => headers.map(shard).into(),
+            None => vec![place],
+        }
+    }
+
     fn place_in(&self, map: &ShardMap, key: &[u8], spread: Spread) -> Place {
         let route = map.route::<NodeRules>(key);
         let mut place = self.place_shard(route.shard, spread);
@@ -202,8 +212,9 @@ impl Coordinator {
         lane: Lane,
         call: Call,
     ) -> Boxed<'static, ReplyWithBody> {
+        let holder = place.holder.as_ref().map(|holder| holder.enlist(place.node_of(member)));
         let Some(route) = &place.route else {
-            return self.call(member, lane, place.envelope(call), Payload::Nothing);
+            return (self.calls).call_holding(member, lane, place.envelope(call), Payload::Nothing, holder);
         };
         let (node, place, header) = match route.destination_of(member) {
             Some((destination, node)) => (node, &destination.place, &destination.header),
@@ -211,7 +222,7 @@ impl Coordinator {
         };
         let call = Box::new(relocated(call, header.fence.shard));
         let envelope = place.envelope(Call::Shard(Box::new(header.clone())));
-        self.call(node, lane, envelope, Payload::Call(call))
+        (self.calls).call_holding(node, lane, envelope, Payload::Call(call), holder)
     }
 }
 

@@ -19,7 +19,8 @@ use trellis_spec::trace::Guarded;
 
 use super::local::Replicas;
 use super::operations::ClusterError;
-use crate::coordinator::routing::place::Target;
+use crate::coordinator::quorum::hold::Hold;
+use crate::coordinator::routing::place::{Subject, Target};
 use crate::coordinator::{Contention, Coordinator};
 
 /// The result of a compare-and-swap.
@@ -53,12 +54,37 @@ impl Coordinator {
     /// Runs a compare-and-swap whose change `pending_swap` supplies while the promises are being collected.
     ///
     /// It does not take the key's lock, because a caller that holds the lock of another key could deadlock with itself.
-    pub async fn swap_row_when<E: From<ClusterError> + Send>(
+    pub fn swap_row_when<E: From<ClusterError> + Send>(
         &self,
         target: &Target,
         op: OpId,
         until_us: u64,
         pending_swap: impl Future<Output = Result<Swap, E>> + Send,
+    ) -> impl Future<Output = Result<Swapped, E>> {
+        self.run_swap(target, op, until_us, pending_swap, None)
+    }
+
+    /// Like [`Self::swap_row`], but holds the row once it has lost to a writer. It does not take the key's lock, whose
+    /// owner may be waiting for that hold.
+    #[boxed]
+    pub async fn swap_row_holding<'a>(
+        &'a self,
+        target: &'a Target,
+        op: OpId,
+        swap: Swap,
+        hold: &'a Hold<'a>,
+    ) -> Result<Swapped, ClusterError> {
+        self.run_swap(target, op, u64::MAX, async { Ok(swap) }, Some(hold))
+            .await
+    }
+
+    async fn run_swap<E: From<ClusterError> + Send>(
+        &self,
+        target: &Target,
+        op: OpId,
+        until_us: u64,
+        pending_swap: impl Future<Output = Result<Swap, E>> + Send,
+        hold: Option<&Hold<'_>>,
     ) -> Result<Swapped, E> {
         self.check_clock().await?;
         let place = self.place_at(&target.address);
@@ -77,7 +103,7 @@ impl Coordinator {
         };
         let result = self
             .run_when(
-                target.into(),
+                Subject { hold, ..target.into() },
                 place,
                 attempt,
                 first_stamp,

@@ -7,6 +7,7 @@
 use std::ops::ControlFlow;
 
 use trellis_env::Boxed;
+use trellis_spec::hold::Escalation;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Fetch, Input, Request, Step};
@@ -16,6 +17,7 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::trace::Traced;
 
 use crate::coordinator::quorum::driver::{AttemptResult, Event, Quorum, Timeout};
+use crate::coordinator::quorum::hold::Hold;
 use crate::coordinator::quorum::recorded;
 use crate::coordinator::quorum::replies::proposes;
 use crate::coordinator::quorum::retry::Retries;
@@ -50,6 +52,7 @@ impl Coordinator {
         let attempt = &mut recorded::attempt(self.replica.recorder(), row, &place, attempt);
         let mut quorum = Quorum::new(self, place);
         let mut retries = Retries::new(self.env.clock.monotonic());
+        let mut escalation = Escalation::new(row.hold.is_some_and(Hold::is_placed));
         let (mut stamp, mut step) = (first_stamp, attempt.on(Input::Start(first_stamp)));
         loop {
             let input = match step {
@@ -59,6 +62,10 @@ impl Coordinator {
                     if is_deferred && self.await_reconciliation().await.is_err() {
                         Some(Input::Deadline)
                     } else {
+                        escalation.on_request(broadcast.audience, &broadcast.request);
+                        if let Some(hold) = row.hold.filter(|_| escalation.is_holding()) {
+                            hold.attach(&mut quorum.place);
+                        }
                         let call_for = &mut |node: NodeId, needs_body: bool| {
                             let request = request_for(&broadcast.request, needs_body);
                             attempt.record_event(|run| run.record_sent(node, &request));
@@ -78,11 +85,19 @@ impl Coordinator {
                     Some(Input::Deadline)
                 }
                 Step::Again { above } => {
-                    self.back_off(&mut retries, contention).await;
+                    let retry = row
+                        .hold
+                        .and_then(|hold| hold.on_rejection(&mut escalation, &quorum.place));
+                    if retry.is_none_or(|retry| retry.needs_backoff) {
+                        self.back_off(&mut retries, contention).await;
+                    }
                     // Stay above the previous stamp even if the clock went back. Otherwise an earlier value that a
                     // minority accepted could override the one that is acknowledged now.
                     stamp = self.stamp(above.max(stamp));
-                    Some(Input::Again(stamp))
+                    match row.hold.zip(retry).is_some_and(|(hold, retry)| hold.ends_read(retry)) {
+                        true => Some(Input::Deadline),
+                        false => Some(Input::Again(stamp)),
+                    }
                 }
                 Step::Wait => self.next_input(&mut quorum, row, &mut ready).await,
             };

@@ -20,6 +20,7 @@ use trellis_spec::row::{Row, gate_of};
 use trellis_spec::stamp::Stamp;
 use trellis_storage::StorageFault;
 
+use crate::coordinator::quorum::hold::Hold;
 use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::{Place, Spread, Subject, Target};
 use crate::coordinator::{AttemptResult, Contention, Coordinator};
@@ -79,8 +80,27 @@ impl Found {
 impl Coordinator {
     /// A linearizable read.
     pub async fn read_row(&self, target: &Target, fetch: Fetch) -> Result<Found, ClusterError> {
-        let place = self.place_at(&target.address);
-        self.read_at(place, target.into(), fetch).await
+        self.read_row_holding(target, fetch, &Hold::new(self)).await
+    }
+
+    /// Like [`Self::read_row`], for an operation that keeps its hold across several steps.
+    pub async fn read_row_holding(
+        &self,
+        target: &Target,
+        fetch: Fetch,
+        hold: &Hold<'_>,
+    ) -> Result<Found, ClusterError> {
+        let row = Subject {
+            hold: Some(hold),
+            ..target.into()
+        };
+        loop {
+            hold.start_read();
+            let result = self.read_at(self.place_at(&target.address), row, fetch).await;
+            if !hold.finish_read() {
+                return result;
+            }
+        }
     }
 
     /// Whether this node's replica of the row is corrupt. It explains a failed read.
@@ -111,6 +131,7 @@ impl Coordinator {
         let row = Subject {
             key: &key,
             gate: gate.as_ref(),
+            hold: None,
         };
         self.read_at(place, row, Fetch::Head).await
     }

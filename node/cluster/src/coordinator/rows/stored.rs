@@ -74,6 +74,7 @@ impl Coordinator {
         let row = Subject {
             key,
             gate: gate.as_ref(),
+            hold: None,
         };
         let settle: Settle<Row, NodeRules> = Settle::new(place.sets.clone(), 0);
         self.run(row, place, settle, self.stamp(above), contention)

@@ -8,6 +8,7 @@
 //! A *place* is a partition with its replicas in the active layouts.
 
 pub(crate) mod attempt_log;
+mod repairs;
 
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
 use trellis_spec::gate::{Gate, GateState};
+use trellis_spec::hold::{Escalation, Retry};
 use trellis_spec::machine::Machine;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::register::{Accepted, Audience, Content, OpId, Reply, Request as RowRequest};
@@ -24,9 +26,10 @@ use trellis_spec::version::pin::Clause;
 use trellis_spec::version::{self, Input, Operation, Request, Response, RowId, Step, VersionId};
 
 use super::quorum::driver::{Event, Quorum, Timeout};
+use super::quorum::hold::Hold;
 use super::quorum::replies::proposes;
 use super::quorum::retry::Retries;
-use super::routing::place::Spread;
+use super::routing::place::{Place, Spread};
 use super::rows::driver::request_for;
 use super::rows::operations::ClusterError;
 use super::versions::attempt_log::AttemptLogs;
@@ -36,6 +39,7 @@ use super::{Contention, Coordinator};
 pub type KeyCommand = version::Command<Object, ObjectChange>;
 /// The outcome of a [`KeyCommand`].
 pub type KeyOutcome = version::Outcome<Object>;
+type KeyOperation = Operation<Object, ObjectChange, NodeRules>;
 
 /// A key of a versioned bucket, and the bucket's gate as this node knows it.
 #[derive(Debug, Clone)]
@@ -54,6 +58,8 @@ pub struct KeyOptions<'a> {
     pub needs_all_replicas: bool,
     /// The addition to a command that deletes or amends a version.
     pub clause: Clause,
+    /// Whether a read or a listing [holds](trellis_spec::hold) the key from its first request.
+    pub is_contended: bool,
     /// The logs that must contain each creation stamp before it is used.
     pub logs: Option<&'a mut AttemptLogs>,
     /// The only creation stamp that the operation may use. It was issued earlier in the request, which is equivalent to
@@ -68,6 +74,7 @@ impl Default for KeyOptions<'_> {
             until_us: u64::MAX,
             needs_all_replicas: false,
             clause: Clause::None,
+            is_contended: false,
             logs: None,
             reserved_stamp: None,
         }
@@ -93,9 +100,16 @@ struct Driver<'a> {
     coordinator: &'a Coordinator,
     target: &'a KeyTarget,
     options: KeyOptions<'a>,
-    operation: Operation<Object, ObjectChange, NodeRules>,
+    operation: KeyOperation,
     quorum: Quorum<'a>,
     contention: Contention,
+    /// Set if the operation takes priority over writers once it has lost to them.
+    hold: Option<&'a Hold<'a>>,
+    escalation: Escalation,
+    /// The command, if it only reads and can therefore start again.
+    reread: Option<KeyCommand>,
+    /// The number of retries after which the operation is abandoned, and counts as completed.
+    retries_max: u32,
     stamp: Stamp,
     /// Why a stamp could not be supplied.
     failure: Option<ClusterError>,
@@ -138,20 +152,19 @@ impl Coordinator {
             false => Spread::Majorities,
         };
         let place = self.place_key(target.key.bucket, &target.key.key, spread);
+        let hold = Hold::new(self);
+        let may_hold = is_read(&command) || matches!(command, KeyCommand::Amend(..));
+        let reread = is_read(&command).then(|| command.clone());
+        let operation = Operation::new(command, place.sets.clone(), options.op, options.until_us);
+        let operation = operation.with_clause(options.clause).delegating();
         let driver = Driver {
-            coordinator: self,
-            target,
-            operation: Operation::new(command, place.sets.clone(), options.op, options.until_us)
-                .with_clause(options.clause),
-            options,
-            // A key that is reconciled again and again must not postpone the deadline.
-            quorum: Quorum::new(self, place).with_strict_deadline(),
             contention: match is_write && contended_row.is_none() {
                 true => Contention::Unlikely,
                 false => Contention::Expected,
             },
-            stamp: Stamp::ZERO,
-            failure: None,
+            hold: may_hold.then_some(&hold),
+            reread,
+            ..Driver::new(self, target, operation, place, options)
         };
         driver.run().await
     }
@@ -210,7 +223,38 @@ fn classify(command: &KeyCommand) -> (bool, Option<RowId>) {
     }
 }
 
-impl Driver<'_> {
+fn is_read(command: &KeyCommand) -> bool {
+    matches!(
+        command,
+        KeyCommand::Get(_) | KeyCommand::GetVersion(..) | KeyCommand::List(_)
+    )
+}
+
+impl<'a> Driver<'a> {
+    fn new(
+        coordinator: &'a Coordinator,
+        target: &'a KeyTarget,
+        operation: KeyOperation,
+        place: Place,
+        options: KeyOptions<'a>,
+    ) -> Self {
+        Driver {
+            coordinator,
+            target,
+            operation,
+            // A key that is reconciled again and again must not postpone the deadline.
+            quorum: Quorum::new(coordinator, place).with_strict_deadline(),
+            contention: Contention::Expected,
+            hold: None,
+            escalation: Escalation::new(options.is_contended),
+            reread: None,
+            retries_max: u32::MAX,
+            options,
+            stamp: Stamp::ZERO,
+            failure: None,
+        }
+    }
+
     async fn run(mut self) -> KeyResult {
         let coordinator = self.coordinator;
         let mut retries = Retries::new(coordinator.env.clock.monotonic());
@@ -229,8 +273,18 @@ impl Driver<'_> {
                         step = self.operation.on(Input::Deadline);
                         continue;
                     }
+                    self.escalate(audience, &request);
+                    if matches!(request, Request::Scan(_))
+                        && let Some(replacement) = self.prepare_scan().await
+                    {
+                        step = replacement;
+                        continue;
+                    }
                     self.send(round, audience, &request);
                     Step::Wait
+                }
+                Step::NeedStamp { is_retry: true, .. } if retries.count >= self.retries_max => {
+                    break KeyOutcome::Completed;
                 }
                 Step::NeedStamp {
                     above,
@@ -238,7 +292,7 @@ impl Driver<'_> {
                     is_creation,
                 } => {
                     if is_retry {
-                        coordinator.back_off(&mut retries, self.contention).await;
+                        self.prepare_retry(&mut retries).await;
                     }
                     self.supply_stamp(above, is_creation, Input::Stamp).await
                 }
@@ -250,6 +304,33 @@ impl Driver<'_> {
             };
         };
         self.finish(outcome)
+    }
+
+    /// Makes a request hold the key if the operation has had to repeat itself.
+    fn escalate(&mut self, audience: Audience, request: &Request<Object>) {
+        match request {
+            Request::Row(_, request) => self.escalation.on_request(audience, request),
+            Request::Scan(_) => self.escalation.on_scan(),
+        }
+        if let Some(hold) = self.hold.filter(|_| self.escalation.is_holding()) {
+            hold.attach(&mut self.quorum.place);
+        }
+    }
+
+    /// Backs off after a rejection, unless the key is about to be held. A read may be replaced by a new one, which the
+    /// next stamp starts.
+    async fn prepare_retry(&mut self, retries: &mut Retries) {
+        let next = (self.hold).and_then(|hold| hold.on_rejection(&mut self.escalation, &self.quorum.place));
+        if next.is_none_or(|next| next.needs_backoff) {
+            self.coordinator.back_off(retries, self.contention).await;
+        }
+        if let Some(command) = &self.reread
+            && next.is_some_and(|next| next.retry == Retry::Reread)
+        {
+            let (sets, options) = (self.quorum.place.sets.clone(), &self.options);
+            self.operation = Operation::new(command.clone(), sets, options.op, options.until_us).delegating();
+            self.quorum.restart();
+        }
     }
 
     async fn supply_stamp(

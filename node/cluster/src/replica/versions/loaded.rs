@@ -225,7 +225,7 @@ fn stamped_id(row: &[u8]) -> Option<VersionId> {
 }
 
 /// The lowest row key of the versions that are older than `stamp`.
-pub(super) fn after_version(key: &VersionedKey, stamp: Stamp) -> Vec<u8> {
+pub(crate) fn after_version(key: &VersionedKey, stamp: Stamp) -> Vec<u8> {
     let mut row = key.version(VersionId::Stamped(stamp)).key;
     row.push(0);
     row

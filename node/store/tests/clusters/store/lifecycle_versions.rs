@@ -1,11 +1,10 @@
 //! Lifecycle rules in versioned buckets, and transitions between storage classes. All three nodes run the worker.
 
 use std::ops::Bound;
-use std::sync::Arc;
 use std::time::Duration;
 
+use trellis_cluster::Limits;
 use trellis_cluster::events::{WebhookConfig, open};
-use trellis_cluster::{Limits, Migrator, Repairer};
 use trellis_env::simulation::Simulation;
 use trellis_link::simulated::{Faults, SimulatedNetwork};
 use trellis_s3api::body::Body;
@@ -94,12 +93,6 @@ fn spawn_worker(store: &ClusterStore) {
     spawner.spawn("lifecycle", Box::pin(worker.run_lifecycle_worker()));
 }
 
-fn spawn_repairer(store: &ClusterStore) {
-    let migrator = Migrator::new(store.coordinator.clone(), Arc::new(store.clone()));
-    let repairer = Repairer::new(store.coordinator.clone(), &migrator);
-    store.coordinator.env.spawner.spawn("repair", Box::pin(repairer.run()));
-}
-
 /// Three nodes without workers, and a bucket with versioning.
 async fn three_nodes_with_versioning(simulation: &Simulation) -> (SimulatedNetwork, Vec<ClusterStore>, BucketInfo) {
     let network = SimulatedNetwork::new(simulation, Faults::none());
@@ -120,8 +113,6 @@ fn concurrent_workers_create_one_delete_marker() {
             put(&stores[0], &bucket, "a", 2).await;
             set_rule(&stores[0], &bucket, EXPIRE).await;
             stores.iter().for_each(spawn_worker);
-            // Competing workers can leave one replica with an older ballot, which a listing does not repair.
-            stores.iter().for_each(spawn_repairer);
             simulation.sleep(3 * SHORT_DAY).await;
             let expected: &[_] = match state {
                 Versioning::Suspended => &[None, Some(1)],

@@ -5,6 +5,7 @@
 
 mod annotations;
 mod bodies_on_disk;
+mod busy_keys;
 mod collection;
 mod collection_on_disk;
 mod conditions;

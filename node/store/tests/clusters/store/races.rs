@@ -1,7 +1,6 @@
 //! Changes of tags and access control lists that race with other writes of the same object.
 
 use std::cell::Cell;
-use std::time::Duration;
 
 use futures_util::future::join;
 use trellis_cluster::Limits;
@@ -50,8 +49,6 @@ fn tagging_succeeds_while_the_object_is_overwritten_continuously() {
                 while !is_done.get() {
                     round += 1;
                     cluster.put("object", &round.to_be_bytes()).await.unwrap();
-                    // The client's turnaround. Without a pause after every PUT, a quorum read can starve.
-                    cluster.sleep(Duration::from_millis((1 + round % 5).into())).await;
                 }
                 round.to_be_bytes()
             };

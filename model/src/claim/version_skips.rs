@@ -1,0 +1,27 @@
+//! `version-skips`: a listing that skips deleted versions misses nothing.
+//!
+//! [`crate::worlds::version_skips`] describes the world. The script has one letter for each key.
+
+use trellis_spec::flaw::Flaw;
+
+use super::{Claim, Mutant, Size, WorldConfig};
+
+pub(super) fn claim() -> Claim {
+    let mutant = |flaw| Mutant::rule(flaw, size(None));
+    Claim {
+        name: "version-skips",
+        sentence: "A listing that skips deleted versions passes no version, and no key whose current row holds one.",
+        source: "own",
+        sizes: vec![size(Some(392))],
+        mutants: [Flaw::SkipPassesNullVersion, Flaw::SkipIgnoresCurrentRows]
+            .map(mutant)
+            .into(),
+    }
+}
+
+fn size(states: Option<usize>) -> Size {
+    Size {
+        particulars: WorldConfig::VersionSkips,
+        ..Size::events("ab", "two keys with up to three versions each", states)
+    }
+}

@@ -1,0 +1,161 @@
+//! The coordinator's side of [holds](trellis_spec::hold), with which a read, a listing or a change of headers takes
+//! priority over the writers of its key.
+//!
+//! A *place* is a partition with its replicas in the active layouts.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use trellis_env::tags::message::RELEASE;
+use trellis_link::SINCE_HOLDS;
+use trellis_spec::hold::{Escalation, HoldId, Retry};
+use trellis_spec::quorum::{NodeId, Verdict, Vote};
+use trellis_spec::stamp::Stamp;
+
+use crate::coordinator::Coordinator;
+use crate::coordinator::routing::place::Place;
+
+/// An operation's option to hold its key. It costs nothing until it is placed, and is released when it is dropped.
+pub struct Hold<'a> {
+    coordinator: &'a Coordinator,
+    holder: OnceLock<Arc<Holder>>,
+    /// Whether the attempt in progress is a read that its caller can repeat.
+    is_reading: AtomicBool,
+    /// Whether that read has ended in order to be repeated.
+    needs_reread: AtomicBool,
+}
+
+/// A hold that has been placed.
+#[derive(Debug)]
+pub(in crate::coordinator) struct Holder {
+    id: HoldId,
+    /// The monotonic time at which it was placed.
+    placed_at: Duration,
+    /// The nodes that must be sent its release.
+    nodes: Mutex<BTreeSet<NodeId>>,
+}
+
+/// How an operation that can hold its key continues after a rejection.
+#[derive(Clone, Copy)]
+pub(in crate::coordinator) struct NextTry {
+    /// How it continues if it is a read.
+    pub(in crate::coordinator) retry: Retry,
+    /// Whether it has lost although it held the key, so that an older holder may need time to finish.
+    pub(in crate::coordinator) needs_backoff: bool,
+}
+
+impl Holder {
+    /// Records that a request to `node` carries the hold, and returns its ID.
+    pub(in crate::coordinator) fn enlist(&self, node: NodeId) -> HoldId {
+        self.nodes.lock().unwrap_or_else(PoisonError::into_inner).insert(node);
+        self.id
+    }
+}
+
+impl<'a> Hold<'a> {
+    /// A hold that has not been placed.
+    pub fn new(coordinator: &'a Coordinator) -> Self {
+        Hold {
+            coordinator,
+            holder: OnceLock::new(),
+            is_reading: AtomicBool::new(false),
+            needs_reread: AtomicBool::new(false),
+        }
+    }
+
+    /// Makes all further requests of the operation hold its key.
+    pub fn place(&self) {
+        self.holder();
+    }
+
+    pub(in crate::coordinator) fn is_placed(&self) -> bool {
+        self.holder.get().is_some()
+    }
+
+    /// Places the hold, and makes the requests to `place` carry it.
+    pub(in crate::coordinator) fn attach(&self, place: &mut Place) {
+        if place.holder.is_none() && self.is_supported(place) {
+            place.holder = Some(Arc::clone(self.holder()));
+        }
+    }
+
+    /// Records a rejection. Returns `None` if the replicas cannot hold the key, so that the attempt retries as a writer
+    /// does.
+    pub(in crate::coordinator) fn on_rejection(&self, escalation: &mut Escalation, place: &Place) -> Option<NextTry> {
+        if !self.is_supported(place) {
+            return None;
+        }
+        let (was_holding, retry) = (escalation.is_holding(), escalation.on_rejection());
+        self.place();
+        let needs_backoff = was_holding && retry == Retry::Reread;
+        Some(NextTry { retry, needs_backoff })
+    }
+
+    /// Declares that the next attempt is a read.
+    pub(in crate::coordinator) fn start_read(&self) {
+        self.is_reading.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the attempt in progress must end, because it is a read that has to be repeated.
+    pub(in crate::coordinator) fn ends_read(&self, next: NextTry) -> bool {
+        let is_ended = next.retry == Retry::Reread && self.is_reading.load(Ordering::Relaxed);
+        self.needs_reread.store(is_ended, Ordering::Relaxed);
+        is_ended
+    }
+
+    /// Declares that the read has ended, and returns whether to repeat it. Reads are repeated for at most one request
+    /// deadline.
+    pub(in crate::coordinator) fn finish_read(&self) -> bool {
+        self.is_reading.store(false, Ordering::Relaxed);
+        let Some(holder) = self.holder.get() else {
+            return false;
+        };
+        let Coordinator { env, limits, .. } = self.coordinator;
+        let deadline = holder.placed_at + Duration::from_millis(limits.request_deadline_ms);
+        self.needs_reread.swap(false, Ordering::Relaxed) && env.clock.monotonic() < deadline
+    }
+
+    fn holder(&self) -> &Arc<Holder> {
+        self.holder.get_or_init(|| {
+            Arc::new(Holder {
+                id: HoldId(self.coordinator.stamp(Stamp::ZERO)),
+                placed_at: self.coordinator.env.clock.monotonic(),
+                nodes: Mutex::default(),
+            })
+        })
+    }
+
+    /// Whether the replicas that support holds form a quorum.
+    fn is_supported(&self, place: &Place) -> bool {
+        let vote = |member| match self.coordinator.calls.supports(place.node_of(member), SINCE_HOLDS) {
+            true => Vote::Yes,
+            false => Vote::No,
+        };
+        place.sets.verdict(vote) == Verdict::Reached
+    }
+}
+
+impl Drop for Hold<'_> {
+    /// Sends the release once. If it is lost, the hold expires.
+    fn drop(&mut self) {
+        let Some(holder) = self.holder.get() else { return };
+        let (coordinator, id) = (self.coordinator, holder.id);
+        let mut nodes = std::mem::take(&mut *holder.nodes.lock().unwrap_or_else(PoisonError::into_inner));
+        if nodes.remove(&coordinator.me()) {
+            coordinator.replica.held_keys.release(id);
+        }
+        if nodes.is_empty() {
+            return;
+        }
+        let calls = coordinator.calls.clone();
+        let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
+        let send_releases = async move {
+            let release = |node| calls.query::<()>(node, (RELEASE, SINCE_HOLDS), &id, timeout);
+            join_all(nodes.into_iter().map(release)).await;
+        };
+        coordinator.env.spawner.spawn("release a hold", Box::pin(send_releases));
+    }
+}
