@@ -597,6 +597,32 @@ flaws! {
     SkipPassesNullVersion,
     /// A listing that skips deleted versions stops at a key whose current row holds a version.
     SkipIgnoresCurrentRows,
+    /// A replica rejects a request whose newest layout has the same version as its own, but different content.
+    OtherLayoutServed,
+    /// A replica of a shard adopts the purge watermark in a request's header.
+    HeaderFloorNotAdopted,
+    /// A replica serves a versioned request only while its own gate is versioned.
+    UnversionedGateServesVersions,
+    /// A replica rejects a new stamp that is too far ahead of its clock.
+    SkewUnchecked,
+    /// A request for a single row of a versioned key is served together with the key's other rows.
+    VersionedRowChangedAlone,
+    /// A change that leaves the rows of a key in disagreement marks the key.
+    ChangedKeyUnmarked,
+    /// A copy that leaves the rows of a key in disagreement marks the key.
+    CopiedKeyUnmarked,
+    /// A change to a key that has a corrupt row marks the key.
+    CorruptKeyUnmarked,
+    /// A replica searches for the newest version of a marked key.
+    MarkIgnored,
+    /// A replica searches for the newest version of an unmarked key if the loaded rows disagree.
+    UnmarkedKeyNotSearched,
+    /// A replica does not store a copy of a row that has moved to another shard.
+    DepartedRowCopied,
+    /// A replica stores a copy only with its inline body.
+    HeadCopied,
+    /// A copy into a frozen shard is stored regardless of promises.
+    FrozenCopyBlocked,
 }
 
 /// Selects the guards that are removed from the protocols.

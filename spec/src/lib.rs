@@ -6,7 +6,8 @@
 //!
 //! The crate has three kinds of component:
 //!
-//! - A *rule* is a pure function that a replica applies to a row ([`register::Cell::serve`]).
+//! - A *rule* is a pure function that a replica applies to a row ([`register::Cell::serve`]). The *step*
+//!   ([`replica::serve`]) applies the rules of all protocols to a request, in order.
 //! - An *attempt* is one operation in flight on its coordinator ([`register::Write`], [`register::Read`],
 //!   [`register::Conditional`]). It consumes events and returns the next action, which a *driver* in the node or the
 //!   model performs.
@@ -32,6 +33,7 @@
 //! | [`causal`] | Replication of K2V items | K1 to K5 |
 //! | [`shard`] | Range shards and their moves | S1 to S4 |
 //! | [`local`] | Reads from one replica | L1 to L4, A2 |
+//! | [`replica`] | The order of a replica's checks, and the marks of versioned keys | `replica-step` |
 //! | [`compatibility`] | Rejection of peers that cannot read the stored rows | `older-peers` |
 //! | [`incarnation`] | Rejection of a data directory that is an older copy | `stale-copy` |
 //! | [`date`] | The date by which deletions are due | `date` |
@@ -87,6 +89,7 @@ pub mod peer;
 pub mod quorum;
 pub mod recovery;
 pub mod register;
+pub mod replica;
 pub mod row;
 pub mod search;
 pub mod shard;

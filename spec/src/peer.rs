@@ -1,9 +1,8 @@
 //! The requests ([`Call`]) and replies ([`CallReply`]) between nodes, and the rule for a row request, [`serve_row`],
 //! which checks the bucket's [gate](crate::gate), then the clock, and then applies the register's rule.
 //!
-//! A request identifies a partition and carries the sender's [`View`] of the layouts. It is served only if it passes
-//! epoch fencing ([`FencingState::admit`](crate::layout::FencingState::admit)). The result specifies what must be
-//! durable before the reply is sent.
+//! A request identifies a partition and carries the sender's [`View`] of the layouts. The [replica's
+//! step](crate::replica) checks that view, and applies [`serve_row`] as its last stage.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -13,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::block;
 use crate::digest::comparison::DigestScope;
 use crate::digest::leaves::{Digest, Extent, Tree};
-use crate::flaw::Rules;
+use crate::flaw::{Flaw, Rules};
 use crate::gate::GateState;
 use crate::layout::{self, Admitted, Knowledge, LayoutMark, Partition, Refusal, View};
 use crate::listing::{Scanned, TombstoneRun};
@@ -346,7 +345,7 @@ pub fn rejection<V: Value, R: Rules>(
     let row_us = cell.promised.max(cell.ballot_or_floor(floor)).time;
     let latest_us = now_us.max(row_us).saturating_add(skew_us);
     let is_ahead = new_stamp(request).is_some_and(|stamp| stamp.time > latest_us);
-    is_ahead.then_some(Reply::TooFarAhead)
+    (is_ahead && !R::lacks(Flaw::SkewUnchecked)).then_some(Reply::TooFarAhead)
 }
 
 /// The stamp that a request introduces, if any. A request that only repairs an existing value is exempt from the skew

@@ -7,6 +7,8 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::mem;
 
+use serde::{Deserialize, Serialize};
+
 use crate::digest::comparison::DigestScope;
 use crate::digest::leaves::{Leaf, LeafSet};
 use crate::flaw::{Flaw, Rules};
@@ -25,7 +27,7 @@ pub type Fences = BTreeMap<ShardId, u64>;
 
 /// A replica's record of confirmed rows and staleness for one partition. Times are milliseconds on the replica's
 /// monotonic clock.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ledger {
     /// The comparison in progress.
     running: Option<Comparison>,
@@ -36,7 +38,7 @@ pub struct Ledger {
 }
 
 /// One anti-entropy comparison, and the changes to the partition since it started.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 struct Comparison {
     started_ms: u64,
     /// The lowest ballot that each group of rows has accepted since the start. A row with a lower ballot is unchanged.
@@ -154,6 +156,25 @@ impl Ledger {
             }
         }
         Some(now_ms.saturating_sub(comparison.started_ms))
+    }
+
+    /// A small ledger that gives the same results as this one for these rows, each of which has a key and a ballot.
+    pub fn excerpt(&self, rows: &[(RowKey, Stamp)]) -> Ledger {
+        let has_group = |group: &u32| rows.iter().any(|(key, _)| group_of(key) == *group);
+        let has_shard = |shard: &ShardId| rows.iter().any(|(key, _)| shard_of_row(key) == Some(*shard));
+        let mut finished = self.finished.clone();
+        if let Some(comparison) = &mut finished {
+            comparison.lowest.retain(|group, _| has_group(group));
+            comparison.purged.retain(has_group);
+            comparison.fences.retain(|shard, _| has_shard(shard));
+            comparison.moving.retain(has_shard);
+        }
+        let is_confirmed = |row: &&(RowKey, Stamp)| self.confirmed.iter().any(|generation| generation.contains(*row));
+        Ledger {
+            running: None,
+            finished,
+            confirmed: [rows.iter().filter(is_confirmed).cloned().collect(), BTreeSet::new()],
+        }
     }
 
     /// Whether the last comparison found the row, as it is now, on a quorum.

@@ -96,6 +96,34 @@ impl<V> Default for Cell<V> {
     }
 }
 
+impl<V> Accepted<V> {
+    /// Converts the value, and keeps the ballot. Returns `None` if `convert` does.
+    pub fn try_map<W>(self, convert: impl FnOnce(V) -> Option<W>) -> Option<Accepted<W>> {
+        let content = match self.content {
+            Content::Value(value) => Content::Value(convert(value)?),
+            Content::Tombstone => Content::Tombstone,
+        };
+        Some(Accepted {
+            ballot: self.ballot,
+            op: self.op,
+            base: self.base,
+            content,
+        })
+    }
+}
+
+impl<V> Cell<V> {
+    /// Converts the value, and keeps the promise. Returns `None` if `convert` does.
+    pub fn try_map<W>(self, convert: impl FnOnce(V) -> Option<W>) -> Option<Cell<W>> {
+        let accepted = match self.accepted {
+            Some(accepted) => Some(accepted.try_map(convert)?),
+            None => None,
+        };
+        let promised = self.promised;
+        Some(Cell { promised, accepted })
+    }
+}
+
 impl<V: Value> Content<V> {
     /// The live value; `None` for a tombstone.
     pub fn live(&self) -> Option<&V> {

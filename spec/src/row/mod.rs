@@ -125,6 +125,27 @@ impl Row {
         Some(version)
     }
 
+    /// The version in a row of a versioned key. An object that is not stored as a version is from before versioning.
+    pub fn into_version(self) -> Option<Version<Object>> {
+        if let Row::Version(version) = self {
+            Some(version)
+        } else if let Row::Object(object) = self {
+            Some(Version::legacy(object))
+        } else {
+            self.object().cloned().map(Version::legacy)
+        }
+    }
+
+    /// The inverse of [`into_version`](Self::into_version). An object from before versioning keeps the encoding that
+    /// `object_row` gives it until it is changed, so that a repair does not alter its row.
+    pub fn from_version(version: Version<Object>, object_row: impl FnOnce(Object) -> Row) -> Row {
+        let is_plain = version.is_legacy() && version.is_live() && version.revision == 0;
+        match version.body {
+            version::Body::Object(object) if is_plain => object_row(object),
+            version::Body::Object(_) | version::Body::DeleteMarker => Row::Version(version),
+        }
+    }
+
     /// The attempt log, if the row is one.
     pub fn attempt_log(&self) -> Option<&AttemptLog> {
         let Row::AttemptLog(log) = self else { return None };
@@ -296,7 +317,7 @@ impl Row {
             (Row::Part(this), Row::Part(other)) => this.has_same_head(other),
             (Row::Extended(this), Row::Extended(other)) => this.has_same_head(other),
             (Row::Annotation(this), Row::Annotation(other)) => this.has_same_head(other),
-            (Row::Version(this), Row::Version(other)) => this.head() == other.head(),
+            (Row::Version(this), Row::Version(other)) => this.stamp == other.stamp && this.head() == other.head(),
             (this, other) => this == other,
         }
     }

@@ -3,7 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::layout::{FencingState, LayoutMark, LayoutVersion, Partition, Refusal, View};
+use crate::layout::{FencingState, LayoutMark, Partition, Refusal, View};
+use crate::replica::Openness;
 use crate::row::RowKey;
 
 /// The inputs of epoch fencing for one request: the request's view and the node's own state.
@@ -20,15 +21,6 @@ pub struct FencingInput {
     pub newest: LayoutMark,
     /// The state that determines whether the node may serve its rows, if the request required that check.
     pub opened: Option<Openness>,
-}
-
-/// The arguments of [`is_open`](crate::layout::is_open), other than the layout at which the node entered the partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Openness {
-    /// The newest layout for which the node is synced.
-    pub synced: LayoutVersion,
-    /// The layout at which the node had entered the partition when it last adopted the purge watermarks.
-    pub raised: LayoutVersion,
 }
 
 /// The reason why epoch fencing rejected a request.

@@ -4,10 +4,10 @@
 //! is correct: that it sends the requests that an attempt produces, and that it passes each rule the row that the
 //! previous step left.
 //!
-//! This module performs no I/O. A trace is a sequence of [`Record`]s. Each record is self-contained, so dropping one
-//! does not affect the others: it covers one step of a replica, one complete attempt, one row that was synced or
-//! purged, or one change to the node's knowledge of layouts. Inline bodies are omitted and represented by the digest in
-//! the row's metadata. Pages of rows omit their values entirely.
+//! This module performs no I/O. A trace is a sequence of [`Record`]s and [`ReplicaRecord`]s. Each record is
+//! self-contained, so dropping one does not affect the others: it covers one step of a replica, one complete attempt,
+//! one row that was purged, or one change to the node's knowledge of layouts. Inline bodies are omitted and represented
+//! by the digest in the row's metadata. Pages of rows omit their values entirely.
 //!
 //! A [`Run`] builds the record of one machine. Its [`hear`](RecordsInput::hear) method converts an input to the
 //! recorded form, and [`note`](RecordsInput::note) appends that form with the machine's output.
@@ -21,6 +21,7 @@ mod layouts;
 mod pages;
 mod purge;
 mod recorder;
+mod replica;
 mod scans;
 mod traced;
 mod values;
@@ -39,7 +40,7 @@ pub use attempt::{AttemptKind, AttemptRun, Event, Guarded, Input, Outcome, Trace
 pub use blocks::{DeleteStep, PlaceRun, PullEvent, PullRun, Release, ReleaseStep, StoreRun, UploadVerdictStep};
 pub use deletion::DeletionRun;
 pub use election::{Candidate, ElectionRun, ElectorStep, elected};
-pub use fencing::{FencingInput, FencingRejection, Openness, RefusedStep};
+pub use fencing::{FencingInput, FencingRejection, RefusedStep};
 pub use layouts::{ClearedStep, LayoutsKnown, LayoutsStep};
 pub use pages::{
     ListingEvent, ListingRun, Omitted, Shape, SyncEvent, SyncInput, SyncRun, listing_step, pulled, scanned, sync_reply,
@@ -47,11 +48,13 @@ pub use pages::{
 };
 pub use purge::{PurgeContext, PurgeDecision, PurgeDecisionStep, PurgedRow, RaisedFloor, ReportStep};
 pub use recorder::{Recorded, RecordsInput, Run, Sink};
+pub use replica::{Load, RecordedOperation, RecordingStore, ReplicaRecord, key_request};
 pub use scans::{PageOf, PageStep, Reading};
 pub use values::{Borrowed, ValueRef, Values, accepted, cell, conditional, content, input, reply, request, step};
 
 pub use crate::block::{PlacingStatus, StoreEvent};
 pub use crate::gate::DeletionInput;
+pub use crate::replica::Openness;
 
 // Aliases for released names.
 #[doc(hidden)]
@@ -97,13 +100,14 @@ pub enum Record<S = RowStep> {
     Opened(Opened),
     /// This many records were dropped here, because the recorder fell behind or could not write.
     Lost(u64),
-    /// A replica applied the rule to a row.
+    /// A replica applied the rule to a row. Since version 8, nodes write a [`ReplicaRecord`] instead.
     Row(S),
     /// A coordinator ran an attempt.
     Attempt(AttemptRun),
     /// The node shut down cleanly, so no record is missing at the end.
     Closed,
-    /// A sync stored a row from other nodes. The row's new state does not follow from its earlier records.
+    /// A row was replaced or removed outside the replica's step, for example because it was corrupt. Its new state does
+    /// not follow from its earlier records.
     Copied {
         /// The partition of the row.
         partition: Partition,

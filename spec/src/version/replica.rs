@@ -51,8 +51,8 @@ impl<P: Value> KeyRows<P> {
     /// Applies a request to the rows. `floor` is the partition's purge watermark, and `clock_ms` the replica's wall
     /// clock.
     ///
-    /// The caller first applies the checks that are common to all rows: epoch fencing, the bucket's [gate](crate::gate)
-    /// and the limit on clock skew ([`crate::peer::serve_row`]).
+    /// The [replica's step](crate::replica) first applies the checks that are common to all rows, such as epoch
+    /// fencing, the bucket's [gate](crate::gate) and the limit on clock skew.
     pub fn serve<R: Rules>(&mut self, floor: Stamp, clock_ms: u64, request: &Request<P>) -> Served<P> {
         let mut transaction = Vec::new();
         let response = match request {

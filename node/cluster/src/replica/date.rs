@@ -2,6 +2,7 @@
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::date::Dates;
+use trellis_spec::replica::Clock;
 use trellis_storage::RowsError;
 
 use super::Replica;
@@ -26,6 +27,16 @@ impl Replica {
     /// The time that new stamps are compared with.
     pub(super) fn now_us(&self) -> u64 {
         self.dates().admission::<NodeRules>(self.greatest_us())
+    }
+
+    /// One reading of the clock, for the replica's step.
+    pub(super) fn clock(&self) -> Clock {
+        let dates = self.dates();
+        Clock {
+            now_us: dates.admission::<NodeRules>(self.greatest_us()),
+            skew_us: self.skew_us(),
+            due_ms: dates.due_us / 1000,
+        }
     }
 
     pub(super) fn skew_us(&self) -> u64 {

@@ -11,6 +11,7 @@
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_spec::layout::{Admitted, LayoutMark, LayoutVersion, Partition, Refusal, View, is_open};
 use trellis_spec::peer::{CallReply, Envelope};
+use trellis_spec::replica::{Adoption, Fencing, Interruption, Rejection, Unreadable, admit};
 use trellis_spec::shard::{Fence, ShardId};
 use trellis_spec::trace::{FencingInput, FencingRejection, Openness, Record, RefusedStep};
 use trellis_storage::{Position, Rows, RowsError, StorageFault};
@@ -19,6 +20,7 @@ use super::{Replica, ReplyWithBody};
 use crate::blocks::block_store::BlockStoreError;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::layouts::{LayoutSnapshot, LayoutsError};
+use crate::wire::DecodeError;
 
 /// The parts of a request that epoch fencing checks.
 #[derive(Debug, Clone, Copy)]
@@ -76,6 +78,39 @@ impl RequestContext {
             fence: None,
         }
     }
+
+    /// The context in which the replica stores a gate or a fence that the request carries.
+    pub(super) fn without_fence(self) -> Self {
+        RequestContext { fence: None, ..self }
+    }
+
+    /// The inputs of epoch fencing, given the node's knowledge of layouts.
+    pub(super) fn fencing(&self, snapshot: &LayoutSnapshot) -> Fencing {
+        Fencing {
+            partition: self.partition,
+            state: (snapshot.peer.knowledge).fencing_state(snapshot.peer.me, self.partition),
+            local_newest: snapshot.mark(),
+            view: self.view,
+            sender_newest: self.newest,
+            needs_floor: self.purpose == Purpose::Service,
+        }
+    }
+}
+
+/// The epoch that a request addresses if it is admitted.
+pub(super) fn epoch_under(fencing: &Fencing) -> PartitionEpoch {
+    PartitionEpoch {
+        partition: fencing.partition,
+        entered: fencing.state.tenure().map(|tenure| tenure.entered).unwrap_or_default(),
+    }
+}
+
+/// Classifies the error of a load for the replica's step, and keeps it in `failure`.
+pub(super) fn unreadable(error: CellsError, failure: &mut Option<CellsError>) -> Unreadable {
+    match failure.insert(error).is_corrupt() {
+        true => Unreadable::Corrupt,
+        false => Unreadable::Failed,
+    }
 }
 
 /// Why a request was not served.
@@ -89,6 +124,8 @@ pub enum ReplicaError {
     ScanRunning,
     #[error("the shard map of the request is out of date")]
     Resharded(Box<Fence>),
+    #[error("this replica is not ready for the request")]
+    Declined,
     #[error(transparent)]
     Cells(#[from] CellsError),
     #[error(transparent)]
@@ -98,6 +135,18 @@ pub enum ReplicaError {
 }
 
 impl ReplicaError {
+    /// The error for a rejection by the replica's step. `failure` is the cause of the last load that failed.
+    pub(super) fn of(rejection: Rejection, failure: Option<CellsError>) -> Self {
+        match rejection {
+            Rejection::OtherLayouts => ReplicaError::OtherLayouts,
+            Rejection::Refused(refusal) => ReplicaError::StaleView(refusal),
+            Rejection::Resharded(fence) => ReplicaError::Resharded(fence),
+            Rejection::UnversionedGate | Rejection::NotSynced => ReplicaError::Declined,
+            Rejection::NotAVersion => ReplicaError::Cells(DecodeError::NoObject.into()),
+            Rejection::Unreadable(_) => failure.map_or(ReplicaError::Declined, ReplicaError::Cells),
+        }
+    }
+
     /// Whether no active layout assigns the partition to this node.
     pub(super) fn is_not_owner(&self) -> bool {
         matches!(self, ReplicaError::StaleView(Refusal::NotOwner(_)))
@@ -112,6 +161,7 @@ impl ReplicaError {
             ReplicaError::StaleView(_)
             | ReplicaError::OtherLayouts
             | ReplicaError::ScanRunning
+            | ReplicaError::Declined
             | ReplicaError::Resharded(_) => false,
         }
     }
@@ -133,6 +183,7 @@ impl ReplicaError {
             ReplicaError::StaleView(_)
             | ReplicaError::OtherLayouts
             | ReplicaError::ScanRunning
+            | ReplicaError::Declined
             | ReplicaError::Resharded(_) => false,
         }
     }
@@ -145,8 +196,8 @@ impl Replica {
         self.admit_with_input(context).1
     }
 
-    /// Like [`Self::admit`], for a request about the row `key` or a range that starts there. Also returns the input of
-    /// the decision, and traces a rejection.
+    /// Like [`Self::admit`], for a request about a range that starts at the row `key`. Also returns the input of the
+    /// decision, and traces a rejection.
     pub(super) fn admit_for_row(
         &self,
         context: RequestContext,
@@ -159,51 +210,43 @@ impl Replica {
     }
 
     fn admit_with_input(&self, context: RequestContext) -> (FencingInput, Result<Admitted, ReplicaError>) {
-        let snapshot = self.layouts.now();
-        let peer = &snapshot.peer;
-        let mut input = FencingInput {
-            known_at: snapshot.written_at.0,
-            footing: peer.knowledge.fencing_state(peer.me, context.partition),
-            asked: context.view,
-            newest: context.newest,
-            opened: None,
-        };
-        let admitted = self.check_admission(context, &snapshot, &mut input);
-        (input, admitted)
-    }
-
-    fn check_admission(
-        &self,
-        context: RequestContext,
-        snapshot: &LayoutSnapshot,
-        input: &mut FencingInput,
-    ) -> Result<Admitted, ReplicaError> {
-        if input
-            .footing
-            .is_contradicted(snapshot.mark(), context.view, context.newest)
-        {
-            return Err(ReplicaError::OtherLayouts);
+        let mut has_adopted = false;
+        loop {
+            let snapshot = self.layouts.now();
+            let (fencing, mut opened, mut failure) = (context.fencing(&snapshot), None, None);
+            let admitted = admit::<NodeRules>(&fencing, || {
+                let openness = self.openness(&snapshot, epoch_under(&fencing));
+                opened = openness.as_ref().ok().copied();
+                openness.map_err(|error| unreadable(error, &mut failure))
+            });
+            let admitted = match admitted {
+                Ok(admitted) => Ok(admitted),
+                Err(Interruption::Reject(rejection)) => Err(ReplicaError::of(rejection, failure)),
+                Err(Interruption::Adopt(Adoption::View(view))) if !has_adopted => {
+                    has_adopted = true;
+                    match self.layouts.adopt_view(context.partition, view) {
+                        Ok(()) => continue,
+                        Err(error) => Err(error.into()),
+                    }
+                }
+                Err(Interruption::Adopt(_)) => Err(ReplicaError::Declined),
+            };
+            let input = FencingInput {
+                known_at: snapshot.written_at.0,
+                footing: fencing.state,
+                asked: context.view,
+                newest: context.newest,
+                opened,
+            };
+            return (input, admitted);
         }
-        let admitted = input.footing.admit::<NodeRules>(context.partition, context.view);
-        let admitted = admitted.map_err(ReplicaError::StaleView)?;
-        if admitted.raises_view() {
-            self.layouts.adopt_view(context.partition, admitted.view())?;
-        }
-        if context.purpose == Purpose::Service {
-            let openness = self.openness(snapshot, PartitionEpoch::of(&admitted))?;
-            input.opened = Some(openness);
-            if !is_open::<NodeRules>(admitted.entered(), openness.synced, openness.raised) {
-                return Err(ReplicaError::StaleView(Refusal::Entering));
-            }
-        }
-        Ok(admitted)
     }
 
     fn record_rejection(&self, partition: Partition, key: &[u8], input: FencingInput, rejection: &ReplicaError) {
         let reason = match rejection {
             ReplicaError::StaleView(refusal) => FencingRejection::Refused(*refusal),
             ReplicaError::OtherLayouts => FencingRejection::OtherLayouts,
-            ReplicaError::ScanRunning | ReplicaError::Resharded(_) => return,
+            ReplicaError::ScanRunning | ReplicaError::Declined | ReplicaError::Resharded(_) => return,
             ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::BlockStore(_) => return,
         };
         if let Some(recorder) = self.recorder().filter(|recorder| recorder.is_traced(key)) {
@@ -246,7 +289,7 @@ impl Replica {
             // The exchange of layouts logs the peer and the remedy.
             ReplicaError::OtherLayouts => CallReply::Failed,
             // The peer retries later.
-            ReplicaError::ScanRunning => CallReply::Failed,
+            ReplicaError::ScanRunning | ReplicaError::Declined => CallReply::Failed,
             ReplicaError::Resharded(fence) => CallReply::Resharded {
                 bucket: fence.bucket,
                 shard: fence.shard,
@@ -278,7 +321,7 @@ impl Replica {
     }
 
     /// The state that determines whether this node serves an epoch.
-    fn openness(&self, snapshot: &LayoutSnapshot, epoch: PartitionEpoch) -> Result<Openness, CellsError> {
+    pub(super) fn openness(&self, snapshot: &LayoutSnapshot, epoch: PartitionEpoch) -> Result<Openness, CellsError> {
         let PartitionEpoch { partition, entered } = epoch;
         let synced = snapshot.synced(partition, snapshot.peer.me);
         // Any stored watermark, even zero, was written by a sync after the node entered the partition.

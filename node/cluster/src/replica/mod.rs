@@ -24,6 +24,7 @@ pub(crate) mod relay;
 pub mod rows;
 mod service;
 pub mod shards;
+mod step;
 pub(crate) mod versions;
 
 pub use payload::Payload;
@@ -39,11 +40,13 @@ use trellis_link::Network;
 use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::hold::HoldId;
 use trellis_spec::layout::Partition;
+use trellis_spec::local;
 use trellis_spec::peer::{Call, CallReply, Envelope, Peer};
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Row, Summary};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
+use trellis_spec::trace::Record;
 use trellis_storage::{Block, Blocks, BlocksError, Position, Rows, Urgency, Versioned};
 
 use crate::bandwidth::Bandwidth;
@@ -74,7 +77,8 @@ pub(crate) type ReplyWithBody = (CallReply, Bytes);
 /// One node's rows and blocks, as its peers see them.
 ///
 /// It owns the state, and provides what all requests share: epoch fencing, durability and the date. Each kind of data
-/// has a type that borrows the replica and serves its requests, such as [`RowReplica`].
+/// has a type that borrows the replica and serves its requests, such as [`RowReplica`]. They pass every request about
+/// one row or object key to the [step](trellis_spec::replica).
 pub struct Replica {
     pub env: Env,
     pub layouts: Arc<Layouts>,
@@ -187,6 +191,18 @@ impl Replica {
     /// The trace recorder, if tracing is enabled.
     pub fn recorder(&self) -> Option<&Recorder> {
         self.recorder.as_deref()
+    }
+
+    /// Traces that a row is about to be replaced or removed outside the step. The caller holds the partition's lock.
+    fn record_replacement(&self, PartitionEpoch { partition, entered }: PartitionEpoch, key: &[u8]) {
+        if let Some(recorder) = self.recorder().filter(|recorder| recorder.is_traced(key)) {
+            let key = key.to_vec();
+            recorder.record(&Record::Copied {
+                partition,
+                entered,
+                key,
+            });
+        }
     }
 
     /// The format of the data directory.
@@ -308,13 +324,23 @@ impl Replica {
     /// would allocate and copy the largest future.
     async fn serve_holding(&self, envelope: Envelope, mut payload: Payload, holder: Option<HoldId>) -> ReplyWithBody {
         let (mut context, mut call) = (RequestContext::of(&envelope), envelope.call);
-        if let Call::Shard(header) = &call {
-            let inner = std::mem::replace(&mut payload, Payload::Nothing).into_call();
-            let entered = Box::pin(self.shards().enter_shard(context, header)).await;
-            (context, call) = match (entered, inner) {
-                (Ok(context), Some(inner)) => (context, inner),
-                (Ok(_), None) => return (CallReply::Failed, Bytes::new()),
-                (Err(rejection), _) => return Box::pin(self.reject(rejection)).await,
+        let mut header = None;
+        if let Call::Shard(carried) = call {
+            let Some(inner) = std::mem::replace(&mut payload, Payload::Nothing).into_call() else {
+                return (CallReply::Failed, Bytes::new());
+            };
+            (header, call) = (Some(carried), inner);
+        }
+        let header = header.as_deref();
+        // For a request about one row or key, the header is part of the same step.
+        let is_step = matches!(
+            call,
+            Call::Row { .. } | Call::Key { .. } | Call::Local(local::Request::Read { .. })
+        );
+        if let Some(header) = header.filter(|_| !is_step) {
+            context = match Box::pin(self.shards().enter_shard(context, header)).await {
+                Ok(context) => context,
+                Err(rejection) => return Box::pin(self.reject(rejection)).await,
             };
         }
         if (holder.is_some() || self.held_keys.exist())
@@ -323,9 +349,12 @@ impl Replica {
             return (rejection, Bytes::new());
         }
         let result = match call {
-            Call::Row { key, gate, request } => self.rows().serve_row(context, &key, gate.as_deref(), &request).await,
+            Call::Row { key, gate, request } => {
+                let gate = gate.as_deref();
+                self.rows().serve_row(context, header, &key, gate, &request).await
+            }
             Call::Key { key, gate, request } => {
-                Box::pin(self.versions().serve_key(context, &key, gate, &request)).await
+                Box::pin(self.versions().serve_key(context, header, &key, gate, &request)).await
             }
             Call::ListCurrent(range) => Box::pin(self.versions().list_current(context, &range))
                 .await
@@ -386,7 +415,7 @@ impl Replica {
                 Err(rejection) => Err(rejection),
             },
             Call::Move(request) => Box::pin(self.shards().serve_move(context, request)).await,
-            Call::Local(request) => Box::pin(self.rows().serve_local(context, request)).await,
+            Call::Local(request) => Box::pin(self.rows().serve_local(context, header, request)).await,
             // Headers are not nested.
             Call::Shard(_) => Ok(CallReply::Failed),
             Call::Report(keys) => Box::pin(self.rows().report(context, &keys)).await,

@@ -7,11 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use serde::Serialize;
-use trellis_spec::peer::StoredRow;
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{Request, Served};
-use trellis_spec::row::Row;
-use trellis_spec::trace::{MAGIC, Opened, Record, Replacement, RowCommit, RowContext, RowStep, Sink};
+use trellis_spec::shard::{object_key_of, shard_of_row};
+use trellis_spec::trace::{MAGIC, Opened, Record, Replacement, ReplicaRecord, Sink};
 use trellis_storage::Position;
 
 use super::queue::Queue;
@@ -85,30 +83,18 @@ impl Recorder {
 
     /// Whether the row with this key is traced. All nodes select the same rows.
     pub fn is_traced(&self, key: &[u8]) -> bool {
-        self.percent >= 100 || crc32fast::hash(key) % 100 < u32::from(self.percent)
+        self.percent >= 100 || sample_hash(key) % 100 < u32::from(self.percent)
     }
 
-    /// Starts the record of one step of the register rule, unless the row is not traced or the buffer is full. If the
-    /// row store accepts the change, the caller must report that to the returned guard.
-    pub fn start_step(
-        &self,
-        context: RowContext<'_>,
-        stored: &StoredRow<Row>,
-        request: &Request<Row>,
-        served: &Served<Row>,
-    ) -> Option<StepGuard<'_>> {
-        if !self.is_traced(context.key) || !self.queue.has_capacity() {
-            return None;
-        }
-        let step = RowStep::from_served(context, stored, request, served);
-        Some(StepGuard {
-            recorder: self,
-            frame: start_frame(Vec::with_capacity(RECORD_BYTES), &Record::Row(step)),
-            replacement: served
-                .changed
-                .as_ref()
-                .map_or(Replacement::AsItWas, |_| Replacement::NotTaken),
-        })
+    /// Whether a step of the replica on this row is recorded: the row is traced, and the buffer is not full.
+    pub fn records_step(&self, key: &[u8]) -> bool {
+        self.is_traced(key) && self.queue.has_capacity()
+    }
+
+    /// Starts to record a step of the replica. If the row store accepts its transaction, the caller must report that to
+    /// the returned guard.
+    pub fn start_step(&self, record: ReplicaRecord) -> StepGuard<'_> {
+        StepGuard { recorder: self, record }
     }
 
     /// Records that the log is durable up to `position`.
@@ -150,25 +136,30 @@ impl Sink for Recorder {
 /// A guard that records a step when it is dropped. It must be dropped before other tasks can see the row.
 pub struct StepGuard<'a> {
     recorder: &'a Recorder,
-    frame: Vec<u8>,
-    replacement: Replacement,
+    record: ReplicaRecord,
 }
 
 impl StepGuard<'_> {
-    /// Records that the row store has accepted the change at this log position.
-    pub fn stored(&mut self, position: Position) {
-        self.replacement = Replacement::Replaced(position.0);
+    /// Records whether the row store has accepted the transaction.
+    pub fn set(&mut self, replacement: Replacement) {
+        self.record.commit.kept = replacement;
     }
 }
 
 impl Drop for StepGuard<'_> {
     fn drop(&mut self) {
-        let commit = RowCommit {
-            kept: self.replacement,
-            durable: self.recorder.durable_so_far(),
-        };
-        let step = finish_frame(encode(std::mem::take(&mut self.frame), &commit), 0);
-        self.recorder.queue.append(&step);
+        self.record.commit.durable = self.recorder.durable_so_far();
+        let frame = start_frame(Vec::with_capacity(RECORD_BYTES), &(ReplicaRecord::TAG, &self.record));
+        self.recorder.queue.append(&finish_frame(frame, 0));
+    }
+}
+
+/// The hash by which a row is sampled. One step can change several rows of a versioned key, so its current row and its
+/// versions have the hash of its object row.
+fn sample_hash(key: &[u8]) -> u32 {
+    match (key.first(), shard_of_row(key)) {
+        (Some(b'c' | b'v'), Some(shard)) => crc32fast::hash(&shard.objects_from(&object_key_of(key))),
+        _ => crc32fast::hash(key),
     }
 }
 

@@ -1,10 +1,10 @@
 //! Decides which changes may use the reserve of a disk that is nearly full.
 
 use trellis_spec::register::{Accepted, Cell, Request};
+use trellis_spec::replica::{Change, RowRef};
 use trellis_spec::row::Row;
+use trellis_spec::version::RowId;
 use trellis_storage::SpaceClass;
-
-use super::writer::RowChange;
 
 /// The class of space that a request may use. A nearly full disk rejects new objects, parts and manifests. Promises and
 /// write-backs may use the reserve, so that rows stay readable; for other values, [`for_value`] decides.
@@ -13,6 +13,11 @@ pub(crate) fn for_request(request: &Request<Row>, before: &Cell<Row>) -> SpaceCl
         Request::Read(_) | Request::Prepare { .. } | Request::WriteBack(_) => SpaceClass::Upkeep,
         Request::Write(new) | Request::Accept(new) => for_value(new, before),
     }
+}
+
+/// Whether a request can carry new data, rather than a promise or a value that is written back.
+pub(in crate::replica) fn proposes_new_value<V>(request: &Request<V>) -> bool {
+    matches!(request, Request::Write(_) | Request::Accept(_))
 }
 
 /// The class of space that a value may use.
@@ -39,8 +44,8 @@ pub(crate) fn for_value(new: &Accepted<Row>, before: &Cell<Row>) -> SpaceClass {
 
 /// Whether a change creates the row of an object version. Copies in the current row and changes to existing versions
 /// may use the reserve, because reads and deletions depend on them.
-pub(in crate::replica) fn adds_version(change: &RowChange) -> bool {
+pub(in crate::replica) fn adds_version(change: &Change<Row>) -> bool {
     let object = |cell: &Cell<Row>| Some(cell.accepted.as_ref()?.content.live()?.object()?.version);
     let after = object(&change.after);
-    !change.key.starts_with(b"c") && after.is_some() && after != object(&change.before)
+    change.row != RowRef::OfKey(RowId::Current) && after.is_some() && after != object(&change.before)
 }

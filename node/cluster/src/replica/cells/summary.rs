@@ -170,16 +170,7 @@ fn live(cell: &Cell<Summary>) -> Option<&Summary> {
 
 /// Converts the value and keeps the ballot. Returns `None` if `replace` does.
 pub fn map_accepted<V, W>(accepted: Accepted<V>, replace: impl FnOnce(V) -> Option<W>) -> Option<Accepted<W>> {
-    let content = match accepted.content {
-        Content::Value(value) => Content::Value(replace(value)?),
-        Content::Tombstone => Content::Tombstone,
-    };
-    Some(Accepted {
-        ballot: accepted.ballot,
-        op: accepted.op,
-        base: accepted.base,
-        content,
-    })
+    accepted.try_map(replace)
 }
 
 /// Decodes the algorithm and the kind of a summary's checksum.

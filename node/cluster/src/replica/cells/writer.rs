@@ -29,7 +29,7 @@ use crate::replica::items::tables::ITEM_TABLES;
 use crate::replica::rows::corrupt::Ceilings;
 use crate::replica::rows::tombstone_runs::RunCache;
 use crate::replica::shards::sizes::Sizes;
-use crate::replica::versions::loaded::mark_of;
+use crate::replica::versions::keys::mark_of;
 use crate::wire::{encode, format_for};
 
 /// The number of rows in one step of a scan, which bounds the delay for clients.
@@ -67,7 +67,7 @@ impl RowChange {
     }
 }
 
-/// The new state of a versioned key's [mark](crate::replica::versions::loaded).
+/// The new state of a versioned key's [mark](trellis_spec::replica#marks).
 pub(in crate::replica) struct Mark<'a> {
     pub(in crate::replica) key: &'a VersionedKey,
     pub(in crate::replica) disagrees: bool,

@@ -16,11 +16,11 @@ use trellis_env::tags::table::{
 };
 use trellis_spec::derived;
 use trellis_spec::layout::Partition;
-use trellis_spec::register::corrupt::{promises_without_body, raised_ceiling, restores};
-use trellis_spec::register::{Accepted, Cell, Fetch, Request};
+use trellis_spec::register::corrupt::{raised_ceiling, restores};
+use trellis_spec::register::{Accepted, Cell, Fetch};
 use trellis_spec::row::{Blob, BlockName, Row, RowKey};
 use trellis_spec::stamp::Stamp;
-use trellis_storage::{Batch, Change, RowsError, SpaceClass, Versioned, corrupt_key};
+use trellis_storage::{Batch, Change, RowsError, SpaceClass, corrupt_key};
 
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, epoch_of, physical};
 use crate::replica::Replica;
@@ -142,26 +142,6 @@ pub struct RowRepair<'a> {
 }
 
 impl RowRepair<'_> {
-    /// Loads the part of a row that a request needs.
-    pub(in crate::replica) fn load_for(
-        &self,
-        epoch: PartitionEpoch,
-        key: &[u8],
-        request: &Request<Row>,
-    ) -> Result<Versioned<Cell<Row>>, CellsError> {
-        let fetch = match request {
-            Request::Read(fetch) => *fetch,
-            Request::Prepare { .. } => Fetch::Full,
-            Request::Write(_) | Request::WriteBack(_) | Request::Accept(_) => Fetch::Head,
-        };
-        let needs_only_head =
-            || promises_without_body::<_, NodeRules>(request, self.replica.is_sole_replica(epoch.partition));
-        match self.replica.cells.load(epoch, key, fetch) {
-            Err(error) if error.is_corrupt() && needs_only_head() => self.replica.cells.load(epoch, key, Fetch::Head),
-            loaded => loaded,
-        }
-    }
-
     /// At most `limit` keys that the row store lists as corrupt, after the given one.
     pub(crate) fn corrupt_keys(&self, after: Option<&[u8]>, limit: usize) -> Result<Vec<Bytes>, CellsError> {
         let from = corrupt_key(&after.map(|after| [after, &[0]].concat()).unwrap_or_default());
@@ -249,6 +229,7 @@ impl RowRepair<'_> {
         let mut rows = self.replica.cells.lock(epoch.partition);
         if self.replica.versions().has_lost_head(epoch, key) {
             let (promised, accepted) = (value.ballot, Some(value));
+            self.replica.record_replacement(epoch, key);
             rows.replace(
                 epoch,
                 key,

@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use trellis_env::seeded::NodeRules;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::CallReply;
-use trellis_spec::register::{Cell, Fetch, Request};
+use trellis_spec::register::Fetch;
 use trellis_spec::row::{Row, RowKey, is_purgeable};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::{SyncActivity, floor_after_purge, may_purge, report};
@@ -25,7 +25,7 @@ use trellis_spec::trace::{PurgeContext, PurgedRow, RaisedFloor, Record, ReportSt
 use trellis_storage::{Position, Versioned};
 
 use super::RowReplica;
-use crate::common::keyspace::{CellsError, PartitionEpoch};
+use crate::common::keyspace::PartitionEpoch;
 use crate::peers::trust::PeerTrust;
 use crate::replica::fencing::{ReplicaError, RequestContext};
 
@@ -79,32 +79,6 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl RowReplica<'_> {
-    /// The purge watermark if the row is empty and the watermark is needed, and zero otherwise. A read needs it only
-    /// for a trace, in which it distinguishes a purged row from a lost one.
-    pub(in crate::replica) fn floor_under(
-        &self,
-        epoch: PartitionEpoch,
-        key: &[u8],
-        cell: &Cell<Row>,
-        request: &Request<Row>,
-    ) -> Result<Versioned<Stamp>, CellsError> {
-        let is_read = matches!(request, Request::Read(_));
-        let is_needed = !is_read || self.replica.recorder().is_some_and(|recorder| recorder.is_traced(key));
-        let (mut value, mut written_at) = (Stamp::ZERO, Position::default());
-        if cell.accepted.is_none() && is_needed {
-            match self.replica.cells().floor(epoch) {
-                // The reply to a read does not include the watermark, so the read neither waits nor fails for it.
-                Ok(floor) if is_read => value = floor.value.unwrap_or_default(),
-                Err(_) if is_read => {}
-                floor => {
-                    let floor = floor?;
-                    (value, written_at) = (floor.value.unwrap_or_default(), floor.written_at);
-                }
-            }
-        }
-        Ok(Versioned { value, written_at })
-    }
-
     /// Whether this node serves the partition of a sync that runs under this view.
     pub(crate) fn has_opened(&self, context: RequestContext) -> Result<bool, ReplicaError> {
         let epoch = PartitionEpoch::of(&self.replica.admit(context)?);

@@ -12,23 +12,23 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
+use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_spec::digest::leaves::{Extent, Leaf, LeafSet};
 use trellis_spec::layout::Pulled;
 use trellis_spec::peer::CallReply;
-use trellis_spec::register::{Accepted, Copied, Fetch};
+use trellis_spec::register::Accepted;
+use trellis_spec::replica::CopyOutcome;
+use trellis_spec::replica::Reply;
 use trellis_spec::row::{Row, RowKey, gate_of};
-use trellis_spec::stamp::Stamp;
-use trellis_spec::trace::{PageOf, Record};
+use trellis_spec::trace::PageOf;
 use trellis_storage::{Position, Versioned};
 
 use super::RowReplica;
 use super::scan::Page;
 use crate::common::keyspace::PartitionEpoch;
-use crate::replica::cells::writer::{Mark, RowChange};
-use crate::replica::cells::{Range, reserve};
+use crate::replica::cells::Range;
 use crate::replica::fencing::{ReplicaError, RequestContext};
-use crate::replica::versions;
+use crate::replica::step::StepRequest;
 use crate::wire::encode;
 
 /// The number of rows or references that are examined before other tasks can run.
@@ -37,19 +37,6 @@ pub(in crate::replica) const BETWEEN_STEPS: Duration = Duration::from_millis(1);
 /// The maximum number of steps for one reply, which must arrive within the requester's straggler timeout
 /// (`limits.patience_ms`).
 pub(in crate::replica) const STEPS_MAX: usize = 8;
-
-/// The result of copying a row to this replica.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CopyOutcome {
-    /// The replica already holds the value, or a newer one.
-    AlreadyStored,
-    /// The replica has stored the value.
-    Stored,
-    /// The value must be sent again with its inline body.
-    NeedsBody,
-    /// The replica has promised this ballot, which is above the value's.
-    Promised(Stamp),
-}
 
 impl RowReplica<'_> {
     /// Returns a page of rows to another owner. Its view is adopted first, so every change under an older view is
@@ -131,70 +118,22 @@ impl RowReplica<'_> {
         Ok(Versioned { value, written_at })
     }
 
-    /// Stores a settled row for a sync of this node under this view.
+    /// Stores a settled row for a sync of this node under this view, or for a mover.
     pub async fn copy(
         &self,
         context: RequestContext,
         key: &[u8],
         accepted: &Accepted<Row>,
     ) -> Result<CopyOutcome, ReplicaError> {
-        self.replica.cells.ready().await?;
-        let partition = context.partition;
-        let mut rows = self.replica.cells.lock(partition);
-        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
-        if !self.replica.shards().admits_copy(context, epoch, key)? {
-            return Ok(CopyOutcome::AlreadyStored);
-        }
-        let Versioned {
-            value: cell,
-            written_at,
-        } = self.replica.cells.load(epoch, key, Fetch::Head)?;
-        let copied = match context.is_frozen() {
-            true => cell.merge(accepted),
-            false => cell.copy::<NodeRules>(accepted),
+        let gate_key = gate_of(key);
+        let request = StepRequest::copy(context, key, gate_key.as_deref(), accepted);
+        let Versioned { value, written_at } = self.replica.step(request).await?;
+        // A value that was already stored may come from a client's write that is not durable yet.
+        self.replica.copied.fetch_max(written_at.0, Ordering::Relaxed);
+        let Reply::Copied(outcome) = value else {
+            unreachable!("the operation is a copy");
         };
-        match copied {
-            Copied::Held => {
-                // A client's write may have stored it just now, and may not be durable yet.
-                self.replica.copied.fetch_max(written_at.0, Ordering::Relaxed);
-                Ok(CopyOutcome::AlreadyStored)
-            }
-            Copied::Promised(above) => Ok(CopyOutcome::Promised(above)),
-            Copied::Taken(_) if !accepted.content.is_whole() => Ok(CopyOutcome::NeedsBody),
-            Copied::Taken(changed) => {
-                let (space_class, gate) = (
-                    reserve::for_value(accepted, &cell),
-                    self.replica.gate(epoch, gate_of(key).as_deref())?,
-                );
-                let position = match versions::versioned_row(key, gate.value.gate) {
-                    None => rows.replace(epoch, key, &cell, changed, space_class)?,
-                    Some((versioned, row)) => {
-                        let disagrees = self
-                            .replica
-                            .versions()
-                            .disagrees_with(epoch, (&versioned, row), &changed)?;
-                        let mark = Mark {
-                            key: &versioned,
-                            disagrees,
-                        };
-                        rows.replace_all(epoch, vec![RowChange::new(key, cell, changed)], Some(mark), space_class)?
-                    }
-                };
-                self.replica.copied.fetch_max(position.0, Ordering::Relaxed);
-                if let Some(recorder) = self.replica.recorder().filter(|recorder| recorder.is_traced(key)) {
-                    recorder.record(&Record::Copied {
-                        partition,
-                        entered: epoch.entered,
-                        key: key.to_vec(),
-                    });
-                }
-                self.replica.record_stamp(accepted.ballot);
-                if accepted.content.live().is_some_and(|row| row.fence().is_some()) {
-                    self.replica.shards.fences.changed();
-                }
-                Ok(CopyOutcome::Stored)
-            }
-        }
+        Ok(outcome)
     }
 
     /// Waits until all rows that were copied so far are durable.

@@ -4,8 +4,7 @@
 //! Each request carries its sender's fence in a shard *header*. A row has *departed* once its range has moved to
 //! another shard, which a *mover* node drives.
 //!
-//! A partition's *epoch* is the layout in which this node last became its replica. The *floor*, or purge watermark, is
-//! the stamp above which a replica has purged no tombstone (`docs/design/tombstones.md`).
+//! A partition's *epoch* is the layout in which this node last became its replica.
 
 mod moves;
 mod removal;
@@ -16,13 +15,14 @@ use std::sync::Mutex;
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::register::{Accepted, Content, Fetch};
-use trellis_spec::row::{Address, Row};
-use trellis_spec::shard::{Fence, Header, ShardId, is_frozen_version, object_key_of, shard_of_row};
-use trellis_spec::stamp::Stamp;
+use trellis_spec::replica::Operation;
+use trellis_spec::row::Row;
+use trellis_spec::shard::{Fence, Header, ShardId, object_key_of, shard_of_row};
 use trellis_storage::{Position, Versioned};
 
 use super::Replica;
 use super::fencing::{ReplicaError, RequestContext};
+use super::step::{Location, StepRequest};
 use super::versions::GATE_OP;
 use crate::changes::Signal;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
@@ -45,11 +45,6 @@ impl RequestContext {
         let carried = self.fence.filter(|(carried, _)| *carried == shard);
         carried.map_or(0, |(_, version)| version)
     }
-
-    /// Whether the request carries a [frozen](Fence::is_frozen) fence.
-    pub(super) fn is_frozen(&self) -> bool {
-        self.fence.is_some_and(|(_, version)| is_frozen_version(version))
-    }
 }
 
 /// Serves the requests about a replica's shards, and checks other requests against their fences.
@@ -64,27 +59,18 @@ impl ShardReplica<'_> {
         mut context: RequestContext,
         header: &Header,
     ) -> Result<RequestContext, ReplicaError> {
-        let Header { fence, floor, gate } = header;
-        let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
-        if gate.gate.is_versioned() {
-            self.replica
-                .versions()
-                .adopt_gate(context, &Address::gate(fence.shard, 0).key, *gate)
-                .await?;
-        }
-        if *floor > Stamp::ZERO && self.replica.cells.floor(epoch)?.value < Some(*floor) {
-            self.replica.rows().raise_floor(context, *floor).await?;
-        }
-        let mut stored = self.stored_fence(epoch, fence.shard)?;
-        if fence.replaces::<NodeRules>(stored.value.as_ref()) {
-            self.replica
-                .rows()
-                .copy(context, &Fence::key(fence.shard), &row_of(fence))
-                .await?;
-            stored = self.stored_fence(epoch, fence.shard)?;
-        }
-        self.replica.durable(stored.written_at).await?;
-        context.fence = Some((fence.shard, fence.version));
+        // This target has no shard, so the fence rejects nothing yet. A scan checks it after it has read its rows.
+        let fence_key = Fence::key(header.fence.shard);
+        let request = StepRequest {
+            context,
+            header: Some(header),
+            location: Location::Row(&fence_key),
+            gate_key: None,
+            operation: Operation::Enter,
+        };
+        let written_at = self.replica.step(request).await?.written_at;
+        self.replica.durable(written_at).await?;
+        context.fence = Some((header.fence.shard, header.fence.version));
         Ok(context)
     }
 
@@ -103,7 +89,11 @@ impl ShardReplica<'_> {
         Ok(shards.filter_map(|shard| self.fence(epoch, shard).ok()?).collect())
     }
 
-    fn stored_fence(&self, epoch: PartitionEpoch, shard: ShardId) -> Result<Versioned<Option<Fence>>, CellsError> {
+    pub(super) fn stored_fence(
+        &self,
+        epoch: PartitionEpoch,
+        shard: ShardId,
+    ) -> Result<Versioned<Option<Fence>>, CellsError> {
         // The format is raised before the first fence is stored, so a node without shards needs no lookup.
         if self.replica.rows_format() < SINCE_SHARDS {
             let (value, written_at) = (None, Position::default());
@@ -153,22 +143,6 @@ impl ShardReplica<'_> {
         Ok(fence.is_none_or(|fence| {
             fence.allows_purge::<NodeRules>(context.fence_version(fence.shard), &object_key_of(row))
         }))
-    }
-
-    /// Whether a row may be copied here. A repair must not restore a row that has departed, and a mover is fenced like
-    /// a client.
-    pub(super) fn admits_copy(
-        &self,
-        context: RequestContext,
-        epoch: PartitionEpoch,
-        row: &[u8],
-    ) -> Result<bool, ReplicaError> {
-        if context.fence.is_some() {
-            self.check_row_fence(context, epoch, row)?;
-        }
-        let departed = self.fence_of_row(epoch, row)?;
-        let departed = departed.and_then(|fence| fence.removable_keys::<NodeRules>());
-        Ok(departed.is_none_or(|keys| !keys.contains(&object_key_of(row))))
     }
 
     /// The local fence of the shard that a stored row belongs to.

@@ -5,19 +5,18 @@
 //! the stamp above which a replica has purged no tombstone (`docs/design/tombstones.md`).
 
 use tokio::task::yield_now;
-use trellis_env::seeded::NodeRules;
 use trellis_spec::layout::{LayoutVersion, Partition, Pulled};
 use trellis_spec::peer::CallReply;
 use trellis_spec::register::{Accepted, Fetch};
+use trellis_spec::replica::CopyOutcome;
 use trellis_spec::row::{Row, RowKey};
-use trellis_spec::shard::{CopyResult, Request, Response, accepts_copies};
+use trellis_spec::shard::{CopyResult, Request, Response};
 use trellis_storage::Position;
 
 use super::ShardReplica;
 use crate::common::keyspace::PartitionEpoch;
 use crate::replica::cells::Range;
 use crate::replica::fencing::{ReplicaError, RequestContext};
-use crate::replica::rows::pull::CopyOutcome;
 use crate::wire::encode;
 
 /// A response to `Fetch` ends before it exceeds this size, unless it has only one row.
@@ -50,10 +49,6 @@ impl ShardReplica<'_> {
             (Request::Pull { from, to }, Some(_)) => {
                 Response::Pulled(self.pull_range(context, epoch, &from, &to).await?)
             }
-            // The mover retries when enough new owners are synced.
-            (Request::Copy(_), _) if !context.is_frozen() && !self.accepts_copies(epoch) => {
-                return Ok(CallReply::Failed);
-            }
             (Request::Copy(rows), Some(_)) => Response::Copied(self.copy_rows(context, &rows).await?),
             (Request::IsClean, Some((shard, _))) => {
                 let fence = self.fence(epoch, shard)?;
@@ -85,11 +80,6 @@ impl ShardReplica<'_> {
         let entered = LayoutVersion::default();
         let next = self.replica.cells.next_epoch(PartitionEpoch { partition, entered })?;
         Ok(next.filter(|epoch| epoch.partition == partition))
-    }
-
-    fn accepts_copies(&self, epoch: PartitionEpoch) -> bool {
-        let snapshot = self.replica.layouts.now();
-        accepts_copies::<NodeRules>(epoch.entered, snapshot.synced(epoch.partition, snapshot.peer.me))
     }
 
     /// Reads a page of rows for the mover. The request's fence was stored under the partition's lock, so the page shows

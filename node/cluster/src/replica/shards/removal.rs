@@ -8,6 +8,7 @@ use std::sync::PoisonError;
 use trellis_env::Boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::DISAGREEMENTS;
+use trellis_spec::row::RowKey;
 use trellis_spec::shard::{Fence, TABLES, row_range};
 use trellis_storage::{Change, SpaceClass};
 
@@ -41,7 +42,7 @@ impl ShardReplica<'_> {
                 let keys = self.replica.cells.keys(epoch, &from, &to, BATCH_ROWS)?;
                 let Some(last) = keys.last() else { break };
                 from.clone_from(last);
-                self.replica.cells.lock(epoch.partition).remove(epoch, &keys)?;
+                self.remove_rows(epoch, &keys)?;
                 throttle().await;
             }
         }
@@ -59,5 +60,11 @@ impl ShardReplica<'_> {
         let mut clean = self.replica.shards.clean.lock().unwrap_or_else(PoisonError::into_inner);
         clean.insert((epoch, fence.shard), fence.version);
         Ok(())
+    }
+
+    fn remove_rows(&self, epoch: PartitionEpoch, keys: &[RowKey]) -> Result<(), CellsError> {
+        let mut writer = self.replica.cells.lock(epoch.partition);
+        keys.iter().for_each(|key| self.replica.record_replacement(epoch, key));
+        writer.remove(epoch, keys)
     }
 }

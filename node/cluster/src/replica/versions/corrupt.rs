@@ -9,18 +9,15 @@
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{DISAGREEMENTS, INLINE_BODIES};
 use trellis_spec::derived;
-use trellis_spec::gate::Gate;
-use trellis_spec::peer::rejection;
-use trellis_spec::register::corrupt::{discards_version, substitute};
-use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId, Request, Served};
-use trellis_spec::row::{Blob, BlockName, Object, Row, RowKey, VersionedKey};
+use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId};
+use trellis_spec::row::{Blob, BlockName, Row, RowKey, VersionedKey};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::version::{Response, RowId, VersionId};
-use trellis_storage::{Position, SpaceClass, Versioned};
+use trellis_spec::version::RowId;
+use trellis_storage::SpaceClass;
 
-use super::convert::{map_cell, row_of, version_of};
-use super::loaded::mark_of;
-use super::{VersionReplica, VersionRequest};
+use super::VersionReplica;
+use super::convert::{row_of, version_of};
+use super::keys::mark_of;
 use crate::common::keyspace::{CellsError, PartitionEpoch, physical};
 use crate::replica::cells::writer::{Mark, RowChange, Writer};
 
@@ -48,46 +45,6 @@ fn cell_under(ballot: Stamp, content: Content<Row>) -> Cell<Row> {
 }
 
 impl VersionReplica<'_> {
-    /// Serves a request that discards a version whose metadata is lost. Returns `None` for all other requests and rows.
-    pub(super) fn discard_version(
-        &self,
-        writer: &mut Writer<'_>,
-        epoch: PartitionEpoch,
-        (key, id): (&VersionedKey, VersionId),
-        gate: Gate,
-        request: &VersionRequest,
-    ) -> Result<Option<Versioned<Response<Object>>>, CellsError> {
-        if !matches!(request, Request::Write(_)) {
-            return Ok(None);
-        }
-        let row = key.version(id).key;
-        let (is_lost, is_sole) = (
-            self.has_lost_head(epoch, &row),
-            self.replica.is_sole_replica(epoch.partition),
-        );
-        if !discards_version::<_, NodeRules>(request, is_lost, is_sole) {
-            return Ok(None);
-        }
-        let cell = substitute::<_, NodeRules>(writer.ceiling_of(epoch, &row, self.replica.env.clock.wall_us())?);
-        let rejected = rejection::<_, NodeRules>(
-            (&cell, Stamp::ZERO),
-            gate,
-            self.replica.now_us(),
-            self.replica.skew_us(),
-            request,
-        );
-        let Served { reply, changed } = match rejected {
-            Some(reply) => Served { reply, changed: None },
-            None => cell.serve::<NodeRules>(Stamp::ZERO, request),
-        };
-        let written_at = match changed.and_then(|cell| map_cell(cell, |version| Some(row_of(version)))) {
-            Some(tombstone) => self.replace_lost_head(writer, epoch, key, &row, tombstone)?,
-            None => Position::default(),
-        };
-        let value = self.rejected(RowId::Version(id), reply);
-        Ok(Some(Versioned { value, written_at }))
-    }
-
     /// Replaces a version whose metadata is lost with its copy in the current row, if that is up to date. Only the sole
     /// replica may do this, because `ballot` would outvote changes that this replica has missed.
     pub fn restore_version(&self, epoch: PartitionEpoch, row: &[u8], ballot: Stamp) -> Result<(), CellsError> {
@@ -120,7 +77,7 @@ impl VersionReplica<'_> {
             }
         }
         let after = cell_under(ballot, Content::Value(restored));
-        self.replace_lost_head(&mut writer, epoch, &key, row, after).map(drop)
+        self.replace_lost_head(&mut writer, epoch, &key, row, after)
     }
 
     /// Replaces a corrupt current row with a tombstone above the ceiling. It disagrees with the key's versions, so the
@@ -145,12 +102,13 @@ impl VersionReplica<'_> {
         key: &VersionedKey,
         row: &[u8],
         after: Cell<Row>,
-    ) -> Result<Position, CellsError> {
+    ) -> Result<(), CellsError> {
+        self.replica.record_replacement(epoch, row);
         let change = RowChange::new(row, Cell::default(), after);
-        let position = writer.replace_all(epoch, vec![change], Some(Mark::disagreeing(key)), SpaceClass::Upkeep)?;
+        writer.replace_all(epoch, vec![change], Some(Mark::disagreeing(key)), SpaceClass::Upkeep)?;
         writer.clean_up_corrupt(epoch, row)?;
         self.replica.repairs.report_loss(&[epoch.partition]);
-        Ok(position)
+        Ok(())
     }
 
     pub(in crate::replica) fn has_lost_head(&self, epoch: PartitionEpoch, row: &[u8]) -> bool {

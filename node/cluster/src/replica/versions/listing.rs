@@ -21,8 +21,8 @@ use trellis_spec::version::{KeyRows, RowId, Window};
 use trellis_storage::{Position, Versioned};
 
 use super::VersionReplica;
-use super::convert::{map_cell, map_snapshot, version_of};
-use super::loaded::{LoadedKey, after_version};
+use super::convert::{map_snapshot, version_of};
+use super::keys::after_version;
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, physical};
 use crate::replica::cells::Range;
 use crate::replica::cells::summary::{Listable, summarize};
@@ -141,7 +141,7 @@ impl VersionReplica<'_> {
             }
             for (row, cell) in table.value.cells {
                 let (key, row) = decode(&row)?;
-                let cell = map_cell(cell, version_of).ok_or(DecodeError::NoObject)?;
+                let cell = cell.try_map(version_of).ok_or(DecodeError::NoObject)?;
                 let rows = keys.entry(key.key).or_default();
                 match row {
                     RowId::Current => rows.current = cell,
@@ -164,10 +164,9 @@ impl VersionReplica<'_> {
             let mut snapshot = rows.snapshot::<NodeRules>(Window { below, limit: u32::MAX }, cut);
             if below.is_some() || cut.is_some() {
                 // Agreement can depend on rows outside the page.
-                let key = key_named(key.clone());
-                let mut loaded = LoadedKey::load(&self.replica.cells, epoch, &key, None)?;
-                snapshot.agrees = loaded.agrees()?;
-                written_at = written_at.max(loaded.written_at);
+                let agrees = self.replica.key_agrees(epoch, &key_named(key.clone()))?;
+                snapshot.agrees = agrees.value;
+                written_at = written_at.max(agrees.written_at);
             }
             snapshots.push((key, snapshot));
         }

@@ -13,13 +13,13 @@ use futures_util::stream::FuturesUnordered;
 use trellis_spec::digest::leaves::Extent;
 use trellis_spec::layout::{Partition, Sync, SyncInput, SyncStep};
 use trellis_spec::register::Accepted;
+use trellis_spec::replica::CopyOutcome;
 use trellis_spec::row::{Row, RowKey, gate_and_fence_keys};
+use trellis_spec::shard::RepairRouter;
 
-use super::sharded::Shards;
 use super::{Everything, Interrupted, Migrator, PartitionSync, Scope};
 use crate::common::amount::Amount;
 use crate::coordinator::quorum::recorded;
-use crate::replica::rows::pull::CopyOutcome;
 
 /// The number of partitions that are opened concurrently. Each needs only a small message to a few nodes.
 const CONCURRENT_OPENS: usize = 256;
@@ -48,7 +48,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                     SyncStep::Wait
                 }
                 SyncStep::Wait => {
-                    self.next_step(&mut protocol, &mut calls, &mut Shards::default(), timeout)
+                    self.next_step(&mut protocol, &mut calls, &mut RepairRouter::default(), timeout)
                         .await?
                 }
                 SyncStep::Copy(gates) => {

@@ -21,10 +21,12 @@ use trellis_spec::layout::{GatedRow, Sync, SyncInput, SyncStep};
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Accepted, Audience, RoundRequest};
+use trellis_spec::replica::CopyOutcome;
 use trellis_spec::row::{Row, RowKey, bucket_of, gate_of};
+use trellis_spec::shard::RepairRouter;
 use trellis_spec::stamp::Stamp;
 
-use super::sharded::Shards;
+use super::sharded::redirects;
 use super::{Interrupted, PartitionSync, Scope};
 use crate::common::amount::Amount;
 use crate::coordinator::Contention;
@@ -32,7 +34,6 @@ use crate::coordinator::fetching::SizedReply;
 use crate::coordinator::quorum::recorded::{self, RecordedSync};
 use crate::coordinator::quorum::retry::Retries;
 use crate::replica::Payload;
-use crate::replica::rows::pull::CopyOutcome;
 use crate::wire::encode;
 
 type Step = SyncStep<RowKey, Row>;
@@ -52,7 +53,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         let (mut calls, mut pages) = (Calls::new(), PageSizes::default());
         let mut retries = Retries::new(self.coordinator.env.clock.monotonic());
         let (mut stamp, mut previous_key) = (Stamp::ZERO, None);
-        let mut shards = Shards::default();
+        let mut router = RepairRouter::default();
         let mut step = protocol.on(SyncInput::Start);
         loop {
             self.check_view()?;
@@ -64,7 +65,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                     return Ok(self.scope.outcome(synced.announcement()));
                 }
                 SyncStep::Pull { round, from } => {
-                    shards.start_page();
+                    router.on_page();
                     calls.clear();
                     self.pace_pages(&pages).await;
                     (calls, pages) =
@@ -83,7 +84,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                 SyncStep::Again { above } => {
                     let settling = protocol.settling().cloned();
                     if let Some(key) = &settling
-                        && self.settle_sharded(&mut shards, key, above.max(stamp)).await?
+                        && self.settle_sharded(&mut router, key, above.max(stamp)).await?
                     {
                         step = protocol.on(SyncInput::Rerouted);
                         continue;
@@ -104,7 +105,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                     GatedRow::BucketThere => return Err(Interrupted::Gated),
                 },
                 SyncStep::Wait => {
-                    self.next_step(&mut protocol, &mut calls, &mut shards, self.step_timeout())
+                    self.next_step(&mut protocol, &mut calls, &mut router, self.step_timeout())
                         .await?
                 }
             };
@@ -125,7 +126,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         &self,
         protocol: &mut RecordedSync<'_>,
         calls: &mut Calls,
-        shards: &mut Shards,
+        router: &mut RepairRouter,
         timeout: Duration,
     ) -> Result<Step, Interrupted> {
         let mut deadline = self.coordinator.env.clock.sleep(timeout);
@@ -133,7 +134,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         loop {
             let step = tokio::select! {
                 biased;
-                Some((round, node, reply)) = calls.next() => match shards.redirects(protocol.settling(), &reply) {
+                Some((round, node, reply)) = calls.next() => match redirects(router, protocol.settling(), &reply) {
                     true => SyncStep::Again { above: Stamp::ZERO },
                     false => self.on_reply(protocol, round, node, reply),
                 },

@@ -1,0 +1,252 @@
+//! Runs the [replica's step](trellis_spec::replica) on the row store: locks the partition, calls the step, persists its
+//! result and traces it. The step makes every decision.
+//!
+//! A *gate* is the row that rejects writes while a bucket is being deleted, and records whether it has versioning. A
+//! *fence* is the row that records a shard's key range and the version of its shard map, and a request carries it in
+//! its *header* (`docs/design/sharding.md`). A partition's *epoch* is the layout in which this node last became its
+//! replica.
+
+mod stored;
+
+pub(super) use stored::Location;
+
+use std::ops::ControlFlow;
+
+use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
+use trellis_spec::peer::CallReply;
+use trellis_spec::register::{self, Accepted};
+use trellis_spec::replica::{
+    self, Adoption, Change, Changes, GateRef, Interruption, Operation, Reply, Request, RowRef, Transaction,
+};
+use trellis_spec::row::{Address, Object, Row, VersionedKey};
+use trellis_spec::shard::{Fence, Header};
+use trellis_spec::trace::{RecordingStore, Replacement};
+use trellis_spec::{local, version};
+use trellis_storage::{Position, SpaceClass, Versioned};
+
+use super::Replica;
+use super::cells::reserve;
+use super::cells::writer::{Mark, RowChange, Writer};
+use super::fencing::{ReplicaError, RequestContext, epoch_under};
+use super::shards::row_of;
+use super::versions::gate_row;
+use crate::common::keyspace::{CellsError, PartitionEpoch};
+use stored::{Keys, Lock, StoredKey};
+
+/// The number of adoptions after which a request fails. It can need one each for its view, its purge watermark, its
+/// fence and two gates. More mean that a malformed row is in the way.
+const ADOPTIONS_MAX: usize = 5;
+
+/// A request about one row or one object key.
+#[derive(Clone, Copy)]
+pub(super) struct StepRequest<'a> {
+    pub(super) context: RequestContext,
+    pub(super) header: Option<&'a Header>,
+    pub(super) location: Location<'a>,
+    /// The key of the gate that the request names.
+    pub(super) gate_key: Option<&'a [u8]>,
+    pub(super) operation: Operation<'a, Row, Object>,
+}
+
+/// A reply, and the log position that must be durable before it is sent.
+type PendingReply = Versioned<Reply<Row, Object>>;
+
+impl Replica {
+    /// Serves a request, and waits until the state that the reply reports is durable.
+    pub(super) async fn serve_step(&self, request: StepRequest<'_>) -> Result<CallReply, ReplicaError> {
+        let Versioned { value, written_at } = self.step(request).await?;
+        self.durable(written_at).await?;
+        if let Some(recorder) = self.recorder() {
+            recorder.record_durable(written_at);
+        }
+        Ok(match value {
+            Reply::Row(reply, gate) => CallReply::Row { reply, gate },
+            Reply::Key(response, gate) => CallReply::Key { response, gate },
+            Reply::Report { report, is_legacy } => CallReply::Local(local::Response::Report { report, is_legacy }),
+            Reply::Entered | Reply::Copied(_) => unreachable!("no peer receives these replies"),
+        })
+    }
+
+    /// Runs the step until it serves or rejects the request. Its changes are then visible, but may not be durable.
+    pub(super) async fn step(&self, request: StepRequest<'_>) -> Result<PendingReply, ReplicaError> {
+        for _ in 0..=ADOPTIONS_MAX {
+            if !request.operation.is_read() {
+                self.cells.ready().await?;
+            }
+            let adoption = match self.transact(&request)? {
+                ControlFlow::Break(reply) => return Ok(reply),
+                ControlFlow::Continue(adoption) => adoption,
+            };
+            Box::pin(self.adopt(&request, adoption)).await?;
+        }
+        Err(ReplicaError::Declined)
+    }
+
+    /// Stores state that a request carries. The next call of the step loads it, so the reply waits until it is durable.
+    async fn adopt(&self, request: &StepRequest<'_>, adoption: Adoption) -> Result<(), ReplicaError> {
+        let context = request.context;
+        let (key, value) = match adoption {
+            Adoption::View(view) => return Ok(self.layouts.adopt_view(context.partition, view)?),
+            Adoption::Floor(floor) => return self.rows().raise_floor(context, floor).await,
+            Adoption::Gate(GateRef::Named, gate) => {
+                (request.gate_key.ok_or(ReplicaError::Declined)?.to_vec(), gate_row(gate))
+            }
+            Adoption::Gate(GateRef::OfShard(shard), gate) => (Address::gate(shard, 0).key, gate_row(gate)),
+            Adoption::Fence(fence) => (Fence::key(fence.shard), row_of(&fence)),
+        };
+        self.cells.ready().await?;
+        // A write-back of a missing row would be rejected forever once the purge watermark had passed its ballot. Gates
+        // and fences are never purged, so they can be copied regardless.
+        let copy = StepRequest::copy(context.without_fence(), &key, None, &value);
+        self.transact(&copy).map(drop)
+    }
+
+    /// One call of the step, under the partition's lock.
+    fn transact(&self, request: &StepRequest<'_>) -> Result<ControlFlow<PendingReply, Adoption>, ReplicaError> {
+        let partition = request.context.partition;
+        let lock = match request.operation.is_read() {
+            true => Lock::Shared(self.cells.lock_shared(partition)),
+            false => Lock::Exclusive(self.cells.lock(partition)),
+        };
+        // The view is read under the lock, so a pull under a newer view waits for this change and cannot miss it.
+        let snapshot = self.layouts.now();
+        let step_request = Request {
+            fencing: request.context.fencing(&snapshot),
+            header: request.header,
+            target: request.location.target(),
+            operation: request.operation,
+        };
+        let (epoch, keys) = (
+            epoch_under(&step_request.fencing),
+            Keys::new(request.location, request.gate_key),
+        );
+        let mut stored = StoredKey::new(self, &snapshot, epoch, &keys, lock);
+        let recorder = self
+            .recorder()
+            .filter(|recorder| recorder.records_step(&keys.row(RowRef::Target)));
+        let mut store = RecordingStore::new(&mut stored, recorder.is_some());
+        let outcome = replica::serve::<_, NodeRules>(&mut store, &step_request);
+        let mut written_at = store.inner().written_at;
+        let mut record = recorder.and_then(|recorder| {
+            let row_keys = (&keys.row(RowRef::Target)[..], request.gate_key);
+            let record = store.finish(snapshot.written_at.0, row_keys, &step_request, &outcome)?;
+            Some(recorder.start_step(record))
+        });
+        let served = match outcome {
+            Ok(served) => served,
+            Err(Interruption::Adopt(adoption)) => return Ok(ControlFlow::Continue(adoption)),
+            Err(Interruption::Reject(rejection)) => return Err(ReplicaError::of(rejection, stored.failure.take())),
+        };
+        if let Some(transaction) = served.transaction {
+            let writer = stored.writer().expect("a read changes nothing");
+            if self.drops_change(request.operation, &transaction) {
+                record.iter_mut().for_each(|record| record.set(Replacement::AsItWas));
+            } else {
+                let corrupt_row = transaction
+                    .replaces_corrupt_row
+                    .then(|| transaction.changes.as_slice()[0].row);
+                let position = self.commit(writer, epoch, &keys, request.operation, transaction)?;
+                (record.iter_mut()).for_each(|record| record.set(Replacement::Replaced(position.0)));
+                written_at = written_at.max(position);
+                if let Some(row) = corrupt_row {
+                    writer.clean_up_corrupt(epoch, &keys.row(row))?;
+                    self.repairs.report_loss(&[partition]);
+                }
+            }
+        }
+        let value = served.reply;
+        Ok(ControlFlow::Break(Versioned { value, written_at }))
+    }
+
+    /// Stores a transaction in one batch.
+    fn commit(
+        &self,
+        writer: &mut Writer<'_>,
+        epoch: PartitionEpoch,
+        keys: &Keys<'_>,
+        operation: Operation<'_, Row, Object>,
+        transaction: Transaction<Row>,
+    ) -> Result<Position, CellsError> {
+        let Transaction { changes, mark, .. } = transaction;
+        let space_class = space_class(operation, &changes);
+        let new_rows = changes.as_slice().iter().map(|change| &change.after);
+        let newest = new_rows.clone().map(|after| after.promised).max();
+        let mut values = new_rows.filter_map(|after| after.accepted.as_ref()?.content.live());
+        let has_fence = values.any(|row| row.fence().is_some());
+        let mark = mark.map(|disagrees| Mark {
+            key: keys.versioned(),
+            disagrees,
+        });
+        let keyed = |Change { row, before, after }: Change<Row>| RowChange {
+            key: keys.row(row).into_owned(),
+            before,
+            after,
+        };
+        let position = match (changes, mark) {
+            (Changes::Row(Change { row, before, after }), None) => {
+                writer.replace(epoch, &keys.row(row), &before, after, space_class)?
+            }
+            (Changes::Row(change), mark) => writer.replace_all(epoch, vec![keyed(change)], mark, space_class)?,
+            (Changes::Key(changes), mark) => {
+                writer.replace_all(epoch, changes.into_iter().map(keyed).collect(), mark, space_class)?
+            }
+        };
+        self.record_stamp(newest.unwrap_or_default());
+        if has_fence {
+            self.shards.fences.changed();
+        }
+        Ok(position)
+    }
+
+    /// Whether a seeded defect drops this change. Only test builds have such defects.
+    fn drops_change(&self, operation: Operation<'_, Row, Object>, transaction: &Transaction<Row>) -> bool {
+        let (Operation::Row(request), Changes::Row(_)) = (operation, &transaction.changes) else {
+            return false;
+        };
+        let drops_promise = matches!(request, register::Request::Prepare { .. }) && lacks(NodeFlaw::PromisesForgotten);
+        drops_promise || lacks(NodeFlaw::ChangesLost) && self.env.random_u64().is_multiple_of(50)
+    }
+
+    /// Whether the current row of a key agrees with its version rows. The caller holds the partition's lock.
+    pub(super) fn key_agrees(&self, epoch: PartitionEpoch, key: &VersionedKey) -> Result<Versioned<bool>, CellsError> {
+        let (snapshot, keys) = (self.layouts.now(), Keys::new(Location::Key(key), None));
+        let mut stored = StoredKey::new(self, &snapshot, epoch, &keys, Lock::HeldByCaller);
+        let value = replica::key_agrees::<_, NodeRules>(&mut stored).map_err(|rejection| stored.error(&rejection))?;
+        let written_at = stored.written_at;
+        Ok(Versioned { value, written_at })
+    }
+}
+
+impl<'a> StepRequest<'a> {
+    /// The request that stores a settled value. It comes from a mover if `context` has a fence.
+    pub(super) fn copy(
+        context: RequestContext,
+        key: &'a [u8],
+        gate_key: Option<&'a [u8]>,
+        value: &'a Accepted<Row>,
+    ) -> Self {
+        let mover = context.fence;
+        StepRequest {
+            context,
+            header: None,
+            location: Location::Row(key),
+            gate_key,
+            operation: Operation::Copy { value, mover },
+        }
+    }
+}
+
+/// The class of space that the changes of an operation may use.
+fn space_class(operation: Operation<'_, Row, Object>, changes: &Changes<Row>) -> SpaceClass {
+    let is_new_value = match (operation, changes) {
+        (Operation::Row(request), Changes::Row(change)) => return reserve::for_request(request, &change.before),
+        (Operation::Copy { value, .. }, Changes::Row(change)) => return reserve::for_value(value, &change.before),
+        (Operation::Row(request), _) => reserve::proposes_new_value(request),
+        (Operation::Key(_, version::Request::Row(_, request)), _) => reserve::proposes_new_value(request),
+        (Operation::Key(..) | Operation::Copy { .. } | Operation::Enter | Operation::Report(_), _) => false,
+    };
+    match is_new_value && changes.as_slice().iter().any(reserve::adds_version) {
+        true => SpaceClass::New,
+        false => SpaceClass::Upkeep,
+    }
+}
