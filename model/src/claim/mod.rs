@@ -28,6 +28,7 @@ mod older_peers;
 mod progress;
 mod q1_search;
 mod register;
+mod replica_step;
 mod shards;
 mod sole_replica;
 mod stale_copy;
@@ -95,6 +96,7 @@ pub fn all() -> Vec<Claim> {
         stale_copy::claim(),
         date::claim(),
         derived_rows::claim(),
+        replica_step::claim(),
         annotations::claim(),
         layout::elect::claim(),
         durable::claim(),

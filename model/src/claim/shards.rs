@@ -155,6 +155,7 @@ pub(super) fn s2() -> Claim {
                 2_349,
             ),
             mutant(Flaw::FloorNotInherited, world("W|GC", Split, [1, 1], &[Purges]), 2),
+            mutant(Flaw::HeaderFloorNotAdopted, world("W|GC", Split, [1, 1], &[Purges]), 2),
             mutant(Flaw::SourceRemovesEarly, world("W", Split, [1, 1], &[]), 1),
             mutant(Flaw::KeyReturnsToShard, world("W:DEL", Shift, [1, 1], &[Purges]), 13),
         ],

@@ -320,7 +320,7 @@ pub(super) fn v7() -> Claim {
         ],
         mutants: vec![
             stale(Flaw::VersionedGateNotAdopted, "W;Q", 0),
-            stale(Flaw::UnversionedWriteAdmitted, "W;V;R", 0),
+            unlocks(Flaw::UnversionedWriteAdmitted, "Z;KN;VMN", 0),
             stale(Flaw::UnversionedReadTrusted, "W;Q", 0),
             stale(Flaw::UnversionedSwapTrusted, "VNM|INM", 7),
             unlocks(Flaw::SuspendedWriteAdmitted, "Z;KN;N", 0),

@@ -52,6 +52,7 @@ impl Subject {
             Subject::OlderPeer(world) => Box::new(Searchable(world, trail::search)),
             Subject::SoleReplica(world) => Box::new(Searchable(world, trail::search)),
             Subject::Annotations(world) => Box::new(Searchable(world, trail::search)),
+            Subject::ReplicaStep(world) => Box::new(Searchable(world, trail::search)),
             Subject::DerivedRow(world) => Box::new(Searchable(world, trail::search)),
             Subject::StaleCopy(world) => Box::new(Searchable(world, trail::search)),
             Subject::Lifecycle(world) => Box::new(Searchable(world, trail::search)),

@@ -29,6 +29,7 @@ use crate::worlds::key_deletion::KeyWorld;
 use crate::worlds::lifecycle_pause::LifecycleWorld;
 use crate::worlds::older_peers::OlderPeerWorld;
 use crate::worlds::recovery::{self, RecoveryWorld};
+use crate::worlds::replica_step::ReplicaStepWorld;
 use crate::worlds::rows::World;
 use crate::worlds::rows::search::{self as rows, Trace};
 use crate::worlds::shards::{self, ShardWorld};
@@ -116,6 +117,8 @@ pub enum WorldConfig {
     Lifecycle,
     /// Blocks that replicas can fetch from each other, with this plan of operations and faults.
     RelayedBlocks(Plan),
+    /// The requests about one key on one replica.
+    ReplicaStep,
     /// A read beside writers that never stop.
     Holds,
     /// A listing that skips deleted versions.
@@ -165,6 +168,8 @@ pub enum Subject {
     StaleCopy(StaleCopyWorld),
     /// A lifecycle rule that a forced layout rolls back.
     Lifecycle(LifecycleWorld),
+    /// The requests about one key on one replica.
+    ReplicaStep(ReplicaStepWorld),
     /// A read beside writers that never stop.
     Holds(HoldWorld),
     /// A listing that skips deleted versions.
@@ -236,6 +241,7 @@ impl Subject {
             | Subject::StaleCopy(_)
             | Subject::Annotations(_)
             | Subject::DerivedRow(_)
+            | Subject::ReplicaStep(_)
             | Subject::Lifecycle(_)
             | Subject::Holds(_)
             | Subject::VersionSkips(_)
@@ -275,6 +281,7 @@ impl Size {
             WorldConfig::SoleReplica => Subject::SoleReplica(SoleReplicaWorld::new(self.script, flaw)),
             WorldConfig::StaleCopy => Subject::StaleCopy(StaleCopyWorld::new(self.script, flaw, self.exception())),
             WorldConfig::Annotations => Subject::Annotations(AnnotationWorld::new(self.script, flaw)),
+            WorldConfig::ReplicaStep => Subject::ReplicaStep(ReplicaStepWorld::new(self.script, flaw)),
             WorldConfig::DerivedRow => Subject::DerivedRow(DerivedRowWorld::new(self.script, flaw)),
             WorldConfig::Lifecycle => Subject::Lifecycle(LifecycleWorld::new(self.script, flaw)),
             WorldConfig::Holds => Subject::Holds(HoldWorld::new(self.script, flaw)),
@@ -314,6 +321,7 @@ impl Size {
             | WorldConfig::StaleCopy
             | WorldConfig::Annotations
             | WorldConfig::DerivedRow
+            | WorldConfig::ReplicaStep
             | WorldConfig::Lifecycle
             | WorldConfig::Holds
             | WorldConfig::VersionSkips

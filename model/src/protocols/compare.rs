@@ -69,6 +69,7 @@ fn trial(size: &Size) -> Option<Trial> {
         | WorldConfig::StaleCopy
         | WorldConfig::Annotations
         | WorldConfig::DerivedRow
+        | WorldConfig::ReplicaStep
         | WorldConfig::Attempts
         | WorldConfig::ItemIndex
         | WorldConfig::Shards(_)

@@ -17,6 +17,7 @@ use crate::worlds::derived_rows::DerivedRowWorld;
 use crate::worlds::lifecycle_pause::LifecycleWorld;
 use crate::worlds::older_peers::OlderPeerWorld;
 use crate::worlds::recovery::{self, RecoveryWorld};
+use crate::worlds::replica_step::ReplicaStepWorld;
 use crate::worlds::rows::{Clocks, Collection, DiskLoss, Disks, World};
 use crate::worlds::shards::{self, Bucket, LocalReads, Moves, ShardWorld};
 use crate::worlds::sole_replica::SoleReplicaWorld;
@@ -327,6 +328,15 @@ pub(super) static WORLDS: &[SweptWorld] = &[
         strategy: Strategy::BreadthFirst,
         is_kind_of: |size| matches!(size.particulars, WorldConfig::DerivedRow),
         build: |script, _, flaw| Subject::DerivedRow(DerivedRowWorld::new(script, flaw)),
+    },
+    SweptWorld {
+        name: "replica-step",
+        features: &[Versions],
+        scripts: Scripts::Listed(|| (["marks", "corruption", "input"].map(str::to_owned)).into()),
+        options: &[],
+        strategy: Strategy::BreadthFirst,
+        is_kind_of: |size| matches!(size.particulars, WorldConfig::ReplicaStep),
+        build: |script, _, flaw| Subject::ReplicaStep(ReplicaStepWorld::new(script, flaw)),
     },
     SweptWorld {
         name: "stale-copy",

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 
 use trellis_spec::flaw::{Flaw, Rules};
-use trellis_spec::trace::{MAGIC, Record, RowCommit, RowStep};
+use trellis_spec::trace::{MAGIC, Record, ReplicaRecord, RowCommit, RowStep};
 
 use super::Mismatch;
 
@@ -73,6 +73,7 @@ pub fn read_directory(directory: &Path) -> io::Result<impl Iterator<Item = io::R
 pub(super) enum Contents {
     Record(Box<Record>),
     Step(Box<RowStep>, RowCommit),
+    Replica(Box<ReplicaRecord>),
     /// The end of the file.
     End,
     /// A truncated record.
@@ -107,12 +108,18 @@ impl<'a> Frames<'a> {
             return Ok(Contents::CutOff);
         };
         self.rest = rest;
-        let (contents, rest) = match decode(record)? {
-            (Record::Row(step), rest) => {
-                let (commit, rest) = decode(rest)?;
-                (Contents::Step(Box::new(step), commit), rest)
+        let (contents, rest) = match record.split_first() {
+            Some((&ReplicaRecord::TAG, record)) => {
+                let (record, rest) = decode(record)?;
+                (Contents::Replica(record), rest)
             }
-            (record, rest) => (Contents::Record(Box::new(record)), rest),
+            _ => match decode(record)? {
+                (Record::Row(step), rest) => {
+                    let (commit, rest) = decode(rest)?;
+                    (Contents::Step(Box::new(step), commit), rest)
+                }
+                (record, rest) => (Contents::Record(Box::new(record)), rest),
+            },
         };
         match rest.len() {
             0 => Ok(contents),

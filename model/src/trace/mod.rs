@@ -49,7 +49,7 @@ use rules::elector::Ballots;
 use rules::fencing::Request;
 use rules::layouts::{Layouts, SnapshotPosition};
 use rules::rows::Rows;
-use rules::{fencing, purge, scans};
+use rules::{fencing, purge, replica, row_step, scans};
 
 /// A difference between a record and its replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -249,6 +249,10 @@ impl Replay {
                     break;
                 }
                 Contents::Record(record) => self.replay_record(*record, node),
+                Contents::Replica(record) => {
+                    let Node { layouts, rows, .. } = self.nodes.entry(node).or_default();
+                    replica::check(node, &record, (layouts, rows), &mut self.counts)
+                }
                 Contents::Step(step, commit) => self.replay_row_step(&step, commit, node),
             };
             result.map_err(|mismatch| divergence_at(number, mismatch))?;
@@ -261,7 +265,7 @@ impl Replay {
     fn read_header(&mut self, frames: &mut Frames<'_>, number: u64) -> Result<Option<NodeId>, Mismatch> {
         let record = match frames.next()? {
             Contents::Record(record) => Some(*record),
-            Contents::Step(..) => None,
+            Contents::Step(..) | Contents::Replica(_) => None,
             Contents::End | Contents::CutOff => {
                 self.counts.gaps += 1;
                 return Ok(None);
@@ -280,8 +284,8 @@ impl Replay {
         let admitted = node_state.admit(&request, Ok((step.view, step.entered)), &mut self.counts)?;
         if let Some(admitted) = &admitted {
             let is_linked = match node_state.is_version_7 {
-                true => node_state.rows.step::<Version7>(node, admitted, step, commit)?,
-                false => node_state.rows.step::<Sound>(node, admitted, step, commit)?,
+                true => row_step::check::<Version7>(node, &mut node_state.rows, admitted, step, commit)?,
+                false => row_step::check::<Sound>(node, &mut node_state.rows, admitted, step, commit)?,
             };
             self.counts.linked += u64::from(is_linked);
         }

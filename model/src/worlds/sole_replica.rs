@@ -10,11 +10,14 @@ use stateright::{Model, Property};
 
 use trellis_spec::flaw::Flaw;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
-use trellis_spec::register::corrupt::{abstains, discards_version, promises_without_body, substitute};
-use trellis_spec::register::{Accepted, Attempt, Cell, Content, OpId, Reply, Request, Settle, Step};
+use trellis_spec::register::{Accepted, Attempt, Cell, Content, OpId, Request, Settle, Step};
+use trellis_spec::replica::{Operation, Reply};
 use trellis_spec::stamp::Stamp;
+use trellis_spec::version::{self, KeyRows, RowId, Version, VersionId};
 
+use super::key_store::{KeyStore, commit};
 use super::rules::{MutantRules, select_rules};
+use super::versions::ALREADY_VERSIONED;
 use crate::operations::value::{Body, OpIndex, RowValue};
 use crate::story::elements::{Event, Party};
 use crate::story::narrated::{Lifeline, Narrated};
@@ -24,11 +27,14 @@ const WRITE_TIME: u64 = 1;
 const CEILING_TIME: u64 = 2;
 const DISCARD_TIME: u64 = 4;
 const SETTLE_TIME: u64 = 5;
+const VERSION: VersionId = VersionId::Stamped(Stamp::new(WRITE_TIME, 1));
+
+type Value = Version<RowValue>;
 
 /// The replicas at the start.
 #[derive(Clone, Debug)]
 pub struct SoleReplicaWorld {
-    replicas: Vec<Option<Cell<RowValue>>>,
+    replicas: Vec<Option<Cell<Value>>>,
     missing_guard: Option<Flaw>,
 }
 
@@ -36,10 +42,10 @@ pub struct SoleReplicaWorld {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct State {
     /// `None` is a lost head.
-    replicas: Vec<Option<Cell<RowValue>>>,
-    settle: Settle<RowValue, MutantRules>,
+    replicas: Vec<Option<Cell<Value>>>,
+    settle: Settle<Value, MutantRules>,
     /// The current round and its request; `None` once the attempt has ended.
-    request: Option<(u32, Request<RowValue>)>,
+    request: Option<(u32, Request<Value>)>,
     is_settled: bool,
 }
 
@@ -52,7 +58,7 @@ pub enum Action {
     Discard(usize),
 }
 
-fn accepted(time: u64, content: Content<RowValue>) -> Accepted<RowValue> {
+fn accepted(time: u64, content: Content<Value>) -> Accepted<Value> {
     Accepted {
         ballot: Stamp::new(time, 1),
         op: OpId([time as u8; 16]),
@@ -61,17 +67,9 @@ fn accepted(time: u64, content: Content<RowValue>) -> Accepted<RowValue> {
     }
 }
 
-fn is_intact(replica: &Option<Cell<RowValue>>) -> bool {
+fn is_intact(replica: &Option<Cell<Value>>) -> bool {
     let value = replica.as_ref().and_then(|cell| cell.accepted.as_ref());
     value.is_some_and(|value| value.content.live().is_some() && value.content.is_whole())
-}
-
-fn apply(replica: &mut Option<Cell<RowValue>>, request: &Request<RowValue>) -> Reply<RowValue> {
-    let cell = replica.clone();
-    let cell = cell.unwrap_or_else(|| substitute::<RowValue, MutantRules>(Stamp::new(CEILING_TIME, 0)));
-    let served = cell.serve::<MutantRules>(Stamp::ZERO, request);
-    *replica = served.changed.or(replica.take());
-    served.reply
 }
 
 impl SoleReplicaWorld {
@@ -80,7 +78,14 @@ impl SoleReplicaWorld {
     pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         let cell_with = |body| Cell {
             promised: Stamp::new(WRITE_TIME, 1),
-            accepted: Some(accepted(WRITE_TIME, Content::Value(RowValue::Object(OpIndex(0), body)))),
+            accepted: Some(accepted(
+                WRITE_TIME,
+                Content::Value(Version {
+                    id: VERSION,
+                    stamp: Stamp::new(WRITE_TIME, 1),
+                    ..Version::legacy(RowValue::Object(OpIndex(0), body))
+                }),
+            )),
         };
         let replica = |letter| match letter {
             'I' => Some(cell_with(Body::Here)),
@@ -95,14 +100,33 @@ impl SoleReplicaWorld {
         }
     }
 
+    /// Serves a request for the version's row. Returns `None` if the replica abstains.
+    fn serve(
+        &self,
+        replica: &mut Option<Cell<Value>>,
+        operation: Operation<'_, Value, RowValue>,
+    ) -> Option<Reply<Value, RowValue>> {
+        let (mut rows, row) = (KeyRows::default(), RowId::Version(VERSION));
+        rows.versions.extend(replica.clone().map(|cell| (VERSION, cell)));
+        let mut store = KeyStore {
+            gate: ALREADY_VERSIONED,
+            lost_head: replica.is_none().then_some((row, Stamp::new(CEILING_TIME, 0))),
+            is_sole_replica: self.replicas.len() == 1,
+            ..KeyStore::new(&rows, row)
+        };
+        let served = store.serve_unfenced(operation).ok()?;
+        if let Some(transaction) = &served.transaction {
+            commit(&mut rows, row, transaction);
+            *replica = rows.versions.remove(&VERSION);
+        }
+        Some(served.reply)
+    }
+
     fn settle(&self, state: &mut State, index: usize) -> Option<()> {
         let (round, request) = state.request.clone()?;
-        let is_served = match &state.replicas[index] {
-            Some(cell) if cell.accepted.as_ref().is_none_or(|value| value.content.is_whole()) => true,
-            Some(_) if promises_without_body::<_, MutantRules>(&request, self.replicas.len() == 1) => true,
-            Some(_) | None => !abstains::<_, MutantRules>(&request),
+        let Reply::Row(reply, _) = self.serve(&mut state.replicas[index], Operation::Row(&request))? else {
+            unreachable!("the request is for a single row");
         };
-        let reply = is_served.then(|| apply(&mut state.replicas[index], &request))?;
         match state.settle.on_reply(round, NodeId(index as _), reply) {
             Step::Wait => {}
             Step::Ask(round_request) => state.request = Some((round_request.round, round_request.request)),
@@ -141,14 +165,11 @@ impl Model for SoleReplicaWorld {
         match action {
             Action::Settle(index) => self.settle(&mut next, index)?,
             Action::Discard(index) => {
-                let request = Request::Write(accepted(DISCARD_TIME, Content::Tombstone));
-                if discards_version::<_, MutantRules>(
-                    &request,
-                    last.replicas[index].is_none(),
-                    self.replicas.len() == 1,
-                ) {
-                    apply(&mut next.replicas[index], &request);
-                }
+                let request = version::Request::Row(
+                    RowId::Version(VERSION),
+                    Request::Write(accepted(DISCARD_TIME, Content::Tombstone)),
+                );
+                self.serve(&mut next.replicas[index], Operation::Key(ALREADY_VERSIONED, &request))?;
             }
         }
         (next != *last).then_some(next)
@@ -168,7 +189,7 @@ impl Model for SoleReplicaWorld {
 const SETTLER: Party = Party::Client(0);
 const DISCARDER: Party = Party::Client(1);
 
-fn describe_value(value: &Accepted<RowValue>) -> String {
+fn describe_value(value: &Accepted<Value>) -> String {
     let content = match (value.content.live(), value.content.is_whole()) {
         (None, _) => "tombstone",
         (Some(_), true) => "intact version",
@@ -183,7 +204,7 @@ impl Narrated for SoleReplicaWorld {
             Lifeline::new(SETTLER, "settling node").with_facts(state.is_settled.then_some("the row is settled")),
             Lifeline::new(DISCARDER, "discarding node"),
         ];
-        let replica = |(index, cell): (usize, &Option<Cell<RowValue>>)| {
+        let replica = |(index, cell): (usize, &Option<Cell<Value>>)| {
             let facts = match cell {
                 None => vec!["the head is lost".to_owned()],
                 Some(cell) => vec![

@@ -5,7 +5,7 @@
 //! at that time is known, the replay also checks that the inputs match that state.
 
 use trellis_spec::flaw::Sound;
-use trellis_spec::layout::{Admitted, LayoutVersion, Partition, Refusal, View, is_open};
+use trellis_spec::layout::{Admitted, LayoutMark, LayoutVersion, Partition, Refusal, View, is_open};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::trace::{FencingInput, FencingRejection};
 
@@ -38,6 +38,22 @@ impl<'a> Request<'a> {
     /// Returns whether the node's layout state at the time of the request is known.
     pub(crate) fn is_known(&self, layouts: &Layouts) -> bool {
         layouts.snapshot_at(self.input.known_at).is_some()
+    }
+
+    /// Checks that the inputs match the node's layout state, if that is known. `newest` identifies the newest layout
+    /// that the node used.
+    pub(crate) fn check_inputs(&self, layouts: &Layouts, newest: LayoutMark) -> Result<(), Mismatch> {
+        let Some(snapshot) = layouts.snapshot_at(self.input.known_at) else {
+            return Ok(());
+        };
+        self.check_against_snapshot(snapshot)?;
+        match snapshot.mark() == newest {
+            true => Ok(()),
+            false => Err(self.mismatch(
+                &format!("according to its layouts: the newest layout {:016x}", snapshot.mark().0),
+                &format!("the newest layout {:016x}", newest.0),
+            )),
+        }
     }
 
     /// Replays epoch fencing, and compares its decision with `recorded`. Returns the proof of admission, if there is

@@ -4,5 +4,8 @@ pub(super) mod elector;
 pub(super) mod fencing;
 pub(super) mod layouts;
 pub(super) mod purge;
+pub(super) mod replica;
+mod replica_text;
+pub(super) mod row_step;
 pub(super) mod rows;
 pub(super) mod scans;

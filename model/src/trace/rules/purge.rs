@@ -11,7 +11,7 @@ use trellis_spec::flaw::Sound;
 use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::stamp::Stamp;
-use trellis_spec::trace::{PurgeDecision, PurgeDecisionStep, RaisedFloor, RowStep};
+use trellis_spec::trace::{Openness, PurgeDecision, PurgeDecisionStep, RaisedFloor};
 
 use crate::trace::history::{Certainty, History};
 use crate::trace::{Mismatch, describe};
@@ -76,16 +76,20 @@ impl Floors {
 
     /// Checks the watermark that a step saw. If it is impossible, returns descriptions of the expected and recorded
     /// states.
-    pub(super) fn find_mismatch(&self, step: &RowStep) -> Option<(String, String)> {
-        let epoch = (step.partition, step.entered);
-        let (minimum, observed) = (self.lower_bound(epoch), step.floor);
-        if step.cell.accepted.is_none() && observed < minimum {
+    pub(super) fn find_mismatch(
+        &self,
+        epoch: PartitionEpoch,
+        observed: Option<Stamp>,
+        openness: Option<Openness>,
+    ) -> Option<(String, String)> {
+        let minimum = self.lower_bound(epoch);
+        if let Some(observed) = observed.filter(|observed| *observed < minimum) {
             let expected = format!("a purge watermark of at least {}", describe::stamp(minimum));
             return Some((expected, describe::stamp(observed)));
         }
         let history = self.0.get(&epoch)?;
         let is_raised = history.certainty() == Certainty::AtLeast || history.last().is_some();
-        let is_open = step.shown.opened.is_some_and(|opened| opened.raised == step.entered);
+        let is_open = openness.is_some_and(|openness| openness.raised == epoch.1);
         (is_open && !is_raised).then(|| {
             let expected = "no reply before a sync raised the purge watermark".to_owned();
             (expected, "the node had a purge watermark".to_owned())

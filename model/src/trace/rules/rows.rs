@@ -1,32 +1,31 @@
-//! Replays the register's rule on replicas, and tracks a node's rows.
+//! Tracks a node's rows across the steps of its replica.
 //!
-//! A step must receive the row that the previous step left, because only syncs and tombstone purges change a row
-//! otherwise, and both are recorded. After a crash, it may receive an older row, as described for [`History`]. If the
-//! row was purged, the purge watermark (floor) that the step receives must cover its tombstone.
+//! A step must receive the row that the previous step left, because every other change of a row, such as a
+//! purge, is recorded too. After a crash, it may receive an older row, as described for [`History`]. If the row was
+//! purged, the purge watermark (floor) that the step receives must cover its tombstone.
 //!
 //! [`trace`](crate::trace) defines *sync*, *gate* and *entered*.
 
 use std::collections::BTreeMap;
 
-use trellis_spec::flaw::{Rules, Sound};
+use trellis_spec::flaw::Sound;
 use trellis_spec::gate::{Gate, GateState};
-use trellis_spec::layout::{Admitted, LayoutVersion, Partition};
-use trellis_spec::peer::{StoredRow, serve_row};
+use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{Cell, Fetch, Request};
+use trellis_spec::register::{Cell, Fetch};
 use trellis_spec::row::{Row, RowKey};
+use trellis_spec::shard::Fence;
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone;
-use trellis_spec::trace::{
-    self, Omitted, PageOf, PurgedRow, RaisedFloor, Replacement, ReportStep, RowCommit, RowStep, ValueRef,
-};
+use trellis_spec::trace::{Omitted, Openness, PageOf, PurgedRow, RaisedFloor, ReportStep};
 
 use super::purge::Floors;
 use super::scans;
-use crate::trace::Mismatch;
-use crate::trace::describe::{self, Describer};
 use crate::trace::history::{Certainty, History};
-use crate::trace::machines::attempt::ValueTable;
+use crate::trace::{Mismatch, describe};
+
+/// Builds the mismatch of the step being checked from the expected and the recorded output.
+pub(super) type Reporter<'a> = &'a dyn Fn(&str, &str) -> Mismatch;
 
 /// Identifies a row by its partition, the layout at which the node entered the partition, and its key.
 pub(super) type RowId = (Partition, LayoutVersion, RowKey);
@@ -63,7 +62,7 @@ impl Rows {
         self.durable = 0;
     }
 
-    /// Stops tracking a row that a sync has replaced.
+    /// Stops tracking a row whose state is no longer known.
     pub(crate) fn untrack_row(&mut self, id: RowId) {
         self.tracked.remove(&id);
     }
@@ -92,46 +91,51 @@ impl Rows {
         self.durable = 0;
     }
 
-    /// Replays an admitted step, and returns whether its row was already tracked.
-    pub(crate) fn step<R: Rules>(
+    /// Records that every change up to this log position was durable.
+    pub(super) fn record_durable(&mut self, position: u64) {
+        self.durable = self.durable.max(position);
+    }
+
+    /// Checks a row that a step loaded when the log was durable up to `durable`, and returns whether the row was
+    /// already tracked. `floor` is the purge watermark, which matters only if the row holds no value.
+    pub(super) fn observe(
         &mut self,
-        node: NodeId,
-        admitted: &Admitted,
-        step: &RowStep,
-        commit: RowCommit,
+        id: RowId,
+        cell: Cell<Row>,
+        floor: Stamp,
+        durable: u64,
+        mismatch: Reporter<'_>,
     ) -> Result<bool, Mismatch> {
-        let context = Context { node, step };
-        context.replay::<R>(admitted)?;
-        context.check_stored(commit.kept)?;
-        let cell = step.values.resolve(|mut row| trace::cell(&step.cell, &mut row))?;
-        context.check_body(&cell)?;
-        self.check_gate(&context)?;
-        if let Some((expected, recorded)) = self.floors.find_mismatch(step) {
-            return Err(context.mismatch(&expected, &recorded));
-        }
-        let id = (step.partition, step.entered, step.key.clone());
-        self.durable = self.durable.max(commit.durable);
         // The step was taken before any later position became durable.
-        let visible_from = commit.durable.saturating_add(1);
-        let history = self.tracked.get_mut(&id);
-        let is_tracked = history.is_some();
-        let history = match history {
-            Some(history) => {
-                check_continuity(history, &context, &cell, visible_from)?;
-                history.discard_before(self.durable);
-                history
-            }
-            None => {
-                let first = State::new(cell, Stamp::ZERO, visible_from);
-                self.tracked.entry(id).or_insert(History::new(0, first))
-            }
+        let visible_from = durable.saturating_add(1);
+        let Some(history) = self.tracked.get_mut(&id) else {
+            let first = State::new(cell, Stamp::ZERO, visible_from);
+            self.tracked.insert(id, History::new(0, first));
+            return Ok(false);
         };
-        if let (Some(changed), Replacement::Replaced(position)) = (&step.changed, commit.kept) {
-            let after = step.values.resolve(|mut row| trace::cell(changed, &mut row))?;
-            let floor = history.last().floor;
-            history.push(position, State::new(after, floor, position));
+        check_continuity(history, (cell, floor), visible_from, mismatch)?;
+        history.discard_before(self.durable);
+        Ok(true)
+    }
+
+    /// Records that a step stored a row at this log position.
+    pub(super) fn record_change(&mut self, id: RowId, after: Cell<Row>, position: u64) {
+        match self.tracked.get_mut(&id) {
+            Some(history) => history.push(position, State::new(after, history.last().floor, position)),
+            None => _ = (self.tracked).insert(id, History::new(position, State::new(after, Stamp::ZERO, position))),
         }
-        Ok(is_tracked)
+    }
+
+    /// Checks the purge watermark and the openness that a step loaded, if it did.
+    pub(super) fn check_floor(
+        &self,
+        epoch: (Partition, LayoutVersion),
+        floor: Option<Stamp>,
+        openness: Option<Openness>,
+        mismatch: Reporter<'_>,
+    ) -> Result<(), Mismatch> {
+        let found = self.floors.find_mismatch(epoch, floor, openness);
+        found.map_or(Ok(()), |(expected, recorded)| Err(mismatch(&expected, &recorded)))
     }
 
     /// Records that the node entered these partitions.
@@ -251,26 +255,41 @@ impl Rows {
         Err(page.mismatch(&expected, "another gate"))
     }
 
+    /// The state of a row, if it is known exactly.
+    fn exact(&self, id: &RowId) -> Option<&Cell<Row>> {
+        let history = self.tracked.get(id)?;
+        (history.certainty() == Certainty::Exact).then(|| &history.last().cell)
+    }
+
     /// Checks the gate that a step saw. The gate is also a row, and is read atomically with the step's row.
-    fn check_gate(&self, context: &Context<'_>) -> Result<(), Mismatch> {
-        let step = context.step;
-        let Some(key) = &step.gate_key else { return Ok(()) };
-        let id = (step.partition, step.entered, key.clone());
-        let history = self.tracked.get(&id);
-        let Some(history) = history.filter(|history| history.certainty() == Certainty::Exact) else {
-            return Ok(());
-        };
-        let previous = gate_of(&history.last().cell);
-        if previous == step.gate {
-            return Ok(());
+    pub(super) fn check_gate(&self, id: &RowId, gate: GateState, mismatch: Reporter<'_>) -> Result<(), Mismatch> {
+        let describe = |gate: GateState| format!("{:?} under {}", gate.gate, describe::stamp(gate.ballot));
+        match self.exact(id).map(gate_of).filter(|previous| *previous != gate) {
+            Some(previous) => Err(mismatch(
+                &format!("the gate as it was left: {}", describe(previous)),
+                &describe(gate),
+            )),
+            None => Ok(()),
         }
-        let expected = format!(
-            "the gate as it was left: {:?} under {}",
-            previous.gate,
-            describe::stamp(previous.ballot)
-        );
-        let recorded = format!("{:?} under {}", step.gate.gate, describe::stamp(step.gate.ballot));
-        Err(context.mismatch(&expected, &recorded))
+    }
+
+    /// Checks the fence that a step saw, and returns whether its row is tracked.
+    pub(super) fn check_fence(
+        &self,
+        id: &RowId,
+        fence: Option<&Fence>,
+        mismatch: Reporter<'_>,
+    ) -> Result<bool, Mismatch> {
+        let Some(cell) = self.exact(id) else { return Ok(false) };
+        let previous = cell.accepted.as_ref().and_then(|value| value.content.live()?.fence());
+        let describe = |fence: Option<&Fence>| format!("fence {}", fence.map_or(0, |fence| fence.version));
+        match previous == fence {
+            true => Ok(true),
+            false => Err(mismatch(
+                &format!("as it was left: {}", describe(previous)),
+                &describe(fence),
+            )),
+        }
     }
 }
 
@@ -301,10 +320,8 @@ impl State {
 
 /// Interprets a row as a gate.
 fn gate_of(cell: &Cell<Row>) -> GateState {
-    let gate = match cell.accepted.as_ref().and_then(|value| value.content.live()) {
-        Some(Row::Gate(gate)) => *gate,
-        Some(_) | None => Gate::Open,
-    };
+    let gate = cell.accepted.as_ref().and_then(|value| value.content.live()?.gate());
+    let gate = gate.copied().unwrap_or(Gate::Open);
     GateState {
         gate,
         ballot: cell.ballot(),
@@ -359,16 +376,23 @@ fn check_page_row(
 /// Checks that `found` is the row that the previous step left or, after a crash, no older than its durable state.
 fn check_continuity(
     history: &mut History<State>,
-    context: &Context<'_>,
-    found: &Cell<Row>,
+    (found, floor): (Cell<Row>, Stamp),
     visible_from: u64,
+    mismatch: Reporter<'_>,
 ) -> Result<(), Mismatch> {
-    let (found, floor) = (without_body(found.clone()), context.step.floor);
+    let found = without_body(found);
+    let differs = |qualifier: &str, expected: &Cell<Row>, found: &Cell<Row>| {
+        let (first, second) = describe::differing(expected, found, describe::cell, |_, _| None);
+        mismatch(
+            &format!("on the row {qualifier}: {first}"),
+            &format!("on this row: {second}"),
+        )
+    };
     match history.certainty() {
         Certainty::Exact => {
             let previous = history.last();
             if previous.cell != found {
-                return Err(context.differs("as it was left", &previous.cell, &found));
+                return Err(differs("as it was left", &previous.cell, &found));
             }
         }
         Certainty::AtLeast => {
@@ -383,7 +407,7 @@ fn check_continuity(
             let is_other =
                 found.accepted.is_some() && found.ballot() == durable.ballot() && found.accepted != durable.accepted;
             if is_older || is_other {
-                return Err(context.differs("as it was durable before the crash, or newer", durable, &found));
+                return Err(differs("as it was durable before the crash, or newer", durable, &found));
             }
             // The watermark that the step saw may not have been durable.
             let min_floor = durable.ballot_or_floor(*min_floor);
@@ -393,94 +417,15 @@ fn check_continuity(
     Ok(())
 }
 
-/// The step being checked, which provides the context of a mismatch.
-struct Context<'a> {
-    node: NodeId,
-    step: &'a RowStep,
-}
-
-impl Context<'_> {
-    fn replay<R: Rules>(&self, admitted: &Admitted) -> Result<(), Mismatch> {
-        let (step, rows) = (self.step, &self.step.values);
-        let stored = StoredRow {
-            cell: rows.resolve(|mut row| trace::cell(&step.cell, &mut row))?,
-            floor: step.floor,
-            gate: step.gate,
-        };
-        let request = rows.resolve(|mut row| trace::request(&step.request, &mut row))?;
-        let served = serve_row::<Row, R>(admitted, &stored, step.now_us, step.skew_us, &request);
-        let mut values = step.values.clone();
-        let mut name_of = |row: &Row| values.intern(row);
-        let reply = trace::reply(&served.reply, &mut name_of);
-        let changed = served.changed.map(|changed| trace::cell(&changed, &mut name_of));
-        if (&reply, &changed) == (&step.reply, &step.changed) {
-            return Ok(());
-        }
-        let describer = Describer(&values);
-        let outcome = |reply, changed: &Option<Cell<ValueRef>>| {
-            let row = changed
-                .as_ref()
-                .map_or("as it was".to_owned(), |cell| describer.cell(cell));
-            format!("{}; the row then: {row}", describer.reply(reply))
-        };
-        Err(self.mismatch(&outcome(&reply, &changed), &outcome(&step.reply, &step.changed)))
-    }
-
-    /// Checks that the driver passed a change to the store if and only if the rule made one.
-    fn check_stored(&self, replacement: Replacement) -> Result<(), Mismatch> {
-        match (&self.step.changed, replacement) {
-            (None, Replacement::AsItWas) | (Some(_), Replacement::Replaced(_) | Replacement::NotTaken) => Ok(()),
-            (None, Replacement::Replaced(_) | Replacement::NotTaken) => {
-                Err(self.mismatch("no change of the row", "one"))
-            }
-            (Some(changed), Replacement::AsItWas) => {
-                let changed = Describer(&self.step.values).cell(changed);
-                Err(self.mismatch(&format!("a change of the row to {changed}"), "none"))
-            }
-        }
-    }
-
-    /// Checks that the rule received the inline body if its reply includes the value.
-    fn check_body(&self, cell: &Cell<Row>) -> Result<(), Mismatch> {
-        let needs_body = match &self.step.request {
-            Request::Read(fetch) => *fetch == Fetch::Full,
-            Request::Prepare { .. } => true,
-            Request::Write(_) | Request::WriteBack(_) | Request::Accept(_) => false,
-        };
-        let is_whole = cell.accepted.as_ref().is_none_or(|value| value.content.is_whole());
-        if is_whole || !needs_body {
-            return Ok(());
-        }
-        Err(self.mismatch("the row with its inline body", "only its metadata"))
-    }
-
-    fn differs(&self, qualifier: &str, expected: &Cell<Row>, found: &Cell<Row>) -> Mismatch {
-        let (first, second) = describe::differing(expected, found, describe::cell, |_, _| None);
-        self.mismatch(
-            &format!("on the row {qualifier}: {first}"),
-            &format!("on this row: {second}"),
-        )
-    }
-
-    fn mismatch(&self, expected: &str, recorded: &str) -> Mismatch {
-        let step = self.step;
-        let describer = Describer(&step.values);
-        Mismatch {
-            machine: replica_name(&step.key, step.partition, self.node),
-            input: format!(
-                "{} when it held {}, gate {:?}, clock {} µs",
-                describer.request(&step.request),
-                describer.cell(&step.cell),
-                step.gate.gate,
-                step.now_us
-            ),
-            expected: expected.to_owned(),
-            recorded: recorded.to_owned(),
-        }
+/// Checks that a row was loaded with its inline body if `fetch` requested that.
+pub(super) fn check_body(cell: &Cell<Row>, fetch: Fetch, mismatch: Reporter<'_>) -> Result<(), Mismatch> {
+    match fetch == Fetch::Head || cell.accepted.as_ref().is_none_or(|value| value.content.is_whole()) {
+        true => Ok(()),
+        false => Err(mismatch("the row with its inline body", "only its metadata")),
     }
 }
 
-fn replica_name(key: &[u8], partition: Partition, node: NodeId) -> String {
+pub(super) fn replica_name(key: &[u8], partition: Partition, node: NodeId) -> String {
     let (key, partition, node) = (describe::key(key), partition.0, describe::node(node));
     format!("the replica of {key} in partition {partition} at {node}")
 }

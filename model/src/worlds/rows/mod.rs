@@ -1,6 +1,6 @@
 //! The main world: clients, coordinators, replicas and faults around the register, listing and layout protocols.
 //!
-//! A world is a [`stateright::Model`] over the code that nodes run: a replica calls `serve_row`, and a coordinator is
+//! A world is a [`stateright::Model`] over the code that nodes run: a replica calls `replica::serve`, and a coordinator is
 //! one of the attempts of `spec`. No part of the protocol is reimplemented here.
 //!
 //! | Term | Meaning |

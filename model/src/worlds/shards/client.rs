@@ -138,7 +138,7 @@ impl ShardWorld {
                 let oldest = match world.sender(op) {
                     Sender::Versioned(gate) if gate.ballot > state.gate.ballot => newest,
                     Sender::Versioned(_) => state.gate_map,
-                    Sender::Ungated | Sender::Unversioned => 0,
+                    Sender::Unversioned => 0,
                 };
                 world.is_ready(history, op).then_some(oldest)
             }

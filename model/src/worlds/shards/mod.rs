@@ -31,6 +31,7 @@ mod replica;
 mod setup;
 mod slot;
 mod state;
+mod step;
 mod walk;
 
 use serde::{Deserialize, Serialize};

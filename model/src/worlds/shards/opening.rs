@@ -18,8 +18,8 @@ use super::replica::{Replica, View};
 use super::state::State;
 use super::{Action, Bucket, Fate, Role, ShardWorld};
 use crate::search::check::Rng;
-use crate::worlds::versions::initial_rows;
 use crate::worlds::versions::script::{NOW_MS, RETAIN_UNTIL_MS};
+use crate::worlds::versions::{VersionWorld, initial_rows};
 
 impl State {
     /// This state, with the actors' clocks in this order.
@@ -45,7 +45,7 @@ impl ShardWorld {
                     shard,
                     keys: [initial_rows(has_legacy_object), KeyRows::default()],
                     floor: Stamp::ZERO,
-                    gate: GateState::default(),
+                    gate: self.versions().map(VersionWorld::initial_gate).unwrap_or_default(),
                     fence: None,
                     view: View::Old,
                     entered: LayoutVersion(1 + u64::from(is_new)),

@@ -96,12 +96,7 @@ impl Repair {
                 let (mut rows, mut blocked) = (std::mem::take(rows), std::mem::take(blocked));
                 let first_object = rows.iter().position(|(slot, _)| !CONTROL_SLOTS.contains(slot));
                 for (slot, value) in rows.split_off(first_object.unwrap_or(0)) {
-                    blocked.extend(
-                        self.local_replica(context)
-                            .store(slot, &value)
-                            .err()
-                            .map(|above| (slot, above)),
-                    );
+                    blocked.extend(self.store(context, slot, &value).err().map(|above| (slot, above)));
                 }
                 if !rows.is_empty() {
                     return self.await_local_step(context, Phase::Copying(rows, blocked));
@@ -127,7 +122,7 @@ impl Repair {
             },
             (Phase::Storing(row, value), Event::Advance) => {
                 let (row, value) = (*row, trace::accepted(&*value, &mut Stored::of_object));
-                match self.local_replica(context).store(Slot::Object(row), &value) {
+                match self.store(context, Slot::Object(row), &value) {
                     Ok(()) => SyncInput::Rerouted,
                     Err(promised) => return self.settle(context, row, promised),
                 }
@@ -196,6 +191,12 @@ impl Repair {
         let outcome = context.start_attempt(&mut settle, row, Some(above));
         self.phase = Phase::Settling(row, settle);
         outcome.is_some()
+    }
+
+    /// Stores a row on the replica, or returns the promise that prevents it.
+    fn store(&self, context: &mut StepContext<'_>, slot: Slot, value: &Accepted<Stored>) -> Result<(), Stamp> {
+        let partition = &context.world.partitions[self.shard];
+        (self.local_replica(context)).store((partition, partition.node(self.replica)), slot, value)
     }
 
     fn local_replica<'a>(&self, context: &'a mut StepContext<'_>) -> &'a mut Replica {

@@ -7,22 +7,24 @@ use std::sync::Arc;
 use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::digest::leaves::Tree;
 use trellis_spec::gate::{Gate, GateState};
-use trellis_spec::layout::{LayoutVersion, Pulled, is_open, pulled_rows};
+use trellis_spec::layout::{LayoutVersion, Pulled, Refusal, is_open, pulled_rows};
 use trellis_spec::listing::Scanned;
 use trellis_spec::local::Ledger;
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{self, Accepted, Cell, Copied};
+use trellis_spec::register::{self, Accepted, Cell};
+use trellis_spec::replica::{self, CopyOutcome, Interruption, Operation, Rejection};
 use trellis_spec::row::RowKey;
-use trellis_spec::shard::{Fence, Header, KeySpan, accepts_copies};
+use trellis_spec::shard::{Fence, Header, KeySpan};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone;
 use trellis_spec::version::{KeyRows, Request, Response, RowId, Version, VersionId};
 
 use super::Fate;
 use super::slot::{Slot, Stored};
+use super::step::{Position, StepRequest};
 use crate::worlds::rules::MutantRules;
-use crate::worlds::versions::Sender;
 use crate::worlds::versions::script::Object;
+use crate::worlds::versions::{Sender, task_response};
 
 /// The object keys.
 pub(super) const KEYS: [&[u8]; 2] = [b"a", b"b"];
@@ -130,6 +132,31 @@ impl Message {
         self.header.as_ref().map_or(0, |header| header.fence.version)
     }
 
+    /// The request to the replica's step. Calls that are not about one key only pass its first stages.
+    fn step_request(&self) -> StepRequest<'_> {
+        let header = self.header.as_deref();
+        let (row, operation) = match &*self.call {
+            Call::Key(key, sender, request) => {
+                let (id, operation) = sender.operation(request);
+                (Some(Row { key: *key, id }), operation)
+            }
+            Call::Copy(row, value) => {
+                let mover = header.map(|header| (header.fence.shard, header.fence.version));
+                (Some(*row), Operation::Copy { value, mover })
+            }
+            Call::Scan(_) | Call::Floor | Call::Pull(..) => (Some(Row::object(0)), Operation::Enter),
+            Call::SetGate(_) | Call::Report(_) | Call::Purge(..) => (None, Operation::Enter),
+            Call::ReadFence | Call::PullAll(_) | Call::Digest(_) => (None, Operation::Enter),
+        };
+        StepRequest {
+            view: self.view,
+            needs_floor: !matches!(*self.call, Call::PullAll(_) | Call::Digest(_)),
+            header,
+            row,
+            operation,
+        }
+    }
+
     /// Whether it can change a row or a gate.
     pub(super) fn writes(&self) -> bool {
         match &*self.call {
@@ -188,34 +215,40 @@ impl Replica {
         departed.is_some_and(|keys| keys.contains(row.key_name()))
     }
 
-    /// Stores a settled value, or returns the promise that prevents it.
-    pub(super) fn copy(&mut self, row: Row, value: &Accepted<Value>) -> Result<(), Stamp> {
-        match self.cell(row).unwrap_or(&Cell::default()).copy::<MutantRules>(value) {
-            Copied::Held => {}
-            Copied::Taken(cell) => self.set(row, Some(cell)),
-            Copied::Promised(promised) => return Err(promised),
-        }
-        Ok(())
-    }
-
     /// Serves a request. `may_purge` is the verdict of [`tombstone::may_purge`]. Returns `None` if the replica
-    /// crashes.
-    pub(super) fn serve(&mut self, message: &Message, fate: Fate, may_purge: bool) -> Option<Reply> {
-        if message.view < self.view {
-            return Some(Reply::StaleView(self.view));
-        }
-        self.view = message.view;
-        if let Some(header) = &message.header {
-            self.gate = self.gate.adopted::<MutantRules>(header.gate).unwrap_or(self.gate);
-            self.floor = self.floor.max(header.floor);
-            if fate != Fate::CrashBeforeFence && header.fence.replaces::<MutantRules>(self.fence.as_ref()) {
-                self.fence = Some(header.fence.clone());
-            }
-        }
+    /// crashes, or does not reply.
+    pub(super) fn serve(
+        &mut self,
+        position: Position<'_>,
+        message: &Message,
+        fate: Fate,
+        may_purge: bool,
+    ) -> Option<Reply> {
+        let request = message.step_request();
         if matches!(fate, Fate::CrashBeforeFence | Fate::CrashAfterFence) {
+            let operation = Operation::Enter;
+            let _ = self.step(
+                position,
+                StepRequest { operation, ..request },
+                fate == Fate::CrashBeforeFence,
+            );
             return None;
         }
+        let reply = match self.step(position, request, false) {
+            Ok(reply) => reply,
+            Err(Interruption::Reject(Rejection::Refused(Refusal::Stale(_)))) => {
+                return Some(Reply::StaleView(self.view));
+            }
+            Err(Interruption::Reject(Rejection::Resharded(_))) => return Some(Reply::StaleMap),
+            Err(Interruption::Reject(Rejection::NotSynced)) => return Some(Reply::Done(false)),
+            Err(_) => return None,
+        };
         Some(match &*message.call {
+            Call::Key(..) => {
+                let (response, gate) = task_response(request.row?.id, reply);
+                Reply::Key(response, gate)
+            }
+            Call::Copy(..) => Reply::Done(!matches!(reply, replica::Reply::Copied(CopyOutcome::Promised(_)))),
             Call::ReadFence => Reply::Fence(self.fence.clone()),
             Call::Digest(scope) => Reply::Tree(self.tree(*scope)),
             Call::PullAll(from) => Reply::Page(self.page(message.member, *from)),
@@ -224,8 +257,6 @@ impl Replica {
             }
             Call::Report(row) => Reply::Stamp(self.cell(*row).map_or(Stamp::ZERO, tombstone::report)),
             Call::Purge(row, ballot) => Reply::Done(may_purge && self.purge(*row, *ballot)),
-            _ if self.rejects(message.version()) => Reply::StaleMap,
-            Call::Key(key, sender, request) => Reply::Key(self.serve_key(*key, *sender, request), self.gate.gate),
             Call::Scan(from) => Reply::Scanned(self.scan(from)),
             Call::SetGate(gate) => {
                 if gate.ballot > self.gate.ballot {
@@ -235,21 +266,7 @@ impl Replica {
             }
             Call::Floor => Reply::Stamp(self.floor),
             Call::Pull(from, keys) => self.pull(*from, keys),
-            Call::Copy(row, value) => {
-                Reply::Done(accepts_copies::<MutantRules>(self.entered, self.synced) && self.copy(*row, value).is_ok())
-            }
         })
-    }
-
-    fn serve_key(&mut self, key: u8, sender: Sender, request: &Request<Object>) -> Response<Object> {
-        let (rows, clock_ms) = (&mut self.keys[usize::from(key)], self.clock_ms);
-        // Only buckets without versioning are deleted, so the request is for a version row.
-        if matches!(request, Request::Row(_, request) if self.gate.gate.refuses::<_, MutantRules>(request)) {
-            let reply = register::Reply::Gated;
-            return Response::Version { reply, clock_ms };
-        }
-        let intercepted = sender.intercept(&mut self.gate, rows, self.floor, request);
-        intercepted.unwrap_or_else(|| rows.serve::<MutantRules>(self.floor, clock_ms, request).response)
     }
 
     fn scan(&self, from: &[u8]) -> Scanned<u8, Value> {

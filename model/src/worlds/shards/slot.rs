@@ -14,6 +14,7 @@ use trellis_spec::trace;
 use trellis_spec::version::RowId;
 
 use super::replica::{Replica, Row, Value};
+use super::step::Position;
 
 /// The key of a row in the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -102,7 +103,7 @@ impl Replica {
     }
 
     /// Stores a row that a sync copies, or returns the promise that prevents it.
-    pub(super) fn store(&mut self, slot: Slot, value: &Accepted<Stored>) -> Result<(), Stamp> {
+    pub(super) fn store(&mut self, position: Position<'_>, slot: Slot, value: &Accepted<Stored>) -> Result<(), Stamp> {
         let ballot = value.ballot;
         match value.content.live() {
             Some(Stored::Fence(fence)) => {
@@ -111,8 +112,9 @@ impl Replica {
             Some(&Stored::Gate(gate)) => {
                 self.gate = std::cmp::max_by_key(self.gate, GateState { gate, ballot }, |gate| gate.ballot);
             }
-            Some(Stored::Object(_)) | None if self.has_departed(slot.object()) => {}
-            Some(Stored::Object(_)) | None => self.copy(slot.object(), &trace::accepted(value, &mut Stored::object))?,
+            Some(Stored::Object(_)) | None => {
+                self.copy(position, slot.object(), &trace::accepted(value, &mut Stored::object))?;
+            }
         }
         Ok(())
     }

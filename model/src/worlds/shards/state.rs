@@ -5,14 +5,14 @@
 use std::sync::Arc;
 
 use trellis_spec::gate::GateState;
-use trellis_spec::layout::LayoutVersion;
+use trellis_spec::layout::{Certificate, LayoutVersion};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::BucketState;
 use trellis_spec::shard::{Change, ShardMap};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::{self, SyncActivity};
 
-use super::actor::{Actor, Event, Job, StepContext, is_quorum, shard_id};
+use super::actor::{Actor, Event, Job, StepContext, shard_id};
 use super::client::{History, Operation};
 use super::local::{self, Comparer, Completion};
 use super::mover::Mover;
@@ -199,10 +199,13 @@ impl ShardWorld {
 
     fn can_advance(&self, state: &State, shard: usize) -> bool {
         let partition = &self.partitions[shard];
-        let is_synced = |node: NodeId| state.replicas[partition.replica(node)].synced == SECOND_LAYOUT;
+        let synced = |node: NodeId| state.replicas[partition.replica(node)].synced;
         match state.views[shard] {
             View::Old => partition.changes(),
-            View::Both => is_quorum(partition.sets(View::New), is_synced),
+            View::Both => {
+                let (knowledge, node) = (partition.knowledge(View::Both), partition.node(partition.first));
+                Certificate::of::<MutantRules>(knowledge, node, PARTITION, SECOND_LAYOUT, synced).is_some()
+            }
             View::New => false,
         }
     }
@@ -316,9 +319,10 @@ impl ShardWorld {
 
     pub(super) fn serve(&self, state: &mut State, message: &Message, fate: Fate) -> Option<Reply> {
         let stored = &state.replicas[message.to];
+        let partition = &self.partitions[stored.shard];
+        let node = partition.node(message.to);
         let may_purge = matches!(*message.call, Call::Purge(..)) && {
-            let partition = &self.partitions[stored.shard];
-            let (knowledge, node) = (partition.knowledge(message.view), partition.node(message.to));
+            let knowledge = partition.knowledge(message.view);
             let view = knowledge.view(PARTITION);
             let sync_activity = if state.is_repairing(message.to) {
                 SyncActivity::Pulling
@@ -333,7 +337,7 @@ impl ShardWorld {
                 SyncActivity::of(sync_activity, stored.synced, view.hi),
             )
         };
-        Arc::make_mut(&mut state.replicas[message.to]).serve(message, fate, may_purge)
+        Arc::make_mut(&mut state.replicas[message.to]).serve((partition, node), message, fate, may_purge)
     }
 
     /// Returns whether the request can have changed a row.

@@ -30,7 +30,7 @@ impl VersionWorld {
     /// The request of an operation to a replica, and the response.
     fn exchange(&self, last: &State, op: usize, replica: usize, is_received: bool) -> Vec<Event> {
         let (client, node, mut state) = (Party::client(self.client_of(op)), Party::node(replica), last.clone());
-        let served = self.serve_call(&mut state, op, replica, false);
+        let served = self.serve_call(&mut state, op, replica);
         match (state.calls[op].coordinator(), served) {
             (Some(coordinator), Some(served)) => vec![
                 client.sends(node, format!("#{op} {}", request(&coordinator.request))),
@@ -150,7 +150,7 @@ fn optional_value(accepted: Option<&Accepted<Version<Object>>>) -> String {
 fn rows(replica: &Replica) -> impl Iterator<Item = String> {
     let cells = replica.row_ids().filter_map(|id| Some(cell(id, replica.cell(id)?)));
     let floor = (replica.floor != Stamp::ZERO).then(|| format!("purge watermark = {}", stamp(replica.floor)));
-    let gate = (replica.gate.gate.is_versioned()).then(|| format!("gate = {}", words(&replica.gate.gate)));
+    let gate = (replica.gate.ballot != Stamp::ZERO).then(|| format!("gate = {}", words(&replica.gate.gate)));
     cells.chain(floor).chain(gate)
 }
 

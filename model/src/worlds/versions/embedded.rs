@@ -1,5 +1,6 @@
 //! The scripts and the history of the [versions world](super), for a world that has its own replicas and coordinators.
 
+use trellis_spec::gate::GateState;
 use trellis_spec::stamp::Incarnation;
 use trellis_spec::version::{Outcome, Step, Version};
 
@@ -9,7 +10,7 @@ use super::task::Task;
 use super::{REPLICAS, Setup, VersionWorld};
 
 impl VersionWorld {
-    /// The clients of a script. Replicas have gates if one of the clients treats the bucket as unversioned.
+    /// The clients of a script. Versioning is still being enabled if one of the clients treats the bucket as unversioned.
     pub(crate) fn embedded(script: &'static str, has_legacy_object: bool) -> Self {
         let script = Script::parse(script).expect("scripts of claims are well formed");
         let setup = Setup {
@@ -31,6 +32,10 @@ impl VersionWorld {
     /// A state without replicas, in which no operation has started.
     pub(crate) fn empty_history(&self) -> State {
         self.empty_state(&self.script_order(), 0)
+    }
+
+    pub(crate) fn initial_gate(&self) -> GateState {
+        self.setup.initial_gate()
     }
 
     pub(crate) fn has_gates(&self) -> bool {

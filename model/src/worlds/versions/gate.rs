@@ -8,14 +8,21 @@ use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::machine::Machine;
 use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::register::{
-    self, Accepted, Change, Conditional, ConditionalOutcome, Content, Decision, Fetch, OpId, Read, ReadOutcome, Reply,
-    Write, WriteMode, WriteOutcome,
+    self, Accepted, Change, Conditional, ConditionalOutcome, Content, Decision, Fetch, OpId, Read, ReadOutcome, Write,
+    WriteMode, WriteOutcome,
 };
+use trellis_spec::replica::{Operation, Reply};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::version::{Condition, KeyRows, Outcome, Request, Response, RowId, Version, VersionId};
+use trellis_spec::version::{Condition, Outcome, Request, Response, RowId, Version};
 
 use super::script::{Expect, Kind, Object, Unversioned};
 use crate::worlds::rules::MutantRules;
+
+/// The gate of every replica and coordinator in a world whose bucket was versioned before the script starts.
+pub(crate) const ALREADY_VERSIONED: GateState = GateState {
+    gate: Gate::Enabled,
+    ballot: Stamp::ZERO,
+};
 
 /// The value of an unversioned object's row.
 type Legacy = Version<Object>;
@@ -23,8 +30,7 @@ type Legacy = Version<Object>;
 /// The bucket's state according to the sender of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Sender {
-    /// The world has no gates.
-    Ungated,
+    /// The request is for a single row: it comes from an unversioned client, or from maintenance.
     Unversioned,
     Versioned(GateState),
 }
@@ -66,41 +72,27 @@ impl Sender {
         Sender::Versioned(GateState { gate, ballot })
     }
 
-    /// Applies the gate's rules to a request. Returns the response unless the versioning protocol serves the request.
-    pub(crate) fn intercept(
-        self,
-        gate: &mut GateState,
-        rows: &mut KeyRows<Object>,
-        floor: Stamp,
-        request: &Request<Object>,
-    ) -> Option<Response<Object>> {
-        if let Sender::Versioned(carried) = self {
-            *gate = gate.adopted::<MutantRules>(carried).unwrap_or(*gate);
+    /// The row that a request addresses, and the operation of the replica's step as which this sender sends it.
+    pub(crate) fn operation(self, request: &Request<Object>) -> (RowId, Operation<'_, Legacy, Object>) {
+        match (self, request) {
+            (Sender::Versioned(gate), _) => (RowId::Current, Operation::Key(gate, request)),
+            (Sender::Unversioned, Request::Row(row, request)) => (*row, Operation::Row(request)),
+            (Sender::Unversioned, Request::Scan(_)) => unreachable!("only a versioned operation scans a key"),
         }
-        let Request::Row(row, request) = request else {
-            return None;
-        };
-        let reply = match (self, request) {
-            (Sender::Versioned(carried), _) if gate.refuses_versioned::<_, MutantRules>(carried, request) => {
-                Reply::Gated
-            }
-            (Sender::Unversioned, _) if gate.gate.refuses_unversioned::<_, MutantRules>(request) => Reply::Gated,
-            (Sender::Unversioned, register::Request::Write(_)) => {
-                let cell = rows.versions.get(&VersionId::Null).cloned().unwrap_or_default();
-                let served = cell.serve::<MutantRules>(floor, request);
-                rows.versions.extend(served.changed.map(|cell| (VersionId::Null, cell)));
-                served.reply
-            }
-            _ => return None,
-        };
-        Some(match row {
-            RowId::Current => Response::Current {
-                reply,
-                agrees: true,
-                null: None,
-            },
-            RowId::Version(_) => Response::Version { reply, clock_ms: 0 },
-        })
+    }
+}
+
+/// The replica's reply to a request for `row`, as the input of a [`Task`](super::Task), and the replica's gate.
+pub(crate) fn task_response(row: RowId, reply: Reply<Legacy, Object>) -> (Response<Object>, Gate) {
+    match (reply, row) {
+        (Reply::Key(response, gate), _) => (response, gate),
+        // A task on a single row reads only the register's reply.
+        (Reply::Row(reply, gate), RowId::Version(_)) => (Response::Version { reply, clock_ms: 0 }, gate),
+        (Reply::Row(reply, gate), RowId::Current) => {
+            let (agrees, null) = (true, None);
+            (Response::Current { reply, agrees, null }, gate)
+        }
+        (Reply::Entered | Reply::Report { .. } | Reply::Copied(_), _) => unreachable!("no task sends such a request"),
     }
 }
 

@@ -88,7 +88,10 @@ impl VersionWorld {
             transition.unsynced = state.replicas.iter().flat_map(|replica| replica.row_ids()).collect();
             transition.unsynced.sort_unstable();
             transition.unsynced.dedup();
-            // A new owner serves no request before it has adopted the floors.
+            // A new owner serves no request before it has adopted the gates and the floors.
+            let gates = state.replicas.iter().map(|replica| replica.gate);
+            let gate = gates.max_by_key(|gate| gate.ballot).unwrap_or_default();
+            Arc::make_mut(&mut state.replicas[NEW_OWNER]).gate = gate;
             adopt_floors(state, &[0, 1, 2]);
         } else {
             transition.view = View::New;
@@ -146,12 +149,8 @@ fn settle(state: &mut State, row: RowId, [first, second]: [usize; 2]) -> bool {
             Step::Done(_) => return true,
             Step::NeedStamp { above, .. } => task.on(Input::Stamp(state.transition.issuer.issue(0, above))),
             Step::Send { round, request, .. } if round <= SETTLE_ROUNDS_MAX => {
-                let responses = replicas.map(|index| {
-                    (
-                        index,
-                        serve(&mut state.replicas[index], Sender::Ungated, &request, false),
-                    )
-                });
+                let responses =
+                    replicas.map(|index| (index, serve(&mut state.replicas[index], Sender::Unversioned, &request)));
                 let inputs = responses.map(|(index, response)| Input::Response(round, NodeId(index as u64), response));
                 let mut steps = inputs.into_iter().map(|input| task.on(input));
                 steps.find(|step| *step != Step::Wait).unwrap_or(Step::Wait)

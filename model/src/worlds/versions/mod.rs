@@ -32,11 +32,12 @@ use serde::{Deserialize, Serialize};
 use stateright::{Model, Property};
 
 use trellis_spec::flaw::Flaw;
+use trellis_spec::gate::GateState;
 use trellis_spec::tombstone;
 use trellis_spec::version::Outcome;
 
 pub use self::check::Guarantee;
-pub(crate) use self::gate::Sender;
+pub(crate) use self::gate::{ALREADY_VERSIONED, Sender, task_response};
 use self::layout::View;
 pub(crate) use self::replica::initial_rows;
 use self::script::Script;
@@ -76,7 +77,7 @@ pub struct Setup {
     pub syncs: bool,
     /// The second replica truncates every scan after one row.
     pub cuts_scans: bool,
-    /// Replicas have gates, and versioning is being enabled.
+    /// Versioning is being enabled, so the replicas have yet to adopt a versioned gate.
     pub has_gates: bool,
     /// The clock of the first replica is past the end of every retention period.
     pub has_fast_clock: bool,
@@ -168,6 +169,16 @@ impl fmt::Display for Setup {
         match self.legacy_replicas {
             0 => Ok(()),
             replicas => write!(f, ", legacy object on {replicas}"),
+        }
+    }
+}
+
+impl Setup {
+    /// The gate of a replica at the start.
+    fn initial_gate(self) -> GateState {
+        match self.has_gates {
+            true => GateState::default(),
+            false => ALREADY_VERSIONED,
         }
     }
 }

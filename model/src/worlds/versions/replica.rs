@@ -7,12 +7,12 @@ use std::sync::Arc;
 use trellis_spec::gate::GateState;
 use trellis_spec::register::{self, Accepted, Cell, Content, OpId};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::version::{KeyRows, Request, Response, RowId, Version, VersionId, Window};
+use trellis_spec::version::{KeyRows, Request, Response, RowId, Version, VersionId};
 
 use super::Setup;
-use super::gate::Sender;
+use super::gate::{Sender, task_response};
 use super::script::{NOW_MS, Object, RETAIN_UNTIL_MS};
-use crate::worlds::rules::MutantRules;
+use crate::worlds::key_store::{KeyStore, commit, lenient_clock};
 
 /// The rows, the gate and the clock of one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -31,7 +31,7 @@ impl Replica {
         Replica {
             rows: initial_rows(index < setup.legacy_replicas),
             floor: Stamp::ZERO,
-            gate: GateState::default(),
+            gate: setup.initial_gate(),
             clock_ms: if is_fast { RETAIN_UNTIL_MS } else { NOW_MS },
             cuts_scans: setup.cuts_scans && index == 1,
         }
@@ -91,33 +91,25 @@ pub(crate) fn initial_rows(has_legacy_object: bool) -> KeyRows<Object> {
     rows
 }
 
-/// Serves a request. If the replica crashes after responding, it keeps only the rows of the transaction.
-pub(super) fn serve(
-    replica: &mut Arc<Replica>,
-    sender: Sender,
-    request: &Request<Object>,
-    crashes: bool,
-) -> Response<Object> {
-    let before = crashes.then(|| Replica::clone(replica));
-    let replica = Arc::make_mut(replica);
-    if let Some(response) = sender.intercept(&mut replica.gate, &mut replica.rows, replica.floor, request) {
-        return response;
+/// Serves a request. The replica keeps only what the step adopts and commits, so a crash afterwards changes nothing.
+pub(super) fn serve(replica: &mut Arc<Replica>, sender: Sender, request: &Request<Object>) -> Response<Object> {
+    let (row, operation) = sender.operation(request);
+    let mut store = KeyStore {
+        gate: replica.gate,
+        floor: replica.floor,
+        clock: lenient_clock(replica.clock_ms),
+        page_rows: if replica.cuts_scans { 1 } else { usize::MAX },
+        ..KeyStore::new(&replica.rows, row)
+    };
+    let served = store
+        .serve_unfenced(operation)
+        .expect("the replica is intact, and has no fence");
+    let gate = store.gate;
+    if gate != replica.gate {
+        Arc::make_mut(replica).gate = gate;
     }
-    if let (Request::Scan(window), true) = (request, replica.cuts_scans) {
-        return Response::Scan(
-            replica
-                .rows
-                .snapshot::<MutantRules>(Window { limit: 1, ..*window }, None),
-        );
+    if let Some(transaction) = &served.transaction {
+        commit(&mut Arc::make_mut(replica).rows, row, transaction);
     }
-    let served = replica
-        .rows
-        .serve::<MutantRules>(replica.floor, replica.clock_ms, request);
-    if let Some(mut durable) = before {
-        for row in served.transaction {
-            durable.set(row, replica.cell(row).cloned());
-        }
-        *replica = durable;
-    }
-    served.response
+    task_response(row, served.reply).0
 }

@@ -14,7 +14,7 @@ use trellis_spec::version::{
 };
 
 use super::check::{Guarantee, is_on_every_quorum};
-use super::gate::{Sender, StaleOperation};
+use super::gate::{ALREADY_VERSIONED, Sender, StaleOperation};
 use super::layout::{Transition, View, sync_row};
 use super::replica::{Replica, serve};
 use super::script::{Expect, Kind, Object, Target};
@@ -199,7 +199,7 @@ impl VersionWorld {
         let suspends_last = !self.tolerates(Exception::OlderVersionCurrent);
         match self.setup.has_gates {
             true => Sender::of(self.script.lines[op].kind, suspends_last),
-            false => Sender::Ungated,
+            false => Sender::Versioned(ALREADY_VERSIONED),
         }
     }
 
@@ -251,12 +251,13 @@ impl VersionWorld {
         let finished = |state: &State| state.calls.iter().filter_map(Call::outcome).count();
         let finished_before = finished(state);
         match action {
-            Action::Deliver { op, replica } => self.deliver(state, op, replica, false),
-            Action::DeliverAndCrash { op, replica } => self.deliver(state, op, replica, true),
-            Action::LoseResponse { op, replica } => _ = self.serve_call(state, op, replica, false),
+            Action::Deliver { op, replica } | Action::DeliverAndCrash { op, replica } => {
+                self.deliver(state, op, replica)
+            }
+            Action::LoseResponse { op, replica } => _ = self.serve_call(state, op, replica),
             Action::DeliverLate(index) => {
                 let (replica, request, sender) = state.late.remove(index);
-                serve(&mut state.replicas[replica], sender, &request, false);
+                serve(&mut state.replicas[replica], sender, &request);
             }
             Action::Timeout(op) => self.input(state, op, Input::Timeout),
             Action::Deadline(op) => self.input(state, op, Input::Deadline),
@@ -297,8 +298,8 @@ impl VersionWorld {
         }
     }
 
-    fn deliver(&self, state: &mut State, op: usize, replica: usize, crashes: bool) {
-        let Some(response) = self.serve_call(state, op, replica, crashes) else {
+    fn deliver(&self, state: &mut State, op: usize, replica: usize) {
+        let Some(response) = self.serve_call(state, op, replica) else {
             return;
         };
         if let Progress::Running(coordinator) = &mut state.calls[op].progress {
@@ -312,18 +313,12 @@ impl VersionWorld {
 
     /// Serves an operation's request. An operation starts when its first request arrives, because an earlier start
     /// would only allow more linearizations.
-    pub(super) fn serve_call(
-        &self,
-        state: &mut State,
-        op: usize,
-        replica: usize,
-        crashes: bool,
-    ) -> Option<Response<Object>> {
+    pub(super) fn serve_call(&self, state: &mut State, op: usize, replica: usize) -> Option<Response<Object>> {
         if let Progress::Waiting(clock_us) = state.calls[op].progress {
             self.start(state, op, clock_us);
         }
         let request = &state.calls[op].coordinator()?.request;
-        Some(serve(&mut state.replicas[replica], self.sender(op), request, crashes))
+        Some(serve(&mut state.replicas[replica], self.sender(op), request))
     }
 
     /// The quorum that an operation needs among these replicas.

@@ -3,8 +3,10 @@
 //! The replica then keeps only its *ceiling*, an upper bound on all ballots that it has promised, and *abstains* from
 //! requests that need the row. `seat.standing` is the health of its disk. See `docs/design/register.md`.
 
+use trellis_spec::layout::View;
 use trellis_spec::register::corrupt::{abstains, raised_ceiling, substitute};
 use trellis_spec::register::{Cell, Fetch, Request};
+use trellis_spec::replica::Rejection;
 use trellis_spec::stamp::Stamp;
 
 use crate::operations::coordinator::{Call, Pull};
@@ -29,14 +31,25 @@ impl World {
         replica.rows[0] = substitute::<RowValue, MutantRules>(ceiling);
         replica.seat.standing = Disk::CorruptRow;
     }
+
+    /// Whether the replica sends no reply to this call. A page or a digest that covers the row has to read it.
+    pub(super) fn abstains(&self, index: usize, replica: &Column, view: View, call: &Call) -> bool {
+        replica.seat.standing == Disk::CorruptRow
+            && match call {
+                Call::Row(key, request) => {
+                    self.serve_row(index, &mut replica.clone(), view, *key, request) == Err(Rejection::CORRUPT)
+                }
+                Call::Scan(from) | Call::Pull(Pull::Rows(from)) if *from > Key(0) => false,
+                Call::Scan(_) | Call::Pull(_) => abstains::<RowValue, MutantRules>(&Request::Read(Fetch::Head)),
+            }
+    }
 }
 
-/// Whether the replica sends no reply to this call. A page or a digest that covers the row has to read it.
-pub(super) fn is_abstaining(replica: &Column, call: &Call) -> bool {
-    replica.seat.standing == Disk::CorruptRow
-        && match call {
-            Call::Row(key, request) => *key == Key(0) && abstains::<RowValue, MutantRules>(request),
-            Call::Scan(from) | Call::Pull(Pull::Rows(from)) if *from > Key(0) => false,
-            Call::Scan(_) | Call::Pull(_) => abstains::<RowValue, MutantRules>(&Request::Read(Fetch::Head)),
-        }
+pub(super) fn is_corrupt(replica: &Column, key: Key) -> bool {
+    replica.seat.standing == Disk::CorruptRow && key == Key(0)
+}
+
+/// The ceiling of the corrupt row. The column stores the row's substitute, which has promised the next time.
+pub(super) fn ceiling(replica: &Column) -> Stamp {
+    Stamp::new(replica.rows[0].promised.time.saturating_sub(1), 0)
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use trellis_spec::layout::View;
 use trellis_spec::register::Audience;
 
-use super::corruption::is_abstaining;
 use super::layouts::can_reply;
 use crate::operations::coordinator::{Call, Move};
 use crate::worlds::rows::state::Running;
@@ -68,7 +67,11 @@ impl World {
             if !can_reply(column) || !self.is_recipient(running, index) || self.is_twin(state, index) {
                 continue;
             }
-            if running.call.as_ref().is_some_and(|call| is_abstaining(column, call)) {
+            if running
+                .call
+                .as_ref()
+                .is_some_and(|call| self.abstains(index, column, running.view, call))
+            {
                 continue;
             }
             let is_pull = matches!(running.call, Some(Call::Pull(_)));

@@ -14,21 +14,23 @@ use std::sync::Arc;
 use trellis_spec::flaw::{Flaw, Sound};
 use trellis_spec::layout::assign::Role;
 use trellis_spec::layout::{
-    Admitted, AnnouncementSet, Epoch, Forced, Knowledge, Layout, LayoutUpdate, LayoutVersion, Member, Refusal, View,
+    AnnouncementSet, Epoch, Forced, Knowledge, Layout, LayoutUpdate, LayoutVersion, Member, Refusal, View,
     apply_update, initial,
 };
 use trellis_spec::quorum::{NodeId, ReplicaSets, SurvivorLevel, majority};
 use trellis_spec::register::{Audience, Cell, Request};
+use trellis_spec::replica::{Adoption, Fencing, Interruption, Rejection, admit};
 use trellis_spec::stamp::Stamp;
 
 use super::apply::flush;
 use crate::operations::coordinator::Call;
 use crate::operations::value::{Key, RowValue};
+use crate::worlds::key_store::{fencing, single_layout};
 use crate::worlds::rows::state::{Disk, Ghost, LayoutState, Running};
 use crate::worlds::rows::{
     Action, Column, DiskLoss, Disks, Entrance, Force, Learning, Progress, Snapshots, State, World,
 };
-use crate::worlds::rules::PARTITION;
+use crate::worlds::rules::{MutantRules, PARTITION};
 
 /// The version of the first layout.
 pub(super) const FIRST_LAYOUT: LayoutVersion = LayoutVersion(1);
@@ -146,53 +148,55 @@ impl World {
         }
     }
 
-    /// Applies epoch fencing. The replica learns any missing layout and adopts the view before it serves the request.
+    /// Applies the first stages of the replica's step, epoch fencing and openness, to any call.
     pub(crate) fn fence_request(
         &self,
         index: usize,
         replica: &mut Column,
         request_view: View,
         call: &Call,
-    ) -> Result<(), Refusal> {
-        if !self.has_transitions() {
-            return Ok(());
+    ) -> Result<(), Rejection> {
+        let is_pull = matches!(call, Call::Pull(_));
+        if is_pull && self.protocol.lacks(Flaw::PullDoesNotWedge) {
+            let knowledge = self.knowledge(replica.seat.view);
+            return match self.protocol.admit(knowledge, World::node(index), request_view) {
+                Err(refusal @ Refusal::Stale(_)) => Err(Rejection::Refused(refusal)),
+                Ok(_) | Err(Refusal::NeedLayout(_) | Refusal::NotOwner(_) | Refusal::Entering) => Ok(()),
+            };
         }
-        loop {
-            let admitted = self
-                .protocol
-                .admit(self.knowledge(replica.seat.view), World::node(index), request_view);
-            if matches!(call, Call::Pull(_)) && self.protocol.lacks(Flaw::PullDoesNotWedge) {
-                return match admitted {
-                    Err(refusal @ Refusal::Stale(_)) => Err(refusal),
-                    Ok(_) | Err(Refusal::NeedLayout(_) | Refusal::NotOwner(_) | Refusal::Entering) => Ok(()),
-                };
-            }
-            match admitted {
-                Err(Refusal::NeedLayout(hi)) => self.raise_view(
-                    index,
-                    replica,
-                    View {
-                        hi,
-                        ..replica.seat.view
-                    },
-                ),
-                Err(refusal) => return Err(refusal),
-                Ok(admitted) => {
-                    self.adopt(index, replica, &admitted);
-                    let needs_watermark = !matches!(call, Call::Pull(_));
-                    return if needs_watermark && !self.is_open(replica) {
-                        Err(Refusal::Entering)
-                    } else {
-                        Ok(())
-                    };
-                }
-            }
-        }
+        let stages = |replica: &Column, fencing| admit::<MutantRules>(&fencing, || Ok(self.openness(replica)));
+        self.with_view(index, replica, (request_view, !is_pull), stages)
+            .map(drop)
     }
 
-    fn adopt(&self, index: usize, replica: &mut Column, admitted: &Admitted) {
-        if admitted.raises_view() {
-            self.raise_view(index, replica, admitted.view());
+    /// Calls the replica's step for a request under `view`, until the replica has learned any missing layout and
+    /// adopted the view.
+    pub(super) fn with_view<T>(
+        &self,
+        index: usize,
+        replica: &mut Column,
+        (view, needs_floor): (View, bool),
+        step: impl Fn(&Column, Fencing) -> Result<T, Interruption>,
+    ) -> Result<T, Rejection> {
+        self.protocol.activate();
+        loop {
+            let (own_view, node) = (replica.seat.view, World::node(index));
+            let fencing = match self.has_transitions() {
+                true => fencing(
+                    self.knowledge(own_view).fencing_state(node, PARTITION),
+                    view,
+                    needs_floor,
+                ),
+                false => single_layout(),
+            };
+            let newer_view = match step(replica, fencing) {
+                Ok(result) => return Ok(result),
+                Err(Interruption::Reject(Rejection::Refused(Refusal::NeedLayout(hi)))) => View { hi, ..own_view },
+                Err(Interruption::Reject(rejection)) => return Err(rejection),
+                Err(Interruption::Adopt(Adoption::View(view))) => view,
+                Err(Interruption::Adopt(_)) => unreachable!("no request has a header or a versioned gate"),
+            };
+            self.raise_view(index, replica, newer_view);
         }
     }
 

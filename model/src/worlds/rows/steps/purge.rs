@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use trellis_spec::flaw::{Flaw, Sound};
 use trellis_spec::layout::{LayoutVersion, View};
 use trellis_spec::register::Cell;
+use trellis_spec::replica::Openness;
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::{self, Reports, SyncActivity, tombstone_ballot};
 
@@ -56,14 +57,22 @@ impl World {
         can_reply(replica) && self.is_open(replica) && is_replica && is_quiet && replica.floor < newest_stamp(state)
     }
 
-    /// Whether a node serves the partition. Without purges, all watermarks are zero, and waiting for them would only
-    /// remove behaviours.
-    pub(super) fn is_open(&self, replica: &Column) -> bool {
+    /// The state that determines whether a node serves the partition. Without purges, all watermarks are zero, and
+    /// waiting for them would only remove behaviours, so a node has its watermark as soon as it enters.
+    pub(super) fn openness(&self, replica: &Column) -> Openness {
         let layout_state = replica.seat;
-        self.collection == Collection::Off
-            || self
-                .protocol
-                .is_open(layout_state.entered, layout_state.synced, layout_state.raised)
+        Openness {
+            synced: layout_state.synced,
+            raised: match self.collection == Collection::Off {
+                true => layout_state.entered,
+                false => layout_state.raised,
+            },
+        }
+    }
+
+    pub(super) fn is_open(&self, replica: &Column) -> bool {
+        let Openness { synced, raised } = self.openness(replica);
+        self.protocol.is_open(replica.seat.entered, synced, raised)
     }
 
     /// Whether a report from this replica could allow another purge.

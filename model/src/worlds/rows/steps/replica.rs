@@ -1,4 +1,4 @@
-//! Replicas, which serve requests with the code of `spec`, and the normalisation of states.
+//! Replicas, which serve requests with the [step](trellis_spec::replica) of `spec`, and the normalisation of states.
 //!
 //! [`rows`](crate::worlds::rows) defines *column*, *view*, *seat*, *floor*, *gate* and *sync*.
 
@@ -11,15 +11,18 @@ use trellis_spec::layout::{Pulled, Refusal, View, pulled_rows, row_digest};
 use trellis_spec::listing::Scanned;
 use trellis_spec::peer::StoredRow;
 use trellis_spec::register::{Audience, Cell, Fetch, Reply, Request, Served};
+use trellis_spec::replica::{self, Fencing, Operation, Rejection, Target};
 use trellis_spec::stamp::Stamp;
 
-use super::corruption::is_abstaining;
+use super::column_store::ColumnStore;
 use crate::operations::coordinator::{Call, CallReply, Outcome, Pull, PullReply};
 use crate::operations::operation::gate_row;
 use crate::operations::value::{Body, Key, RowValue};
+use crate::worlds::key_store::single_layout;
 use crate::worlds::rows::{
     AntiEntropy, Collection, Column, Disk, Faults, Op, Progress, Snapshots, State, Verdict, World,
 };
+use crate::worlds::rules::MutantRules;
 
 impl World {
     /// Serves the current request of an operation on a replica. The first such step starts the operation.
@@ -48,27 +51,35 @@ impl World {
         call: Call,
         with_body: bool,
     ) -> CallReply {
-        if let Err(refusal) = self.fence_request(index, replica, view, &call) {
-            return CallReply::Refused(refusal);
-        }
-        match call {
-            Call::Row(key, Request::Read(fetch)) => {
+        let reply = match &call {
+            Call::Row(key, request) => {
                 // A coordinator requests the body from one replica, and only the metadata from the others.
-                let fetch = if with_body || self.body == Body::Absent {
-                    fetch
-                } else {
-                    Fetch::Head
-                };
-                CallReply::Row(self.serve(replica, key, &Request::Read(fetch)))
+                let is_head = matches!(request, Request::Read(_)) && !with_body && self.body != Body::Absent;
+                let request = if is_head { &Request::Read(Fetch::Head) } else { request };
+                self.serve_row(index, replica, view, *key, request).map(CallReply::Row)
             }
-            Call::Row(key, request) => CallReply::Row(self.serve(replica, key, &request)),
-            Call::Scan(from) => CallReply::Scanned(self.scan(replica, from)),
-            Call::Pull(Pull::Rows(from)) => CallReply::Pulled(PullReply::Rows(self.pull_page(replica, from))),
-            Call::Pull(Pull::Summary) => CallReply::Pulled(PullReply::Summary(Summary {
-                tree: self.digest_tree(index, replica),
-                floor: replica.floor,
-            })),
-        }
+            Call::Scan(from) => (self.fence_request(index, replica, view, &call))
+                .map(|()| CallReply::Scanned(self.scan(replica, *from))),
+            Call::Pull(pull) => self.fence_request(index, replica, view, &call).map(|()| {
+                CallReply::Pulled(match pull {
+                    Pull::Rows(from) => PullReply::Rows(self.pull_page(replica, *from)),
+                    Pull::Summary => PullReply::Summary(Summary {
+                        tree: self.digest_tree(index, replica),
+                        floor: replica.floor,
+                    }),
+                })
+            }),
+        };
+        reply.unwrap_or_else(|rejection| match rejection {
+            Rejection::Refused(refusal) => CallReply::Refused(refusal),
+            // The replica abstains. As with this refusal, the request stays open.
+            Rejection::Unreadable(_) => CallReply::Refused(Refusal::Entering),
+            Rejection::OtherLayouts
+            | Rejection::Resharded(_)
+            | Rejection::UnversionedGate
+            | Rejection::NotSynced
+            | Rejection::NotAVersion => unreachable!("this world has no rival layouts, shards or versions"),
+        })
     }
 
     /// Serves a request of a finished round.
@@ -80,10 +91,7 @@ impl World {
         key: Key,
         request: Request<RowValue>,
     ) {
-        let call = Call::Row(key, request);
-        if !is_abstaining(replica, &call) {
-            self.serve_call(index, replica, view, call, true);
-        }
+        let _ = self.serve_row(index, replica, view, key, &request);
     }
 
     /// The digest of a replica's rows.
@@ -123,17 +131,49 @@ impl World {
         bits.fold(0, |bits, (index, _)| bits | 1 << index)
     }
 
-    pub(super) fn serve(&self, replica: &mut Column, key: Key, request: &Request<RowValue>) -> Reply<RowValue> {
-        let served = self.evaluate(&self.stored_row(replica, key), request);
-        if let Some(changed) = served.changed {
-            if replica.seat.standing == Disk::CorruptRow && key == Key(0) {
-                replica.seat.standing = Disk::Whole;
-            }
-            replica.rows[usize::from(key.0)] = changed;
+    /// Serves a request for one row that was sent under `view`.
+    pub(super) fn serve_row(
+        &self,
+        index: usize,
+        replica: &mut Column,
+        view: View,
+        key: Key,
+        request: &Request<RowValue>,
+    ) -> Result<Reply<RowValue>, Rejection> {
+        if self.script.is_election() {
+            self.fence_request(index, replica, view, &Call::Row(key, request.clone()))?;
+            let row = &mut replica.rows[usize::from(key.0)];
+            let served = self.protocol.serve_elector(row, request);
+            served.changed.into_iter().for_each(|changed| *row = changed);
+            return Ok(served.reply);
         }
-        served.reply
+        let step = |replica: &Column, fencing| self.call_step(replica, fencing, key, request);
+        let served = self.with_view(index, replica, (view, true), step)?;
+        Ok(commit(replica, key, served))
     }
 
+    fn call_step(
+        &self,
+        replica: &Column,
+        fencing: Fencing,
+        key: Key,
+        request: &Request<RowValue>,
+    ) -> replica::Outcome<RowValue, RowValue> {
+        let mut store = ColumnStore {
+            world: self,
+            replica,
+            key,
+        };
+        let request = replica::Request {
+            fencing,
+            header: None,
+            target: Target::default(),
+            operation: Operation::Row(request),
+        };
+        replica::serve::<_, MutantRules>(&mut store, &request)
+    }
+
+    /// The effect of the row's rule alone, with which a search discards requests that would change nothing.
     pub(crate) fn evaluate(&self, stored: &StoredRow<RowValue>, request: &Request<RowValue>) -> Served<RowValue> {
         if self.script.is_election() {
             self.protocol.serve_elector(&stored.cell, request)
@@ -143,15 +183,18 @@ impl World {
     }
 
     pub(crate) fn stored_row(&self, replica: &Column, key: Key) -> StoredRow<RowValue> {
-        let gate = if key.0 < self.script.keys() {
-            self.gate(replica)
-        } else {
-            GateState::default()
-        };
         StoredRow {
             cell: replica.rows[usize::from(key.0)].clone(),
             floor: replica.floor,
-            gate,
+            gate: self.gate_of_row(replica, key),
+        }
+    }
+
+    /// The gate that a request for this row names. Only objects have one.
+    pub(super) fn gate_of_row(&self, replica: &Column, key: Key) -> GateState {
+        match key.0 < self.script.keys() {
+            true => self.gate(replica),
+            false => GateState::default(),
         }
     }
 
@@ -191,8 +234,8 @@ impl World {
         let replica = state.column(to);
         if self.entropy == AntiEntropy::Raw {
             replica.rows[usize::from(row.0)].accepted = Some(value);
-        } else {
-            self.serve(replica, row, &Request::WriteBack(value));
+        } else if let Ok(served) = self.call_step(replica, single_layout(), row, &Request::WriteBack(value)) {
+            commit(replica, row, served);
         }
     }
 
@@ -237,7 +280,7 @@ impl World {
             let mut future = column.clone();
             future.seat = layout_state;
             let admission = self.fence_request(index, &mut future, *view, &Call::Row(*key, request.clone()));
-            if admission.is_err_and(|refusal| refusal != Refusal::Entering) {
+            if admission.is_err_and(|rejection| rejection != Rejection::Refused(Refusal::Entering)) {
                 return false;
             }
             if future.seat.entered != layout_state.entered {
@@ -257,6 +300,22 @@ impl World {
         let after_purge = self.after_purge(column, *key);
         changes_row(cell, floor) || after_purge.is_some_and(|(cell, floor)| changes_row(cell, floor))
     }
+}
+
+/// Stores the change that the step has made to a row, and returns its reply.
+fn commit(replica: &mut Column, key: Key, served: replica::Served<RowValue, RowValue>) -> Reply<RowValue> {
+    if let Some(transaction) = served.transaction {
+        if transaction.replaces_corrupt_row {
+            replica.seat.standing = Disk::Whole;
+        }
+        for change in transaction.changes.as_slice() {
+            replica.rows[usize::from(key.0)] = change.after.clone();
+        }
+    }
+    let replica::Reply::Row(reply, _) = served.reply else {
+        unreachable!("the request is for a single row");
+    };
+    reply
 }
 
 fn has_bodiless_row(column: &Column) -> bool {

@@ -1,19 +1,19 @@
 //! The reports that replicas would send for a [local read](super) in a state.
 //!
-//! [`shards`](crate::worlds::shards) defines *map*, *fence* and *ledger*.
+//! [`shards`](crate::worlds::shards) defines *map*, *header* and *ledger*.
 
 use trellis_spec::local::{Ledger, Report, Token};
-use trellis_spec::shard::Fence;
-use trellis_spec::version::RowId;
+use trellis_spec::register::Fetch;
+use trellis_spec::replica::{Operation, Reply};
+use trellis_spec::shard::Header;
 
+use crate::worlds::key_store::KeyStore;
 use crate::worlds::rules::MutantRules;
 use crate::worlds::shards::ShardWorld;
 use crate::worlds::shards::actor::shard_id;
 use crate::worlds::shards::replica::{KEYS, Replica, Row, Value};
 use crate::worlds::shards::state::State;
-
-/// The row that a coordinator reads and, if it knows of versioning, whether the key's rows agree.
-type Subject = (Row, Option<bool>);
+use crate::worlds::shards::step::StepRequest;
 
 /// A replica's report about a row.
 pub(super) struct ReplicaReport {
@@ -37,28 +37,35 @@ impl State {
         }
         ledger
     }
+
+    /// The distinct headers of the requests that some map routes to this shard for the key.
+    fn headers(&self, shard: usize, key: u8) -> Vec<Option<Header>> {
+        let maps = self.maps.iter().enumerate();
+        let maps = maps.filter(|(_, map)| {
+            map.route::<MutantRules>(KEYS[usize::from(key)])
+                .includes(shard_id(shard))
+        });
+        let header = maps.map(|(version, map)| (version > 0).then(|| map.header::<MutantRules>(shard_id(shard))));
+        let mut headers: Vec<_> = header.collect();
+        headers.dedup();
+        headers
+    }
 }
 
 impl ShardWorld {
     /// The distinct reports about a key, from every replica that some map routes it to. A former owner is among them.
     pub(super) fn replica_reports(&self, state: &State, key: u8) -> Vec<ReplicaReport> {
         let mut candidates: Vec<ReplicaReport> = Vec::new();
-        for (index, replica) in state
-            .replicas
-            .iter()
-            .enumerate()
-            .filter(|(_, replica)| replica.is_open())
-        {
-            let ledger = state.informed_ledger(replica);
-            for fence in fences(state, replica, key) {
-                for (row, agrees) in self.subjects(replica, key) {
-                    let report = report(replica, &ledger, fence.as_ref(), (row, agrees), state.now_ms());
-                    if !candidates
-                        .iter()
-                        .any(|candidate| candidate.row == row && candidate.report == report)
-                    {
-                        let replica = index;
-                        candidates.push(ReplicaReport { replica, row, report });
+        for (shard, partition) in self.partitions.iter().enumerate() {
+            let headers = state.headers(shard, key);
+            for index in (partition.first..)
+                .take(partition.nodes())
+                .filter(|_| !headers.is_empty())
+            {
+                for found in self.reports_of(state, index, key, &headers) {
+                    let is_same = |other: &ReplicaReport| other.row == found.row && other.report == found.report;
+                    if !candidates.iter().any(is_same) {
+                        candidates.push(found);
                     }
                 }
             }
@@ -66,61 +73,40 @@ impl ShardWorld {
         candidates
     }
 
-    /// The subject of a read by each kind of coordinator.
-    fn subjects(&self, replica: &Replica, key: u8) -> impl Iterator<Item = Subject> {
-        let versions = self.versions();
+    /// The reports with which one replica would serve each kind of coordinator under each header. What the replica
+    /// adopts is not stored, because a local read is not a step of the world.
+    fn reports_of(&self, state: &State, index: usize, key: u8, headers: &[Option<Header>]) -> Vec<ReplicaReport> {
+        let (replica, versions) = (&state.replicas[index], self.versions());
+        let partition = &self.partitions[replica.shard];
+        let fencing_state = replica.fencing_state((partition, partition.node(index)));
+        let ledger = state.informed_ledger(replica);
+        let row_key = |id| Row { key, id }.stored_key(replica.shard);
         let unversioned = versions.is_none_or(|versions| versions.has_gates());
-        let versioned = versions.map(|_| (replica.current_row(), Some(replica.keys[0].agrees::<MutantRules>())));
-        versioned
-            .into_iter()
-            .chain(unversioned.then_some((Row::object(key), None)))
-    }
-}
-
-/// The fences that a replica can have after it has admitted a request for the key.
-fn fences(state: &State, replica: &Replica, key: u8) -> Vec<Option<Fence>> {
-    let shard = shard_id(replica.shard);
-    let maps = state.maps.iter();
-    let maps = maps.filter(|map| map.route::<MutantRules>(KEYS[usize::from(key)]).includes(shard));
-    let carried = maps.map(|map| map.fence(shard));
-    let adopted = |carried: Fence| match carried.version > 0 && carried.replaces::<MutantRules>(replica.fence.as_ref())
-    {
-        true => Some(carried),
-        false => replica.fence.clone(),
-    };
-    let mut fences: Vec<_> = carried
-        .filter(|fence| !replica.rejects(fence.version))
-        .map(adopted)
-        .collect();
-    fences.dedup();
-    fences
-}
-
-fn report(
-    replica: &Replica,
-    ledger: &Ledger,
-    fence: Option<&Fence>,
-    (row, agrees): Subject,
-    now_ms: u64,
-) -> Report<Value> {
-    let (key, accepted) = (row.stored_key(replica.shard), replica.cell(row));
-    let accepted = accepted.and_then(|cell| cell.accepted.clone());
-    let is_confirmed = match (&accepted, accepted.as_ref().and_then(|value| value.content.live())) {
-        (Some(value), Some(version)) if row.id == RowId::Current => {
-            let id = RowId::Version(version.id);
-            let version = Row { id, ..row };
-            let ballot = replica.cell(version).map(|cell| cell.ballot()).unwrap_or_default();
-            ledger
-                .is_version_confirmed::<MutantRules>((&key, value.ballot), (&version.stored_key(replica.shard), ballot))
+        let rows = [versions.map(|_| Row::CURRENT), unversioned.then(|| Row::object(key))];
+        let mut reports = Vec::new();
+        for header in headers {
+            for row in rows.into_iter().flatten() {
+                let request = StepRequest {
+                    view: replica.view,
+                    needs_floor: true,
+                    header: header.as_ref(),
+                    row: Some(row),
+                    operation: Operation::Report(Fetch::Full),
+                };
+                let mut store = KeyStore {
+                    ledger: Some((&ledger, state.now_ms())),
+                    ..replica.key_store(row, &row_key)
+                };
+                let served = store.serve(&request.at(replica.shard, fencing_state));
+                if let Ok(Reply::Report { report, is_legacy }) = served.map(|served| served.reply) {
+                    reports.push(ReplicaReport {
+                        replica: index,
+                        row: if is_legacy { Row::object(key) } else { row },
+                        report,
+                    });
+                }
+            }
         }
-        (Some(value), _) => ledger.is_confirmed::<_, MutantRules>(&key, value),
-        (None, _) => ledger.is_absence_confirmed(&key),
-    };
-    Report {
-        accepted,
-        is_confirmed,
-        staleness_ms: ledger.staleness_ms::<MutantRules>(&key, fence, now_ms),
-        gate: replica.gate.gate,
-        agrees,
+        reports
     }
 }

@@ -3,7 +3,7 @@
 //! [`versions`](crate::worlds::versions) defines *version row*, *current row*, *gate* and *stamp*.
 
 use trellis_spec::block::{Finding, Inquiry, RefersToBlocks};
-use trellis_spec::gate::Gate;
+use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::machine::Machine;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{self, Accepted, Cell, Conditional, ConditionalOutcome, Content, OpId, Reply, Value};
@@ -15,12 +15,13 @@ use trellis_spec::version::{
     Body, Command, Input, KeyRows, Outcome, Request, Response, RowId, State, Step, Version, VersionId,
 };
 
+use crate::worlds::key_store::{KeyStore, commit};
 use crate::worlds::rules::MutantRules;
 use crate::worlds::versions::layout::View;
 use crate::worlds::versions::replica::initial_rows;
 use crate::worlds::versions::script::{Expect, Object};
 use crate::worlds::versions::task::Task;
-use crate::worlds::versions::{REPLICAS, describe};
+use crate::worlds::versions::{REPLICAS, Sender, describe, task_response};
 
 /// The object whose blocks all versions share.
 pub(super) const OBJECT: row::VersionId = row::VersionId([1; 16]);
@@ -32,7 +33,7 @@ pub(super) const KEY: VersionedKey = VersionedKey {
 
 /// The replicas of the key, each with its gate. They are sorted after every step, because they are interchangeable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Replicas([(KeyRows<Object>, Gate); REPLICAS]);
+pub(super) struct Replicas([(KeyRows<Object>, GateState); REPLICAS]);
 
 /// The attempt log. It has one replica, because registers are linearizable (claims C1 to C5).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -46,7 +47,9 @@ impl RefersToBlocks for Object {
 
 impl Replicas {
     pub(super) fn new(has_legacy_object: bool) -> Self {
-        Replicas(std::array::from_fn(|_| (initial_rows(has_legacy_object), Gate::Open)))
+        Replicas(std::array::from_fn(|_| {
+            (initial_rows(has_legacy_object), GateState::default())
+        }))
     }
 
     pub(super) fn sort(&mut self) {
@@ -97,9 +100,27 @@ impl Replicas {
     }
 
     fn serve_versioned(&mut self, replica: usize, request: &Request<Object>) -> Response<Object> {
-        let (rows, gate) = &mut self.0[replica];
-        *gate = Gate::Enabled;
-        rows.serve::<MutantRules>(Stamp::ZERO, 0, request).response
+        let enabled = GateState {
+            gate: Gate::Enabled,
+            ballot: Stamp::new(1, 0),
+        };
+        self.serve(replica, Sender::Versioned(enabled), request)
+    }
+
+    fn serve(&mut self, replica: usize, sender: Sender, request: &Request<Object>) -> Response<Object> {
+        let ((rows, gate), (row, operation)) = (&mut self.0[replica], sender.operation(request));
+        let mut store = KeyStore {
+            gate: *gate,
+            ..KeyStore::new(rows, row)
+        };
+        let served = store
+            .serve_unfenced(operation)
+            .expect("the replica is intact, and has no fence");
+        *gate = store.gate;
+        if let Some(transaction) = &served.transaction {
+            commit(rows, row, transaction);
+        }
+        task_response(row, served.reply).0
     }
 
     /// Runs a command on a quorum.
@@ -110,7 +131,7 @@ impl Replicas {
         command: Command<Object, Expect>,
     ) -> Outcome<Object> {
         let (mut task, mut issuer) = (
-            Task::command(command, View::Old.sets(), op_id(incarnation)),
+            Task::command(command, View::Old.sets(), op_id(incarnation), false),
             Issuer::new(incarnation),
         );
         let mut step = task.on(Input::Start(issuer.issue(0, Stamp::ZERO)));
@@ -148,10 +169,8 @@ impl Replicas {
             incarnation,
             &Vec::from_iter(quorum(excluded)),
             |replica, request| {
-                let served = self.0[replica]
-                    .0
-                    .serve::<MutantRules>(Stamp::ZERO, 0, &Request::Row(id, request.clone()));
-                let Response::Version { reply, .. } = served.response else {
+                let response = self.serve(replica, Sender::Unversioned, &Request::Row(id, request.clone()));
+                let Response::Version { reply, .. } = response else {
                     unreachable!("the request is for a version row")
                 };
                 reply
@@ -160,7 +179,7 @@ impl Replicas {
         (
             finding,
             quorum(excluded)
-                .map(|replica| self.0[replica].1)
+                .map(|replica| self.0[replica].1.gate)
                 .fold(Gate::Open, Gate::combined),
         )
     }

@@ -1,0 +1,135 @@
+//! Runs the [replica's step](trellis_spec::replica) on a replica of a shard.
+//!
+//! [`shards`](crate::worlds::shards) defines *fence*, *gate*, *floor*, *header* and *view*.
+
+use std::borrow::Cow;
+
+use trellis_spec::layout::{self, FencingState, LayoutVersion, Refusal};
+use trellis_spec::quorum::NodeId;
+use trellis_spec::register::Accepted;
+use trellis_spec::replica::{
+    Adoption, CopyOutcome, Interruption, Openness, Operation, Rejection, Reply, Request, Target,
+};
+use trellis_spec::row::RowKey;
+use trellis_spec::shard::Header;
+use trellis_spec::stamp::Stamp;
+use trellis_spec::version::RowId;
+
+use super::Partition;
+use super::actor::shard_id;
+use super::replica::{Replica, Row, Value, View};
+use crate::worlds::key_store::{KeyStore, commit, fencing, lenient_clock};
+use crate::worlds::rules::PARTITION;
+use crate::worlds::versions::script::Object;
+
+/// The partition of a replica, and its node there.
+pub(super) type Position<'a> = (&'a Partition, NodeId);
+
+/// A request to the step, in the terms of this world.
+#[derive(Clone, Copy)]
+pub(super) struct StepRequest<'a> {
+    pub(super) view: View,
+    /// Whether the request needs an open replica, rather than being part of a sync.
+    pub(super) needs_floor: bool,
+    pub(super) header: Option<&'a Header>,
+    /// The row that the request addresses, and that the fence applies to.
+    pub(super) row: Option<Row>,
+    pub(super) operation: Operation<'a, Value, Object>,
+}
+
+impl View {
+    fn layouts(self) -> layout::View {
+        layout::View {
+            lo: LayoutVersion(1 + u64::from(self == View::New)),
+            hi: LayoutVersion(1 + u64::from(self != View::Old)),
+        }
+    }
+}
+
+impl StepRequest<'_> {
+    /// The input of the step for a replica of `shard` in this fencing state.
+    pub(super) fn at(&self, shard: usize, state: FencingState) -> Request<'_, Value, Object> {
+        Request {
+            fencing: fencing(state, self.view.layouts(), self.needs_floor),
+            header: self.header,
+            target: Target {
+                shard: self.row.map(|_| shard_id(shard)),
+                row: self.row.map(|row| row.id),
+            },
+            operation: self.operation,
+        }
+    }
+}
+
+impl Replica {
+    pub(super) fn fencing_state(&self, (partition, node): Position<'_>) -> FencingState {
+        partition.knowledge(self.view).fencing_state(node, PARTITION)
+    }
+
+    /// The replica's state for a request about `row`. `row_key` returns the stored keys of the rows of that key.
+    pub(super) fn key_store<'a>(&'a self, row: Row, row_key: &'a dyn Fn(RowId) -> RowKey) -> KeyStore<'a, Object> {
+        KeyStore {
+            openness: Openness {
+                synced: self.synced,
+                raised: self.raised,
+            },
+            gate: self.gate,
+            floor: self.floor,
+            fence: self.fence.as_ref().map(Cow::Borrowed),
+            clock: lenient_clock(self.clock_ms),
+            row_key,
+            ..KeyStore::new(&self.keys[usize::from(row.key)], row.id)
+        }
+    }
+
+    /// Calls the step, and stores what it adopts and changes. The replica learns a layout from the request that needs
+    /// it. An adoption is returned only if the replica `crashes_before_fence`.
+    pub(super) fn step(
+        &mut self,
+        position: Position<'_>,
+        request: StepRequest<'_>,
+        crashes_before_fence: bool,
+    ) -> Result<Reply<Value, Object>, Interruption> {
+        let (row, shard) = (request.row.unwrap_or(Row::object(0)), self.shard);
+        let row_key = |id| Row { id, ..row }.stored_key(shard);
+        loop {
+            let mut store = KeyStore {
+                crashes_before_fence,
+                ..self.key_store(row, &row_key)
+            };
+            let outcome = store.serve(&request.at(shard, self.fencing_state(position)));
+            let KeyStore { gate, floor, fence, .. } = store;
+            if let Some(Cow::Owned(adopted)) = fence {
+                self.fence = Some(adopted);
+            }
+            (self.gate, self.floor) = (gate, floor);
+            match outcome {
+                Err(Interruption::Reject(Rejection::Refused(Refusal::NeedLayout(_)))) => self.view = View::Both,
+                Err(Interruption::Adopt(Adoption::View(_))) => self.view = View::New,
+                Err(interruption) => return Err(interruption),
+                Ok(served) => {
+                    if let Some(transaction) = &served.transaction {
+                        commit(&mut self.keys[usize::from(row.key)], row.id, transaction);
+                    }
+                    return Ok(served.reply);
+                }
+            }
+        }
+    }
+
+    /// Stores a settled value for the replica's own sync, or returns the promise that prevents it.
+    pub(super) fn copy(&mut self, position: Position<'_>, row: Row, value: &Accepted<Value>) -> Result<(), Stamp> {
+        let request = StepRequest {
+            view: self.view,
+            needs_floor: false,
+            header: None,
+            row: Some(row),
+            operation: Operation::Copy { value, mover: None },
+        };
+        match self.step(position, request, false) {
+            Ok(Reply::Copied(CopyOutcome::Promised(promised))) => Err(promised),
+            Ok(_) => Ok(()),
+            Err(interruption) => unreachable!("a replica admits its own sync: {interruption:?}"),
+        }
+    }
+}
