@@ -9,7 +9,7 @@ use tokio::task::yield_now;
 use trellis_spec::listing::{TombstoneRun, Tombstones};
 use trellis_spec::peer::CallReply;
 use trellis_spec::row::RowKey;
-use trellis_storage::Position;
+use trellis_storage::{Position, Versioned};
 
 use super::RowReplica;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
@@ -39,6 +39,17 @@ impl RunCache {
         if let Some(first) = self.run_containing(key).cloned() {
             self.0.remove(&first);
         }
+    }
+
+    /// The end of the adjacent cached runs that contain `from` and follow it, as far as is needed to reach `to`.
+    pub(in crate::replica) fn end_of_runs(&self, from: &[u8], to: &[u8]) -> Option<Versioned<RowKey>> {
+        let mut run = self.0.get(self.run_containing(from)?)?;
+        let mut written_at = run.written_at;
+        while let Some(next) = self.0.get(&run.end).filter(|_| *run.end < *to) {
+            (run, written_at) = (next, written_at.max(next.written_at));
+        }
+        let value = run.end.clone();
+        Some(Versioned { value, written_at })
     }
 
     fn run_containing(&self, key: &[u8]) -> Option<&RowKey> {

@@ -59,6 +59,8 @@ pub(super) struct StoredKey<'a> {
     epoch: PartitionEpoch,
     keys: &'a Keys<'a>,
     lock: Lock<'a>,
+    /// A search has found no version above this stamp. One step can search several times.
+    no_version_above: Option<Stamp>,
     /// How far the log must be durable before anything that was loaded is reported.
     pub(super) written_at: Position,
     /// The cause of the last load that failed.
@@ -120,6 +122,7 @@ impl<'a> StoredKey<'a> {
             epoch,
             keys,
             lock,
+            no_version_above: None,
             written_at: Position::default(),
             failure: None,
         }
@@ -145,16 +148,25 @@ impl<'a> StoredKey<'a> {
         Ok(loaded.value)
     }
 
-    /// Scans at most `limit` stamped rows that are strictly below `below`, up to the row key `to`.
-    fn scan_versions(
-        &self,
-        below: Option<Stamp>,
-        to: &[u8],
-        limit: usize,
-    ) -> Result<Versioned<VersionPage<Row>>, CellsError> {
-        let (key, max_bytes) = (self.keys.versioned(), self.replica.limits.scan_max_bytes);
-        let from = below.map_or_else(|| key.versions(), |below| after_version(key, below));
-        let Versioned { value, written_at } = self.replica.cells.scan(self.epoch, &from, Some(to), limit, max_bytes)?;
+    /// The in-memory state of the partition, unless the caller holds its lock.
+    fn state(&self) -> Option<&PartitionState> {
+        match &self.lock {
+            Lock::Shared(state) => Some(state),
+            Lock::Exclusive(writer) => Some(&writer.state),
+            Lock::HeldByCaller => None,
+        }
+    }
+
+    /// The lowest row key of the stamped rows that are strictly below `below`.
+    fn first_row(&self, below: Option<Stamp>) -> Vec<u8> {
+        let key = self.keys.versioned();
+        below.map_or_else(|| key.versions(), |below| after_version(key, below))
+    }
+
+    /// Scans at most `limit` stamped rows between two row keys.
+    fn scan_versions(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<VersionPage<Row>>, CellsError> {
+        let max_bytes = self.replica.limits.scan_max_bytes;
+        let Versioned { value, written_at } = self.replica.cells.scan(self.epoch, from, Some(to), limit, max_bytes)?;
         let rows = value.cells.into_iter().map(|(row, cell)| Some((stamp_of(&row)?, cell)));
         let value = VersionPage {
             rows: rows.collect::<Option<_>>().ok_or(DecodeError::NoObject)?,
@@ -221,28 +233,47 @@ impl Store for StoredKey<'_> {
         Ok(self.track(mark.map_err(CellsError::from))?.is_some())
     }
 
-    fn newest_version(&mut self, above: Stamp, mut below: Option<Stamp>) -> Loaded<Option<(Stamp, Cell<Row>)>> {
-        let (to, mut limit) = (
-            self.keys.versioned().version(VersionId::Stamped(above)).key,
-            SEARCH_ROWS[0],
-        );
+    fn newest_version(&mut self, above: Stamp, below: Option<Stamp>) -> Loaded<Option<(Stamp, Cell<Row>)>> {
+        if self.no_version_above.is_some_and(|stamp| stamp <= above) {
+            return Ok(None);
+        }
+        let to = self.keys.versioned().version(VersionId::Stamped(above)).key;
+        let (mut from, mut limit) = (self.first_row(below), SEARCH_ROWS[0]);
         let holds_version = |(_, cell): &(Stamp, Cell<Row>)| {
             (cell.accepted.as_ref()).is_some_and(|accepted| accepted.content.live().is_some())
         };
         loop {
-            let page = self.scan_versions(below, &to, limit);
-            let page = self.track(page)?;
-            (below, limit) = (page.rows.last().map(|(stamp, _)| *stamp), SEARCH_ROWS[1]);
-            let found = page.rows.into_iter().find(holds_version);
-            if found.is_some() || page.bound.is_none() {
-                return Ok(found);
+            let cache = self.state().and_then(|state| state.tombstone_runs.get(&self.epoch));
+            if let Some(end) = cache.and_then(|cache| cache.end_of_runs(&from, &to)) {
+                from = self.track(Ok(end))?;
             }
+            if from >= to {
+                break;
+            }
+            let page = self.scan_versions(&from, &to, limit);
+            let page = self.track(page)?;
+            if let Some(found) = page.rows.into_iter().find(holds_version) {
+                return Ok(Some(found));
+            }
+            let Some(bound) = page.bound else { break };
+            (from, limit) = (
+                self.keys.versioned().version(VersionId::Stamped(bound)).key,
+                SEARCH_ROWS[1],
+            );
         }
+        if below.is_none() {
+            self.no_version_above = Some(above);
+        }
+        Ok(None)
     }
 
     fn window(&mut self, window: Window) -> Loaded<VersionPage<Row>> {
         let to = successor(&self.keys.versioned().versions()).expect("a table tag is below 0xff");
-        let page = self.scan_versions(window.below, &to, self.replica.pull_limit(window.limit));
+        let page = self.scan_versions(
+            &self.first_row(window.below),
+            &to,
+            self.replica.pull_limit(window.limit),
+        );
         self.track(page)
     }
 
@@ -262,12 +293,7 @@ impl Store for StoredKey<'_> {
     }
 
     fn ledger(&self) -> Option<&Ledger> {
-        let state: &PartitionState = match &self.lock {
-            Lock::Shared(state) => state,
-            Lock::Exclusive(writer) => &writer.state,
-            Lock::HeldByCaller => return None,
-        };
-        state.ledgers.get(&self.epoch).map(Box::as_ref)
+        self.state()?.ledgers.get(&self.epoch).map(Box::as_ref)
     }
 
     fn ledger_ms(&mut self) -> u64 {
