@@ -32,8 +32,16 @@ pub(crate) struct UnreadBody {
 }
 
 impl UnreadBody {
-    /// Returns the body of an object or part. Its length must be declared, unless it is the file of a form.
-    pub(crate) fn into_sized_body(self, headers: &HeaderMap) -> Result<Body, S3Error> {
+    /// Returns the body of an object or part, once there is memory to receive it. Its length must be declared, unless it
+    /// is the file of a form.
+    pub(crate) async fn into_sized_body(self, headers: &HeaderMap) -> Result<Body, S3Error> {
+        let raw_body = self.raw_body.clone();
+        let body = self.checked_body(headers)?;
+        raw_body.reserve_memory(body.declared_size()).await?;
+        Ok(body)
+    }
+
+    fn checked_body(self, headers: &HeaderMap) -> Result<Body, S3Error> {
         let is_file = matches!(self.payload, Payload::File(_));
         let body = self.body(headers)?;
         match body.declared_size() {

@@ -361,12 +361,13 @@ impl Body {
 
     /// Reads the whole body into memory, at most `limit_bytes`.
     pub async fn collect(mut self, limit_bytes: u64) -> Result<(Bytes, Digests), BodyError> {
-        let mut chunks = Vec::new();
+        // The chunks are copied, because even a short one keeps a whole buffer of its connection in memory.
+        let mut content = Vec::new();
         loop {
             match self.next().await? {
                 BodyItem::Data(_) if self.received > limit_bytes => return Err(BodyError::TooLarge),
-                BodyItem::Data(bytes) => chunks.push(bytes),
-                BodyItem::End(digests) => return Ok((concat(chunks), digests)),
+                BodyItem::Data(bytes) => content.extend_from_slice(&bytes),
+                BodyItem::End(digests) => return Ok((content.into(), digests)),
             }
         }
     }
@@ -446,13 +447,6 @@ fn read_trailer(algorithm: Algorithm, read: TrailerReader) -> Result<Checksum, B
     let text = read().ok_or_else(|| BodyError::Malformed(format!("the trailer {} is missing", algorithm.header())))?;
     Checksum::from_base64(algorithm, text.trim())
         .ok_or_else(|| BodyError::Malformed(format!("the trailer {} is not a checksum", algorithm.header())))
-}
-
-fn concat(chunks: Vec<Bytes>) -> Bytes {
-    match <[Bytes; 1]>::try_from(chunks) {
-        Ok([single_chunk]) => single_chunk,
-        Err(chunks) => chunks.concat().into(),
-    }
 }
 
 /// Creates a stream from chunks in memory.

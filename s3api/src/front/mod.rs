@@ -94,7 +94,7 @@ impl ServerState {
     /// Handles one request.
     async fn handle(self: &Arc<Self>, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         let (parts, incoming) = request.into_parts();
-        let mut raw_body = RawBody::new(incoming, &parts.headers);
+        let mut raw_body = RawBody::new(incoming, &parts.headers, activity);
         raw_body.details.peer = parts.extensions.get().copied().unwrap_or_default();
         let request_id = self.request_id();
         raw_body.details.request_id = request_id.as_str().into();

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use hyper::body::Incoming;
 use hyper::header::{
     AUTHORIZATION, CONNECTION, CONTENT_SECURITY_POLICY, HeaderMap, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS,
@@ -26,6 +27,7 @@ use crate::auth::source::UnreadBody;
 use crate::auth::{self, Payload};
 use crate::bucket::{AccessKey, Caller, Credential};
 use crate::error::StoreError;
+use crate::http::budget::meter;
 use crate::http::connection::activity::Activity;
 use crate::http::connection::port::Port;
 use crate::http::error::{Code, S3Error};
@@ -86,7 +88,8 @@ pub struct PortalError {
 
 /// The application's handler for requests outside the S3 and K2V prefixes.
 pub trait PortalHandler: Clone + Send + Sync + 'static {
-    /// Returns the response to a request, or to its failed authentication.
+    /// Returns the response to a request, or to its failed authentication. If memory is scarce, the future for a GET
+    /// can be dropped and the call repeated.
     fn answer(
         &self,
         portal_request: Result<PortalRequest, PortalError>,
@@ -124,6 +127,21 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
     /// Serves the ports until `shutdown` ends, as [`S3Server::serve`] does.
     pub async fn serve(&self, ports: Vec<Port>, shutdown: impl Future<Output = ()>) {
         serve(Arc::new(self.clone()), ports, shutdown).await;
+    }
+
+    /// Calls the application. An authenticated GET can read any amount from the store, so it is metered.
+    async fn respond(&self, request: Result<PortalRequest, S3Error>) -> Response<Bytes> {
+        let unmetered = match request {
+            Ok(request) if request.method == Method::GET && request.visitor != PortalCaller::Stranger => {
+                let attempt = || self.handler.answer(Ok(request.clone())).map(Ok::<_, S3Error>);
+                match meter::respond(attempt).await {
+                    Ok(response) => return response,
+                    Err(error) => Err(error),
+                }
+            }
+            request => request,
+        };
+        self.handler.answer(unmetered.map_err(portal_error)).await
     }
 
     /// Authenticates an application request and reads its body.
@@ -224,7 +242,7 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
             return response;
         }
         let (mut parts, incoming) = request.into_parts();
-        let raw_body = RawBody::new(incoming, &parts.headers);
+        let raw_body = RawBody::new(incoming, &parts.headers, activity);
         let response_context = ResponseContext {
             method: parts.method.clone(),
             resource: parts.uri.path().to_owned(),
@@ -232,11 +250,7 @@ impl<S: ObjectStore, P: PortalHandler> Portal<S, P> {
             details: raw_body.details.clone(),
         };
         let portal_request = self.read_request(&mut parts, &raw_body).await;
-        let (response, body) = self
-            .handler
-            .answer(portal_request.map_err(portal_error))
-            .await
-            .into_parts();
+        let (response, body) = self.respond(portal_request).await.into_parts();
         let content = match parts.method {
             Method::HEAD => Content::Absent(body.len() as u64),
             _ => Content::Short(body),

@@ -25,6 +25,7 @@ use tracing::warn;
 
 use super::S3Server;
 use super::k2v::{self, K2v};
+use crate::http::budget::transfer;
 use crate::http::clock;
 use crate::http::connection::activity::{Activity, OpenBody, OpenRequest};
 use crate::http::connection::descriptors::move_outside_reserve;
@@ -32,7 +33,7 @@ use crate::http::connection::downloads;
 use crate::http::connection::interim::Interim;
 use crate::http::connection::peer::Peer;
 use crate::http::connection::port::Port;
-use crate::http::connection::socket::Socket;
+use crate::http::connection::socket::{Socket, tune};
 use crate::http::connection::tls::Certificates;
 use crate::http::response::ResponseBody;
 use crate::object::Timestamp;
@@ -306,7 +307,7 @@ pub(super) fn prepare_response(
     if let Ok(date) = HeaderValue::try_from(clock::http(now)) {
         response.headers_mut().insert(DATE, date);
     }
-    open.attach_to(response)
+    open.attach_to(response.map(|body| transfer::charge_if_buffered(body, activity)))
 }
 
 /// Drives a connection of the HTTP library until it ends, times out, is evicted or is shut down.
@@ -416,8 +417,7 @@ impl Connections {
     }
 
     fn spawn_connection(&mut self, stream: TcpStream) {
-        // Disable Nagle's algorithm, so that small responses do not wait for the acknowledgement of earlier ones.
-        let _ = stream.set_nodelay(true);
+        tune(&stream);
         let activity = new_activity(self.handler.config());
         if *self.draining.borrow() {
             activity.close_gracefully();
@@ -477,6 +477,8 @@ fn http_builder(config: &S3ServerConfig) -> Builder<TokioExecutor> {
         .max_headers(HEADERS_MAX);
     builder
         .http2()
+        // The memory budget assumes that a stream buffers no more than an HTTP/1 connection.
+        .max_send_buf_size(64 << 10)
         .max_header_list_size(u32::try_from(config.header_max_bytes).unwrap_or(u32::MAX));
     builder
 }

@@ -3,6 +3,7 @@
 //! It parses and formats messages, and enforces limits on time and memory. It never authorizes a request or calls a
 //! store.
 
+pub(crate) mod budget;
 pub(crate) mod clock;
 pub(crate) mod connection;
 pub(crate) mod delayed;

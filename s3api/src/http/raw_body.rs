@@ -18,9 +18,12 @@ use hyper::rt::Executor as _;
 use hyper_util::rt::TokioExecutor;
 use tokio::time::timeout;
 
+use super::budget::transfer::Upload;
+use super::connection::activity::Activity;
 use super::connection::socket::{LINGER_MAX_BYTES, LINGER_MAX_MS};
 use super::request_log::RequestDetails;
 use super::throttle::Throttle;
+use crate::error::StoreError;
 
 /// The largest remainder that is discarded to keep a connection open. Above this size, a new connection is cheaper.
 const DRAIN_MAX_BYTES: usize = 256 << 10;
@@ -33,6 +36,7 @@ pub(crate) struct RawBody {
     inner: Arc<Mutex<Inner>>,
     /// The details of the request, collected while it is served.
     pub(crate) details: RequestDetails,
+    pub(crate) connection: Activity,
 }
 
 struct Inner {
@@ -40,6 +44,7 @@ struct Inner {
     progress: Progress,
     received_bytes: u64,
     throttle: Option<Throttle>,
+    upload: Option<Upload>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,7 +74,7 @@ pub(crate) enum KeepAlive {
 impl RawBody {
     /// Wraps the body of a request. Nothing is read until the body is polled, because polling sends `100 Continue` to a
     /// client that is waiting for it.
-    pub(crate) fn new(incoming: Incoming, headers: &HeaderMap) -> RawBody {
+    pub(crate) fn new(incoming: Incoming, headers: &HeaderMap, connection: &Activity) -> RawBody {
         let progress = match (headers.contains_key(EXPECT), incoming.is_end_stream()) {
             (true, true) => Progress::ExpectWithoutBody,
             (true, false) => Progress::AwaitingContinue,
@@ -80,11 +85,21 @@ impl RawBody {
             progress,
             received_bytes: 0,
             throttle: None,
+            upload: None,
         };
         RawBody {
             inner: Arc::new(Mutex::new(inner)),
             details: RequestDetails::default(),
+            connection: connection.clone(),
         }
+    }
+
+    /// Waits for the memory to receive an object of this length. It stays reserved until the request ends.
+    pub(crate) async fn reserve_memory(&self, length: Option<u64>) -> Result<(), StoreError> {
+        if let Some(upload) = Upload::start(length, &self.connection).await? {
+            self.inner.lock().unwrap_or_else(PoisonError::into_inner).upload = Some(upload);
+        }
+        Ok(())
     }
 
     /// Limits the rate at which the rest of the body is read.
@@ -95,6 +110,18 @@ impl RawBody {
     /// Polls for the next chunk. S3 does not use HTTP trailers, so they yield an empty chunk.
     pub(crate) fn poll_chunk(&self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, hyper::Error>>> {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let chunk = Self::poll_incoming(&mut inner, cx);
+        if let Some(upload) = &mut inner.upload {
+            upload.record(match &chunk {
+                Poll::Ready(Some(Ok(chunk))) => Some(chunk.len()),
+                Poll::Ready(Some(Err(_)) | None) => Some(0),
+                Poll::Pending => None,
+            });
+        }
+        chunk
+    }
+
+    fn poll_incoming(inner: &mut Inner, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, hyper::Error>>> {
         let has_more = !inner.incoming.is_end_stream();
         if let Some(throttle) = inner.throttle.as_mut().filter(|_| has_more) {
             ready!(throttle.poll_ready(cx));

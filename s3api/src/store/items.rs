@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 use super::ObjectStore;
 use crate::bucket::BucketInfo;
@@ -17,6 +18,8 @@ use crate::error::StoreError;
 pub const ITEM_KEY_MAX_BYTES: usize = 1024;
 /// The maximum length of one value.
 pub const ITEM_VALUE_MAX_BYTES: usize = 1 << 20;
+/// The causality token with which a poll waits for the first value of an item. It is Garage's token of no values.
+pub const EMPTY_TOKEN: &str = "AAAAAAAAAAA";
 
 /// The key of an item within its bucket.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -119,6 +122,28 @@ pub struct RangeChanges {
     pub marker: String,
 }
 
+/// Consecutive items of the result of polling a range. A page can be empty without being the last.
+pub struct ChangesPage {
+    /// The items, as in [`RangeChanges::items`].
+    pub items: Vec<(String, Item)>,
+    /// What follows them.
+    pub end: PageEnd,
+}
+
+/// The end of a [`ChangesPage`].
+pub enum PageEnd {
+    /// Another page follows.
+    Next(Box<dyn NextChanges>),
+    /// This was the last page, and the text is the marker for the next poll.
+    Marker(String),
+}
+
+/// The position of a [`ChangesPage`] that has not been read yet.
+pub trait NextChanges: Send + Sync {
+    /// Reads the page. The call can be repeated.
+    fn read(&self) -> BoxFuture<'_, Result<ChangesPage, StoreError>>;
+}
+
 /// A store of K2V items.
 ///
 /// The caller has authenticated and authorised every call, and has checked the lengths of keys and values. A malformed
@@ -158,7 +183,7 @@ pub trait ItemStore: ObjectStore {
         limit: usize,
     ) -> impl Future<Output = Result<RangePage<PartitionCounts>, StoreError>> + Send;
 
-    /// Waits until the item differs from what the token covers.
+    /// Waits until the item differs from what the token covers. The token can be [`EMPTY_TOKEN`].
     fn poll_item(
         &self,
         bucket: &BucketInfo,
@@ -177,4 +202,23 @@ pub trait ItemStore: ObjectStore {
         marker: Option<&str>,
         timeout: Duration,
     ) -> impl Future<Output = Result<Option<RangeChanges>, StoreError>> + Send;
+
+    /// Like [`poll_range`](Self::poll_range), but returns only the first page of the result, whose size in bytes the
+    /// store bounds. By default, the result is a single page.
+    fn poll_range_in_pages(
+        &self,
+        bucket: &BucketInfo,
+        partition: &str,
+        range: &KeyRange,
+        marker: Option<&str>,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Option<ChangesPage>, StoreError>> + Send {
+        let changes = self.poll_range(bucket, partition, range, marker, timeout);
+        async move {
+            Ok(changes.await?.map(|RangeChanges { items, marker }| ChangesPage {
+                items,
+                end: PageEnd::Marker(marker),
+            }))
+        }
+    }
 }

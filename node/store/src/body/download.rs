@@ -1,7 +1,8 @@
 //! Streams an object's body from its row, from blocks, or through the pages of a manifest.
 //!
-//! Blocks are prefetched in order. If the node's download memory is exhausted, a download fetches one block at a time.
-//! Blocks in this node's page cache are not read until the consumer requests them.
+//! Blocks are prefetched in order. If the node's download memory is exhausted, a download fetches one block at a time,
+//! or as much of a block as the server's [memory budget](budget) allows. Blocks in this node's page cache are not read
+//! until the consumer requests them.
 //!
 //! The *manifest* of a large object lists its blocks or parts, and is stored in separate rows, its *pages*. In an
 //! encrypted body, the object or each of its parts is a separate cipher *stream*.
@@ -14,6 +15,7 @@ use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tokio::task::yield_now;
 use trellis_cluster::{Coordinator, Download, Target, Verifier};
 use trellis_env::Boxed;
+use trellis_s3api::budget;
 use trellis_s3api::encryption::{BodyKey, Stream};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::ByteStream;
@@ -72,6 +74,35 @@ impl SegmentData {
     }
 }
 
+impl Segment {
+    /// Splits a range of a block into ranges that fit the memory budget, unless its memory is already reserved.
+    fn split(self, is_reserved: bool) -> impl Iterator<Item = Segment> {
+        let length = usize::try_from(self.data.length()).unwrap_or(usize::MAX);
+        let max_bytes = match is_reserved || length <= budget::READ_MIN_BYTES {
+            true => u32::MAX,
+            false => u32::try_from(budget::read_size(length)).unwrap_or(u32::MAX),
+        };
+        let mut rest = Some(self);
+        std::iter::from_fn(move || {
+            let mut segment = rest.take()?;
+            if let SegmentData::BlockRange(block, within) = &mut segment.data
+                && within.len() > max_bytes as usize
+            {
+                let end = within.start + max_bytes;
+                rest = Some(Segment {
+                    data: SegmentData::BlockRange(*block, end..within.end),
+                    position: segment.position.map(|position| StreamPosition {
+                        offset: position.offset + u64::from(max_bytes),
+                        ..position
+                    }),
+                });
+                within.end = end;
+            }
+            Some(segment)
+        })
+    }
+}
+
 type Segments = BoxStream<'static, Result<Segment, StoreError>>;
 
 /// The bytes of `body` in `range`, decrypted in counter mode if there is a key.
@@ -125,7 +156,10 @@ fn read_segments(
     } else {
         CHUNK_BYTES
     };
+    let has_permit = permit.is_some();
     let fetches = segments
+        .map_ok(move |segment| stream::iter(segment.split(has_permit).map(Ok::<_, StoreError>)))
+        .try_flatten()
         .map({
             let (coordinator, download, mut position) = (coordinator.clone(), Download::default(), 0);
             move |segment| {
@@ -156,17 +190,25 @@ async fn fetch(
         SegmentData::Inline(bytes) => Source::Memory(bytes),
         SegmentData::BlockRange(block, within) if reads == PageReads::Verified => {
             let fetch = coordinator.prefetch(prefetch_order, block, within, Verifier::Both);
-            Source::Memory(fetch.await.map_err(block_failed)?)
+            Source::Memory(detach(fetch.await.map_err(block_failed)?, block))
         }
         SegmentData::BlockRange(block, within) => match coordinator.cached_block(block, &within) {
             Some(cached) => Source::PageCache(cached, block, within),
             None => {
                 let fetch = coordinator.prefetch(prefetch_order, block, within, Verifier::Replica);
-                Source::Memory(fetch.await.map_err(block_failed)?)
+                Source::Memory(detach(fetch.await.map_err(block_failed)?, block))
             }
         },
     };
     Ok(FetchedSegment { source, position })
+}
+
+/// Copies a short range of a block. It can be a slice of the whole block, which would otherwise stay in memory.
+fn detach(bytes: Bytes, block: Block) -> Bytes {
+    match bytes.len() <= block.length as usize / 4 {
+        true => Bytes::copy_from_slice(&bytes),
+        false => bytes,
+    }
 }
 
 /// Fetches a range of a block from any replica. The future is large, so it is boxed: downloads that hit the page cache
@@ -254,7 +296,8 @@ impl Source {
                 return Ok(Some(bytes));
             }
             // The kernel has evicted the pages, or the file is corrupt.
-            *self = Source::Memory(fetch_from_replica(coordinator, *block, within.clone()).await?);
+            let bytes = fetch_from_replica(coordinator, *block, within.clone()).await?;
+            *self = Source::Memory(detach(bytes, *block));
         }
         let Source::Memory(bytes) = self else { return Ok(None) };
         Ok(Some(bytes.split_to(bytes.len().min(chunk_bytes as usize))))

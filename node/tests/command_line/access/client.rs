@@ -32,6 +32,17 @@ pub(crate) struct Response {
 }
 
 impl Response {
+    pub(super) fn read(mut stream: TcpStream) -> Response {
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        let (header_lines, body) = response.split_once("\r\n\r\n").unwrap();
+        Response {
+            status: header_lines.split(' ').nth(1).unwrap().parse().unwrap(),
+            body: body.to_owned(),
+            header_lines: header_lines.to_owned(),
+        }
+    }
+
     /// The value of a header, whose name is in lower case.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         let mut headers = self.header_lines.lines().filter_map(|line| line.split_once(": "));
@@ -79,6 +90,11 @@ impl Endpoint {
     }
 
     pub(crate) fn send_with(&self, caller: &Caller, request: &str, headers: &[(&str, &str)], body: &str) -> Response {
+        Response::read(self.start(caller, request, headers, body))
+    }
+
+    /// Sends a request, and returns the connection without reading from it.
+    pub(super) fn start(&self, caller: &Caller, request: &str, headers: &[(&str, &str)], body: &str) -> TcpStream {
         let hash = hex(&sha256(body));
         let mut all_headers = BTreeMap::from_iter(headers.iter().copied());
         all_headers.entry("host").or_insert(&self.host);
@@ -101,15 +117,9 @@ impl Endpoint {
         let message = format!(
             "{request} HTTP/1.1\r\n{headers}{authorization}content-length: {length}\r\nconnection: close\r\n\r\n{body}"
         );
-        let (mut stream, mut response) = (TcpStream::connect(&self.host).unwrap(), String::new());
+        let mut stream = TcpStream::connect(&self.host).unwrap();
         stream.write_all(message.as_bytes()).unwrap();
-        stream.read_to_string(&mut response).unwrap();
-        let (header_lines, body) = response.split_once("\r\n\r\n").unwrap();
-        Response {
-            status: header_lines.split(' ').nth(1).unwrap().parse().unwrap(),
-            body: body.to_owned(),
-            header_lines: header_lines.to_owned(),
-        }
+        stream
     }
 
     /// Uploads an object with a browser form, which carries its signature in its fields.

@@ -4,14 +4,14 @@ use std::fs;
 use std::path::Path;
 
 use super::Node;
-use super::client::{Caller, Endpoint};
+use super::client::{Caller, Endpoint, Response};
 use super::consistency::put_blob;
 use crate::support::{self, Running, free_ports, get, ok, text};
 
 const WRITE: &str = "PUT /photos/p?sort_key=s";
 const READ: &str = "GET /photos/p?sort_key=s";
 
-fn endpoints(directory: &Path) -> Vec<String> {
+pub(super) fn endpoints(directory: &Path) -> Vec<String> {
     let urls = fs::read_to_string(directory.join("k2v-endpoints.txt")).unwrap();
     urls.lines().map(str::to_owned).collect()
 }
@@ -90,4 +90,25 @@ fn purge_changes_nothing_while_the_bucket_has_items() {
     let deleted = k2v.send(&node.owner, "POST /blobs?delete", r#"[{"partitionKey":"index"}]"#);
     assert_eq!(deleted.status, 200, "{}", deleted.body);
     assert_eq!(node.json("bucket delete blobs --purge --yes")["objects"], 2);
+}
+
+#[test]
+fn waiting_poll_ends_when_its_key_grant_or_bucket_is_deleted() {
+    let node = Node::start();
+    let k2v = Endpoint::k2v(&endpoints(node.home.path())[0]);
+    let child = node.bucket_key(&node.owner, "app");
+    let reader = node.key("reader");
+    node.run("bucket allow photos --key reader --read");
+    let poll = format!("{READ}&causality_token=AAAAAAAAAAA");
+    let [of_child, of_reader, of_owner] =
+        [&child, &reader, &node.owner].map(|caller| k2v.start(caller, &poll, &[], ""));
+    assert_eq!(k2v.send(&child, &format!("{poll}&timeout=1"), "").status, 304);
+    node.run(&format!("key delete {}", child.id()));
+    node.run("bucket deny photos --key reader");
+    assert_eq!(
+        [of_child, of_reader].map(|poll| Response::read(poll).status),
+        [403, 403]
+    );
+    node.as_owner("DELETE /photos", &[], "");
+    assert_eq!(Response::read(of_owner).status, 404);
 }

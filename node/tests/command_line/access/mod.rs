@@ -7,6 +7,7 @@ mod consistency;
 mod find;
 mod k2v;
 mod matrix;
+mod memory;
 mod private_buckets;
 mod versioning;
 
@@ -17,7 +18,7 @@ use client::{Caller, Endpoint};
 
 /// A development node with a bucket `photos` that belongs to the key `owner`.
 struct Node {
-    _process: Running,
+    process: Running,
     home: tempfile::TempDir,
     s3: Endpoint,
     admin: Endpoint,
@@ -31,7 +32,7 @@ impl Node {
         let endpoints = std::fs::read_to_string(home.path().join("endpoints.txt")).unwrap();
         let status = json(&["status", "--json", "--data", text(home.path())]);
         let mut node = Node {
-            _process: process,
+            process,
             s3: Endpoint::new(endpoints.lines().next().unwrap()),
             admin: Endpoint::new(status["console"].as_str().unwrap()),
             owner: Caller::Anonymous,

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
 use hyper::StatusCode;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName};
 
 use super::authorization::{Permission, authorize, read_body};
 use super::input::{self, check_key, check_read_mode, check_token, invalid};
 use super::json::{self, JSON, Values};
-use super::shutdown::Shutdown;
+use super::waiting::{Shutdown, Wait};
 use super::{Backend, Outcome};
 use crate::bucket::BucketInfo;
+use crate::http::budget::{self, meter};
 use crate::http::error::{Code, S3Error};
 use crate::http::headers;
 use crate::http::response::{Content, S3Response};
@@ -20,6 +22,10 @@ use crate::store::items::{ITEM_VALUE_MAX_BYTES, Item, ItemKey, ItemWrite, Polled
 
 const TOKEN_HEADER: &str = "x-garage-causality-token";
 const BINARY: &str = "application/octet-stream";
+/// The approximate memory of a write that is in progress, without its value.
+pub(super) const WRITE_BYTES: usize = 6 << 10;
+/// The copies of a value that exist while it is written: in the store, in its log and in the messages to its replicas.
+pub(super) const VALUE_COPIES: usize = 4;
 
 /// The formats that a client accepts for an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,8 +40,8 @@ pub(super) async fn read(server: &Backend, request: S3Request) -> Result<Outcome
     let bucket = authorize(server, &request, Permission::Read).await?;
     let (key, format) = (item_key(&request)?, Format::accepted(&request.headers)?);
     check_read_mode(&request.headers)?;
-    let item = server.items.read_item(&bucket, &key).await?.ok_or(Code::NoSuchKey)?;
-    Ok(Outcome::Response(format.response(&item)))
+    let item = meter::respond(|| server.items.read_item(&bucket, &key)).await?;
+    Ok(Outcome::Response(format.response(&item.ok_or(Code::NoSuchKey)?)))
 }
 
 pub(super) async fn poll(server: &Arc<Backend>, request: S3Request, shutdown: Shutdown) -> Result<Outcome, S3Error> {
@@ -48,13 +54,19 @@ pub(super) async fn poll(server: &Arc<Backend>, request: S3Request, shutdown: Sh
         "a whole number of seconds",
     )?);
     let token = request.query.get("causality_token").unwrap_or_default().to_owned();
+    let mut wait = Wait::new(server, &request, &bucket, &token, shutdown).await?;
     let server = Arc::clone(server);
     Ok(Outcome::Poll(Box::pin(async move {
-        let poll = |timeout| server.items.poll_item(&bucket, &key, &token, timeout);
-        match shutdown.poll(timeout, poll).await? {
-            PolledItem::Unchanged => Ok(S3Response::empty(StatusCode::NOT_MODIFIED)),
-            PolledItem::Changed(item) => Ok(format.response(&item)),
-            PolledItem::Purged => Err(Code::NoSuchKey.into()),
+        let change = |result: PolledItem| match result {
+            PolledItem::Unchanged => None,
+            PolledItem::Changed(item) => Some(Some(item)),
+            PolledItem::Purged => Some(None),
+        };
+        let poll = |timeout| server.items.poll_item(&bucket, &key, &token, timeout).map_ok(change);
+        match wait.run(&server, timeout, poll).await? {
+            None => Ok(S3Response::empty(StatusCode::NOT_MODIFIED)),
+            Some((Some(item), _memory)) => Ok(format.response(&item)),
+            Some((None, _)) => Err(Code::NoSuchKey.into()),
         }
     })))
 }
@@ -63,6 +75,7 @@ pub(super) async fn insert(server: &Backend, mut request: S3Request) -> Result<O
     let bucket = authorize(server, &request, Permission::Insert).await?;
     let mut write = tombstone(&request)?;
     let body = read_body(request.take_body(), &request, ITEM_VALUE_MAX_BYTES).await?;
+    let _memory = budget::reserve(WRITE_BYTES + VALUE_COPIES * body.len()).await?;
     // The store gets a copy, so that the body stops counting against the memory limit when this request ends.
     write.value = Some(Bytes::copy_from_slice(&body));
     write_all(server, &bucket, vec![write]).await

@@ -2,20 +2,24 @@
 //! store.
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::header::{CONTENT_TYPE, HeaderName};
 use hyper::{Method, StatusCode};
 use serde::{Serialize, Serializer};
 
 use crate::error::StoreError;
+use crate::http::budget::client::Client;
+use crate::http::budget::pool::Reservation;
+use crate::http::budget::transfer;
+use crate::http::connection::activity::Activity;
 use crate::http::error::{Code, S3Error};
 use crate::http::response::{Content, ResponseContext, S3Response};
 use crate::store::items::Item;
 
 pub(super) const JSON: &str = "application/json";
 /// A document is buffered up to this size before it is sent. A shorter document gets a `Content-Length`, and an error
-/// status if it fails.
-const CHUNK_BYTES: usize = 256 << 10;
+/// status if it fails. The buffer is small because it is not charged to the memory budget while a page is read.
+const CHUNK_BYTES: usize = 32 << 10;
 
 /// The values of an item in Base64, with `null` for a tombstone.
 pub(super) struct Values<'i>(pub(super) &'i Item);
@@ -70,19 +74,28 @@ pub(super) fn response(value: &impl Serialize) -> S3Response {
     with_content(Content::Short(out.into()))
 }
 
-/// Responds with a document of any length. If it fails after its first chunk, the response is aborted.
-pub(super) async fn stream(mut document: impl Document) -> Result<S3Response, S3Error> {
+/// Responds with a document of any length. If it fails after its first chunk, the response is aborted. `memory` covers
+/// the document's state.
+pub(super) async fn stream(
+    mut document: impl Document,
+    memory: Reservation,
+    connection: &Activity,
+) -> Result<S3Response, S3Error> {
     let (first, is_complete) = next_chunk(&mut document).await?;
     if is_complete {
         return Ok(with_content(Content::Short(first)));
     }
-    let rest = stream::try_unfold(Some(document), |document| async {
-        let Some(mut document) = document else { return Ok(None) };
+    let client = Client::new(connection);
+    let rest = stream::try_unfold(Some((document, memory.held_by(&client))), |state| async {
+        let Some((mut document, memory)) = state else {
+            return Ok::<_, StoreError>(None);
+        };
         let (chunk, is_complete) = next_chunk(&mut document).await?;
-        Ok(Some((chunk, (!is_complete).then_some(document))))
+        Ok(Some((chunk, (!is_complete).then_some((document, memory)))))
     });
-    let chunks = stream::iter([Ok(first)]).chain(rest);
-    Ok(with_content(Content::Chunked(Box::pin(chunks))))
+    let first = stream::iter([Ok(transfer::buffered(first, &client))]);
+    let chunks = first.chain(rest.map_ok(move |chunk| transfer::buffered(chunk, &client)));
+    Ok(with_content(Content::Chunked(Box::pin(chunks.try_flatten()))))
 }
 
 async fn next_chunk(document: &mut impl Document) -> Result<(Bytes, bool), StoreError> {
@@ -160,6 +173,8 @@ mod tests {
 
     #[tokio::test]
     async fn failure_is_a_status_before_the_first_chunk_and_aborts_the_body_after_it() {
+        let connection = Activity::new(1, 1);
+        let stream = |document: FailingDocument| stream(document, Reservation::default(), &connection);
         assert_eq!(stream(FailingDocument(0)).await.err(), Some(Code::SlowDown.into()));
         let Content::Chunked(body) = stream(FailingDocument(2)).await.unwrap().content else {
             panic!("the response is not streamed");

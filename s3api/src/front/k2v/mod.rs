@@ -2,8 +2,8 @@
 //! access log and metrics with S3.
 //!
 //! [`route`] selects the operation, [`input`] validates its parameters and body, and [`authorization`] authorises it.
-//! [`item`], [`range`] and [`batch`] call the store, and [`json`] formats the results. [`connection`] minimises the
-//! memory of waiting polls.
+//! [`item`], [`range`] and [`batch`] call the store, and [`json`] formats the results. [`waiting`] ends polls early,
+//! and [`connection`] minimises their memory.
 
 mod authorization;
 mod batch;
@@ -12,8 +12,10 @@ mod input;
 mod item;
 mod json;
 mod range;
+mod revocation;
 mod route;
-mod shutdown;
+mod search;
+mod waiting;
 
 use std::ops::Deref;
 use std::pin::pin;
@@ -52,8 +54,9 @@ use crate::settings::cors::CorsRequest;
 use crate::store::ObjectStore;
 use crate::store::erased::DynItemStore;
 use crate::store::items::ItemStore;
+use revocation::Grants;
 use route::Route;
-use shutdown::Shutdown;
+use waiting::Shutdown;
 
 /// The K2V port accepts this many times the connections of the S3 port, because each waiting poll occupies one.
 const CONNECTIONS_FACTOR: usize = 4;
@@ -66,6 +69,7 @@ pub(super) struct K2v(Arc<Shared>);
 struct Backend {
     state: Arc<ServerState>,
     items: Arc<dyn DynItemStore>,
+    grants: Grants,
 }
 
 impl Deref for Backend {
@@ -128,6 +132,7 @@ impl K2v {
             server: Arc::new(Backend {
                 state: Arc::clone(&server.state),
                 items: server.store.clone(),
+                grants: Grants::default(),
             }),
             config,
             prefix,
@@ -156,7 +161,7 @@ impl K2v {
     async fn start(&self, request: Request<Incoming>, activity: &Activity) -> Progress {
         let (parts, incoming) = request.into_parts();
         let (server, version) = (&self.0.server, parts.version);
-        let mut exchange = self.begin_exchange(&parts, incoming);
+        let mut exchange = self.begin_exchange(&parts, incoming, activity);
         let path = parts.uri.path();
         let target = route::target(path.strip_prefix(self.0.prefix).unwrap_or(path));
         let cors_request =
@@ -185,9 +190,9 @@ impl K2v {
         Progress::Done(response)
     }
 
-    fn begin_exchange(&self, parts: &Parts, incoming: Incoming) -> Exchange {
+    fn begin_exchange(&self, parts: &Parts, incoming: Incoming, activity: &Activity) -> Exchange {
         let (config, path) = (self.config(), parts.uri.path());
-        let raw_body = RawBody::new(incoming, &parts.headers);
+        let raw_body = RawBody::new(incoming, &parts.headers, activity);
         let is_health_check = [HEALTH_PATH, SERVING_PATH].contains(&path) && Probe::from_request(parts).is_some();
         let log = config.log_request.clone().filter(|_| !is_health_check);
         let logged_path = path.strip_prefix(self.0.prefix).unwrap_or(path);

@@ -9,14 +9,16 @@ use serde::{Deserialize, Serialize};
 use super::authorization::{Permission, authorize, read_body};
 use super::input::{self, check_length, check_read_mode, key_range, parameter};
 use super::json::{self, Document, RangeItem};
-use super::shutdown::Shutdown;
+use super::waiting::{Shutdown, Wait};
 use super::{Backend, Outcome};
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
+use crate::http::budget::meter;
+use crate::http::budget::pool::Reservation;
 use crate::http::error::S3Error;
 use crate::http::response::S3Response;
 use crate::s3::request::S3Request;
-use crate::store::items::{KeyRange, RangePage};
+use crate::store::items::{ChangesPage, KeyRange, NextChanges, PageEnd, RangePage};
 
 /// The maximum number of entries that are requested from the store at once.
 const PAGE_MAX_ENTRIES: usize = 1000;
@@ -29,6 +31,8 @@ pub(super) struct Cursor {
     pub(super) range: KeyRange,
     /// The number of entries to request for the next page.
     pub(super) page_limit: usize,
+    /// The expected memory for the next page.
+    pub(super) page_bytes: usize,
     limit: Option<u64>,
     written: u64,
 }
@@ -41,6 +45,7 @@ impl Cursor {
             range,
             page_limit: needed.map_or(PAGE_MAX_ENTRIES, |needed| needed.min(PAGE_MAX_ENTRIES)),
             limit,
+            page_bytes: 0,
             written: 0,
         }
     }
@@ -124,7 +129,8 @@ pub(super) async fn read_index(server: &Arc<Backend>, request: S3Request) -> Res
         cursor: Cursor::new(key_range(prefix, start, end, query.reverse)?, query.limit),
         query: Some(query),
     };
-    json::stream(index).await.map(Outcome::Response)
+    let response = json::stream(index, Reservation::default(), &request.body.raw_body.connection);
+    response.await.map(Outcome::Response)
 }
 
 impl Document for ReadIndexResponse {
@@ -133,7 +139,8 @@ impl Document for ReadIndexResponse {
             json::open_array_field(out, &query, "partitionKeys");
         }
         let (store, cursor) = (&*self.server.items, &mut self.cursor);
-        let page = store.read_index(&self.bucket, &cursor.range, cursor.page_limit).await?;
+        let (bucket, range, limit) = (&self.bucket, &cursor.range, cursor.page_limit);
+        let (page, _memory) = meter::read(&mut cursor.page_bytes, || store.read_index(bucket, range, limit)).await?;
         Ok(cursor.write_page(out, page, |out, pk, counts| {
             let entry = IndexEntry {
                 pk,
@@ -157,11 +164,40 @@ struct PollQuery {
     seen_marker: Option<String>,
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct PollResult<'c> {
-    items: Vec<RangeItem<'c>>,
-    seen_marker: &'c str,
+/// The response to PollRange.
+struct PollRangeResponse {
+    /// The first page and its memory, until it has been written.
+    first: Option<(ChangesPage, Reservation)>,
+    next: Option<Box<dyn NextChanges>>,
+    /// The expected memory for the next page.
+    page_bytes: usize,
+    has_items: bool,
+}
+
+impl Document for PollRangeResponse {
+    async fn write_next(&mut self, out: &mut Vec<u8>) -> Result<bool, StoreError> {
+        let (page, _memory) = if let Some(first) = self.first.take() {
+            out.extend_from_slice(b"{\"items\":[");
+            first
+        } else if let Some(next) = self.next.take() {
+            meter::read(&mut self.page_bytes, || next.read()).await?
+        } else {
+            return Ok(true);
+        };
+        for (key, item) in &page.items {
+            out.extend(std::mem::replace(&mut self.has_items, true).then_some(b','));
+            json::write(out, &RangeItem::new(key, item));
+        }
+        match page.end {
+            PageEnd::Next(next) => self.next = Some(next),
+            PageEnd::Marker(marker) => {
+                out.extend_from_slice(b"],\"seenMarker\":");
+                json::write(out, &marker);
+                out.push(b'}');
+            }
+        }
+        Ok(self.next.is_none())
+    }
 }
 
 pub(super) async fn poll(
@@ -171,7 +207,8 @@ pub(super) async fn poll(
 ) -> Result<Outcome, S3Error> {
     let bucket = authorize(server, &request, Permission::Read).await?;
     check_read_mode(&request.headers)?;
-    let query: PollQuery = input::parse_object(&read_body(request.take_body(), &request, POLL_BODY_MAX_BYTES).await?)?;
+    let body = read_body(request.take_body(), &request, POLL_BODY_MAX_BYTES).await?;
+    let query: PollQuery = input::parse_object(&body)?;
     let range = key_range(
         query.prefix.as_deref(),
         query.start.as_deref(),
@@ -180,24 +217,30 @@ pub(super) async fn poll(
     )?;
     let (marker, timeout) = (query.seen_marker, input::poll_timeout(query.timeout));
     check_length("seen marker", marker.as_deref().map_or(0, str::len), MARKER_MAX_BYTES)?;
+    let mut wait = Wait::new(
+        server,
+        &request,
+        &bucket,
+        marker.as_deref().unwrap_or_default(),
+        shutdown,
+    )
+    .await?;
+    drop(body);
     let (server, partition, can_wait) = (Arc::clone(server), request.object_key()?, marker.is_some());
+    let connection = request.body.raw_body.connection.clone();
     let poll = Box::pin(async move {
-        let poll = |timeout| {
-            server
-                .items
-                .poll_range(&bucket, partition.as_str(), &range, marker.as_deref(), timeout)
-        };
-        let Some(changes) = shutdown.poll(timeout, poll).await? else {
+        let (store, partition, marker) = (&*server.items, partition.as_str(), marker.as_deref());
+        let poll = |timeout| store.poll_range_in_pages(&bucket, partition, &range, marker, timeout);
+        let Some(first) = wait.run(&server, timeout, poll).await? else {
             return Ok(S3Response::empty(StatusCode::NOT_MODIFIED));
         };
-        Ok(json::response(&PollResult {
-            items: changes
-                .items
-                .iter()
-                .map(|(key, item)| RangeItem::new(key, item))
-                .collect(),
-            seen_marker: &changes.marker,
-        }))
+        let document = PollRangeResponse {
+            first: Some(first),
+            next: None,
+            page_bytes: 0,
+            has_items: false,
+        };
+        Box::pin(json::stream(document, wait.into_token_memory(), &connection)).await
     });
     match can_wait {
         true => Ok(Outcome::Poll(poll)),

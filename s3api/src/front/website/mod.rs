@@ -430,7 +430,7 @@ impl WebsiteServer {
     async fn handle(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         let (parts, incoming) = request.into_parts();
         let (started, server) = (now(), &self.server);
-        let raw_body = RawBody::new(incoming, &parts.headers);
+        let raw_body = RawBody::new(incoming, &parts.headers, activity);
         raw_body.details.record_operation(OPERATION);
         let response_context = ResponseContext {
             method: parts.method.clone(),

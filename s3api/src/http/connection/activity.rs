@@ -66,7 +66,7 @@ struct State {
     blocked: bool,
     /// Whether the client may still be sending a body that no operation reads.
     has_unread_body: bool,
-    /// Whether the connection was evicted to free its slot.
+    /// Whether the connection was evicted.
     evicted: bool,
     /// Whether the connection closes after the next response.
     closing: bool,
@@ -157,7 +157,7 @@ impl Activity {
         self.state().eviction_priority(now())
     }
 
-    /// Evicts the connection to free its slot for another one.
+    /// Evicts the connection to free its slot or its memory for another one.
     pub(crate) fn evict(&self) {
         self.state().evicted = true;
         self.0.eviction.notify_one();

@@ -11,6 +11,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 
 use super::activity::Activity;
@@ -24,6 +25,16 @@ pub(crate) const LINGER_MAX_BYTES: usize = 128 << 20;
 pub(crate) const LINGER_MAX_MS: u64 = 10_000;
 /// The size of the buffer for discarded input.
 const DISCARD_BUFFER_BYTES: usize = 16 << 10;
+
+/// Sets the options of a client's connection. It also works without them, so errors are ignored.
+pub(crate) fn tune(stream: &TcpStream) {
+    // Disable Nagle's algorithm, so that small responses do not wait for the acknowledgement of earlier ones.
+    let _ = stream.set_nodelay(true);
+    // Without a limit, the kernel buffers megabytes for each client that does not read, and they count towards the
+    // memory limit of a container.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(128 << 10);
+}
 
 pub(crate) struct Socket<C> {
     connection: C,

@@ -8,15 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use futures_util::stream;
 use tokio::time::Instant;
 
-use crate::body::ByteStream;
-use crate::error::StoreError;
 use crate::http::error::{Code, S3Error};
 
 /// Documents up to this size may also use the last eighth of the budget, which larger ones may not.
-pub(crate) const SMALL_MAX_BYTES: usize = 64 << 10;
+const SMALL_MAX_BYTES: usize = 64 << 10;
 /// The fixed charge for every document, which accounts for the state of its request.
 const OVERHEAD_BYTES: usize = 16 << 10;
 /// Short elements take several times their size once parsed; 1,000 keys of DeleteObjects take about this much.
@@ -36,7 +33,7 @@ struct State {
     /// The total charge of the transfers, and of the complete documents that operations still use.
     charged_bytes: usize,
     next_id: u64,
-    /// Documents that are being received or sent. They are stored here so that eviction frees them immediately.
+    /// Documents that are being received. They are stored here so that eviction frees them immediately.
     transfers: BTreeMap<u64, Transfer>,
 }
 
@@ -46,7 +43,7 @@ struct Transfer {
     charge_bytes: usize,
 }
 
-/// A handle to a document that is being received or sent. Dropping it frees the document.
+/// A handle to a document that is being received. Dropping it frees the document.
 pub(crate) struct Buffer {
     budget: &'static Budget,
     id: u64,
@@ -158,21 +155,6 @@ impl Buffer {
         let budget = self.budget;
         Ok(Bytes::from_owner(CompleteDocument { budget, transfer }))
     }
-
-    /// Returns the document as a response body, which ends with an error if the transfer is evicted.
-    pub(crate) fn into_stream(self) -> ByteStream {
-        Box::pin(stream::try_unfold((self, 0), async |(buffer, sent)| {
-            let chunk = buffer.chunk_at(sent).ok_or(StoreError::SlowDown)?;
-            let sent = sent + chunk.len();
-            Ok((!chunk.is_empty()).then_some((chunk, (buffer, sent))))
-        }))
-    }
-
-    fn chunk_at(&self, offset: usize) -> Option<Bytes> {
-        let state = self.budget.lock();
-        let rest = state.transfers.get(&self.id)?.bytes.get(offset..)?;
-        Some(Bytes::copy_from_slice(&rest[..rest.len().min(SMALL_MAX_BYTES)]))
-    }
 }
 
 impl Drop for Buffer {
@@ -196,8 +178,6 @@ impl Drop for CompleteDocument {
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
-
-    use futures_util::{StreamExt as _, TryStreamExt as _};
 
     use super::*;
     use crate::http::connection::now;
@@ -262,21 +242,5 @@ mod tests {
             receive(16 * MIB).is_ok(),
             "one document fits even if it exceeds the budget"
         );
-    }
-
-    #[tokio::test]
-    async fn response_is_sent_completely_unless_its_reader_stalls() {
-        let (budget, start) = (budget(), now());
-        let chunks: Vec<Bytes> = filled_buffer(budget, MIB + 1, start)
-            .unwrap()
-            .into_stream()
-            .try_collect()
-            .await
-            .unwrap();
-        assert!(chunks.concat() == vec![b'x'; MIB + 1]);
-        let mut stalled = filled_buffer(budget, 3 * MIB, start).unwrap().into_stream();
-        assert!(stalled.next().await.unwrap().is_ok());
-        assert!(filled_buffer(budget, MIB, start + Duration::from_secs(1)).is_ok());
-        assert_eq!(stalled.next().await, Some(Err(StoreError::SlowDown)));
     }
 }

@@ -13,6 +13,7 @@ use super::{list, lock, required_grant};
 use crate::body::Body;
 use crate::bucket::{Action, BucketInfo};
 use crate::error::BodyError;
+use crate::http::budget::meter;
 use crate::http::clock::{self, WallTime};
 use crate::http::error::{Code, S3Error};
 use crate::http::headers;
@@ -60,8 +61,8 @@ pub(crate) async fn handle(
     };
     let response = match operation.name {
         "PutObjectAnnotation" => put(server, request, object).await,
-        "GetObjectAnnotation" => get(server, &request, object).await,
-        "ListObjectAnnotations" => list(server, &request, object).await,
+        "GetObjectAnnotation" => meter::respond(|| get(server, &request, object)).await,
+        "ListObjectAnnotations" => meter::respond(|| list(server, &request, object)).await,
         _ => delete(server, &request, object).await,
     };
     Ok(response?.opt_header(OBJECT_VERSION_ID, version.as_ref().map(VersionId::as_str)))
@@ -98,7 +99,7 @@ async fn read_payload(request: &mut S3Request) -> Result<Body, S3Error> {
         let limit = TEXT_MAX_BYTES.to_string();
         S3Error::new(Code::EntityTooLarge).field("MaxSizeAllowed", limit)
     };
-    let body = request.take_body().into_sized_body(&request.headers)?;
+    let body = request.take_body().into_sized_body(&request.headers).await?;
     if let Some(size) = body.declared_size().filter(|size| *size > TEXT_MAX_BYTES) {
         return Err(too_large().field("ProposedSize", size.to_string()));
     }

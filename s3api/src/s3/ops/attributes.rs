@@ -30,7 +30,7 @@ enum Attribute {
     Size,
 }
 
-pub(crate) async fn get(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn get(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let requested = parse_attributes(&request.headers)?;
     let page = Page {
         after: integer_header(&request.headers, MARKER)?.unwrap_or(0),
@@ -38,9 +38,9 @@ pub(crate) async fn get(server: &ServerState, request: S3Request) -> Result<S3Re
     };
     let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
     authorizer.authorize(server, Action::Read).await?;
-    let result = encryption::head(server, &request, authorizer.address(&key)).await;
+    let result = encryption::head(server, request, authorizer.address(&key)).await;
     let info = result.map_err(|error| authorizer.object_error(error, &key))?;
-    encryption::verify_customer_key(server, &request, &info).await?;
+    encryption::verify_customer_key(server, request, &info).await?;
     let modified = clock::http(info.modified);
     let response = S3Response::xml(document(&info, &requested, page)).header(LAST_MODIFIED, modified);
     Ok(with_version(response, &info))

@@ -44,7 +44,7 @@ pub(crate) const CONFIGURATION: Schema = group(
     ],
 );
 
-pub(crate) async fn list(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn list(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let caller = request.access_key()?;
     let limit = request.query.number("max-buckets", BUCKETS_MAX)?.unwrap_or(BUCKETS_MAX);
     let prefix = request.query.text("prefix");

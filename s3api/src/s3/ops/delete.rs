@@ -1,6 +1,5 @@
 //! DeleteObject and DeleteObjects.
 
-use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderName};
@@ -9,10 +8,9 @@ use tokio::task::yield_now;
 use super::{content_addressing, lock};
 use crate::bucket::Action;
 use crate::error::StoreError;
-use crate::http::connection::now;
+use crate::http::budget;
 use crate::http::error::{Code, DELETE_MARKER, S3Error};
-use crate::http::response::{Content, S3Response};
-use crate::http::xml::budget::{BUDGET, SMALL_MAX_BYTES};
+use crate::http::response::S3Response;
 use crate::http::xml::schema::{boolean, group, http_time, integer, text, token};
 use crate::http::xml::{self, Element, Schema, Writer};
 use crate::http::{clock, headers};
@@ -30,6 +28,8 @@ use crate::store::versions::{DeleteObject, Deletion};
 
 /// The maximum number of keys in one request.
 const KEYS_MAX: usize = 1000;
+/// The approximate memory of a deletion that is in progress.
+const DELETION_BYTES: usize = 24 << 10;
 
 /// The body of DeleteObjects.
 pub(crate) const DELETE: Schema = group("Delete", &[OBJECT.required().at_most(KEYS_MAX), boolean("Quiet")]);
@@ -152,28 +152,15 @@ pub(crate) async fn delete_objects(server: &ServerState, mut request: S3Request)
     let document = body.document(&request.headers, server.config.xml_max_bytes).await?;
     let delete = xml::read(&document, &DELETE)?;
     let objects: Vec<&Element> = delete.children("Object").collect();
+    let parallelism = server.config.delete_parallelism.max(1);
+    let _memory = budget::reserve_for_stream(objects.len().min(parallelism) * DELETION_BYTES).await?;
     let results: Vec<Result<Deletion, S3Error>> = stream::iter(0..objects.len())
         .map(|index| delete_entry(server, &request, &authorizer, objects[index]))
-        .buffered(server.config.delete_parallelism.max(1))
+        .buffered(parallelism)
         .collect()
         .await;
     let report = report(&objects, &results, delete.boolean("Quiet") == Some(true));
-    drop(document);
-    respond(report)
-}
-
-/// Builds the response. The report repeats the keys of the request, so a large one counts against the memory budget
-/// until it is sent.
-fn respond(report: String) -> Result<S3Response, S3Error> {
-    if report.len() <= SMALL_MAX_BYTES {
-        return Ok(S3Response::xml(report));
-    }
-    let buffer = BUDGET.buffer(report.len(), now());
-    buffer.append(report.as_bytes(), now())?;
-    Ok(S3Response {
-        content: Content::Stream(buffer.into_stream(), report.len() as u64),
-        ..S3Response::xml(Bytes::new())
-    })
+    Ok(S3Response::xml(report))
 }
 
 /// Deletes one entry of a DeleteObjects.

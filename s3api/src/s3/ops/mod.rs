@@ -28,8 +28,9 @@ use super::request::S3Request;
 use super::server::ServerState;
 use crate::bucket::{Action, Caller};
 use crate::encryption::CUSTOMER_KEY_MD5;
+use crate::http::budget::{meter, transfer};
 use crate::http::error::{Code, S3Error};
-use crate::http::response::S3Response;
+use crate::http::response::{Content, S3Response};
 use crate::http::xml::escape;
 use crate::routing::operation::{Handler, Operation, Scope, Support};
 
@@ -46,6 +47,7 @@ pub(crate) async fn run(
     // it is logged.
     let should_log = request.caller != Caller::Anonymous || operation.is_form();
     let key_md5 = request.headers.get(CUSTOMER_KEY_MD5).cloned();
+    let connection = request.body.raw_body.connection.clone();
     let mut result = match operation.check(&request.query, &request.headers) {
         Ok(()) if matches!(operation.method, "GET" | "HEAD") => dispatch(server, operation, request).await,
         Ok(()) => {
@@ -63,7 +65,16 @@ pub(crate) async fn run(
     {
         server.unsupported_log.log(&error.message, user_agent.as_ref());
     }
-    result
+    let mut response = result?;
+    response.content = match response.content {
+        Content::Stream(body, length) => Content::Stream(transfer::download(body, length, &connection).await?, length),
+        content @ (Content::Empty
+        | Content::Absent(_)
+        | Content::Short(_)
+        | Content::Chunked(_)
+        | Content::Delayed(_)) => content,
+    };
+    Ok(response)
 }
 
 /// Selects the handler of an operation.
@@ -80,18 +91,24 @@ fn dispatch<'a>(
         Support::AsIs => return Box::pin(settings::no_op::handle(server, operation, request)),
         Support::Full(handler) => handler,
     };
+    /// Runs a handler whose memory depends on the stored data. It changes nothing, so it can start again.
+    macro_rules! metered {
+        ($handler:path) => {
+            Box::pin(async move { meter::respond(|| $handler(server, &request)).await })
+        };
+    }
     match handler {
-        Handler::ListBuckets => Box::pin(bucket::list(server, request)),
+        Handler::ListBuckets => metered!(bucket::list),
         Handler::CreateBucket => Box::pin(bucket::create(server, request)),
         Handler::HeadBucket => Box::pin(bucket::head(server, request)),
         Handler::DeleteBucket => Box::pin(bucket::delete(server, request)),
         Handler::GetBucketLocation => Box::pin(bucket::location(server, request)),
-        Handler::ListObjects => Box::pin(list::list_objects_v1(server, request)),
-        Handler::ListObjectsV2 => Box::pin(list::list_objects_v2(server, request)),
-        Handler::ListObjectVersions => Box::pin(list::versions(server, request)),
-        Handler::GetObject => Box::pin(read::get(server, request)),
-        Handler::HeadObject => Box::pin(read::head(server, request)),
-        Handler::GetObjectAttributes => Box::pin(attributes::get(server, request)),
+        Handler::ListObjects => metered!(list::list_objects_v1),
+        Handler::ListObjectsV2 => metered!(list::list_objects_v2),
+        Handler::ListObjectVersions => metered!(list::versions),
+        Handler::GetObject => metered!(read::get),
+        Handler::HeadObject => metered!(read::head),
+        Handler::GetObjectAttributes => metered!(attributes::get),
         Handler::PutObject => Box::pin(put::put(server, request)),
         Handler::CopyObject => Box::pin(copy::copy_object(server, request)),
         Handler::DeleteObject => Box::pin(delete::delete_object(server, request)),
@@ -101,8 +118,8 @@ fn dispatch<'a>(
         Handler::UploadPartCopy => Box::pin(copy::copy_part(server, request)),
         Handler::CompleteMultipartUpload => Box::pin(multipart::complete(server, request)),
         Handler::AbortMultipartUpload => Box::pin(multipart::abort(server, request)),
-        Handler::ListParts => Box::pin(multipart::uploads::parts(server, request)),
-        Handler::ListMultipartUploads => Box::pin(multipart::uploads::list(server, request)),
+        Handler::ListParts => metered!(multipart::uploads::parts),
+        Handler::ListMultipartUploads => metered!(multipart::uploads::list),
         Handler::BucketPolicy => Box::pin(settings::policy::handle(server, operation, request)),
         Handler::PublicAccessBlock => Box::pin(settings::public_access::handle(server, operation, request)),
         Handler::OwnershipControls => Box::pin(settings::ownership::handle(server, operation, request)),

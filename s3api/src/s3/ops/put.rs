@@ -26,7 +26,7 @@ pub(crate) async fn put(server: &ServerState, request: S3Request) -> Result<S3Re
     acl::record_owner(&request, &bucket, &mut put.metadata)?;
     lock::apply_headers(server, &request, &bucket, &mut put.metadata).await?;
     let encryption = encryption::seal(server, &request, &bucket, &mut put.metadata).await?;
-    let body = request.body.into_sized_body(&request.headers)?;
+    let body = request.body.into_sized_body(&request.headers).await?;
     let body = body.with_content_address(hash).encrypted(encryption.as_ref());
     let info = match request.context.operation.is_form() {
         true => server.store.post_object(&origin, &bucket, &key, put, body).await?,

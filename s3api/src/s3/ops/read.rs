@@ -43,9 +43,9 @@ const OVERRIDES: [(&str, &str); 6] = [
 /// The headers of a `304` response: those of RFC 9110, section 15.4.5, and `Last-Modified`.
 const NOT_MODIFIED_HEADERS: [HeaderName; 5] = [CACHE_CONTROL, ETAG, EXPIRES, LAST_MODIFIED, VARY];
 
-pub(crate) async fn get(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn get(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let authorizer = request.authorizer(server).await?;
-    encryption::check_read(&request)?;
+    encryption::check_read(request)?;
     let (key, read_with_mode) = (request.object_key()?, authorizer.read_with_mode(false)?);
     let result = async {
         let lookup = pin!(async {
@@ -60,8 +60,8 @@ pub(crate) async fn get(server: &ServerState, request: S3Request) -> Result<S3Re
             }
         });
         let mut reader = authorizer.read(&key, lookup, AnyReader::info).await?;
-        encryption::unlock(server, &request, "", &mut reader).await?;
-        let (response, extent) = response_headers(server, &request, reader.info())?;
+        encryption::unlock(server, request, "", &mut reader).await?;
+        let (response, extent) = response_headers(server, request, reader.info())?;
         let response = with_bucket_headers(response, &authorizer, &key, reader.info());
         let size = reader.info().size;
         let content = match extent {
@@ -71,23 +71,23 @@ pub(crate) async fn get(server: &ServerState, request: S3Request) -> Result<S3Re
         };
         Ok(S3Response { content, ..response })
     };
-    finish(result.await, &request, &authorizer, read_with_mode.as_ref())
+    finish(result.await, request, &authorizer, read_with_mode.as_ref())
 }
 
-pub(crate) async fn head(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn head(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let authorizer = request.authorizer(server).await?;
-    encryption::check_read(&request)?;
+    encryption::check_read(request)?;
     let (key, read_with_mode) = (request.object_key()?, authorizer.read_with_mode(true)?);
     let result = async {
         let lookup = pin!(encryption::head_in_mode(
             server,
-            &request,
+            request,
             authorizer.address(&key),
             read_with_mode.as_ref()
         ));
         let info = authorizer.read(&key, lookup, |info| info).await?;
-        encryption::verify_customer_key(server, &request, &info).await?;
-        let (response, extent) = response_headers(server, &request, &info)?;
+        encryption::verify_customer_key(server, request, &info).await?;
+        let (response, extent) = response_headers(server, request, &info)?;
         let response = with_bucket_headers(response, &authorizer, &key, &info);
         let content = match extent {
             None => Content::Empty,
@@ -96,7 +96,7 @@ pub(crate) async fn head(server: &ServerState, request: S3Request) -> Result<S3R
         };
         Ok(S3Response { content, ..response })
     };
-    finish(result.await, &request, &authorizer, read_with_mode.as_ref())
+    finish(result.await, request, &authorizer, read_with_mode.as_ref())
 }
 
 /// Adds the headers that report the [read mode](crate::reads), and the caching headers of a content-addressed bucket.

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
 use crate::store::items::{
-    Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
+    ChangesPage, Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangePage,
 };
 
 macro_rules! erase {
@@ -37,7 +37,7 @@ erase! {
         bucket: &BucketInfo, range: &KeyRange, limit: usize
     ) -> Result<RangePage<PartitionCounts>, StoreError>;
     fn poll_item(bucket: &BucketInfo, key: &ItemKey, token: &str, timeout: Duration) -> Result<PolledItem, StoreError>;
-    fn poll_range(
+    fn poll_range_in_pages(
         bucket: &BucketInfo, partition: &str, range: &KeyRange, marker: Option<&str>, timeout: Duration
-    ) -> Result<Option<RangeChanges>, StoreError>;
+    ) -> Result<Option<ChangesPage>, StoreError>;
 }

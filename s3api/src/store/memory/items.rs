@@ -12,7 +12,7 @@ use super::MemoryStore;
 use crate::bucket::BucketInfo;
 use crate::error::StoreError;
 use crate::store::items::{
-    Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
+    EMPTY_TOKEN, Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
 };
 
 /// The items of one bucket.
@@ -174,7 +174,7 @@ impl ItemStore for MemoryStore {
         token: &str,
         timeout: Duration,
     ) -> Result<PolledItem, StoreError> {
-        let covered = parse_token(token)?;
+        let covered = if token == EMPTY_TOKEN { 0 } else { parse_token(token)? };
         let changed = |items: &Items| {
             let values = items.get(key).filter(|values| values.last_write() > covered);
             values.map(Siblings::item)

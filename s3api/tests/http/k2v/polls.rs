@@ -8,9 +8,11 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
+use trellis_s3api::bucket::{Access, BucketCreation};
 
 use super::{ITEM, k2v_request, post, servers, write};
-use crate::common::{Request, Response, Server};
+use crate::common::{GUEST, Request, Response, Server};
+use crate::permissions::grant;
 
 /// A poll for any write after the one with this number. The in-memory store uses write numbers as tokens.
 fn poll_after(token: u64) -> Request {
@@ -120,4 +122,25 @@ async fn poll_works_over_http_2() {
         response = exchange => assert_eq!(response.headers()[super::TOKEN], "1"),
         ended = connection => panic!("the connection ended: {ended:?}"),
     }
+}
+
+#[tokio::test]
+async fn poll_returns_no_change_after_its_key_was_rotated() {
+    let (s3, k2v) = servers().await;
+    grant(&s3, GUEST, Access::Read);
+    let poll = poll_after(0).with(|request| request.key = GUEST.to_owned());
+    let mut stream = start_polls(&k2v, &[poll.unsigned("connection", "close")]).await;
+    s3.api.store().add_key(GUEST, "new secret", BucketCreation::Denied);
+    write(&k2v, Some("secret"), "").await;
+    (Response::read(&mut stream).await).expect_error(403, "AccessDenied", "while the poll was waiting");
+}
+
+#[tokio::test]
+async fn poll_ends_when_its_bucket_is_replaced() {
+    let (s3, k2v) = servers().await;
+    let poll = k2v_request("POST", "/bucket/p?poll_range").body(r#"{"seenMarker":"0"}"#);
+    let mut stream = start_polls(&k2v, &[poll.unsigned("connection", "close")]).await;
+    s3.delete("/bucket").await.expect(204, "");
+    s3.put("/bucket", "").await.expect(200, "");
+    Response::read(&mut stream).await.expect_error(404, "NoSuchBucket", "");
 }

@@ -105,6 +105,20 @@ async fn range_of_several_pages_is_streamed_and_deleted_completely() {
     assert_eq!(response.header("transfer-encoding"), Some("chunked"));
     assert_eq!(sort_keys(&response.json()[0]), keys.collect::<Vec<_>>().join(" "));
 
+    // The searches that follow one with several pages are read again.
+    let searches = [
+        json!({"partitionKey": "p", "limit": 1}),
+        json!({"partitionKey": "p", "start": "1000"}),
+    ];
+    let searches: Vec<_> = searches.iter().cycle().take(5).collect();
+    let results = post(&k2v, "/bucket?search", json!(searches)).await.json();
+    let counts = results
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|result| result["items"].as_array().unwrap().len());
+    assert_eq!(counts.collect::<Vec<_>>(), [1, 1100, 1, 1100, 1]);
+
     let deletions = json!([
         {"partitionKey": "p", "start": "0002"},
         {"partitionKey": "p", "start": "0000", "singleItem": true},

@@ -19,7 +19,7 @@ use crate::store::scan::UploadBound;
 use crate::store::versions::{VersionBound, list_version_page};
 use entries::ListingPage;
 
-pub(crate) async fn list_objects_v1(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn list_objects_v1(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
     let (query, encoding) = (
         parse_query(&request.query, request.query.text("marker"))?,
@@ -58,9 +58,9 @@ pub(crate) async fn list_objects_v1(server: &ServerState, request: S3Request) ->
     Ok(S3Response::xml(page.finish(writer)))
 }
 
-pub(crate) async fn list_objects_v2(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn list_objects_v2(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
-    let filter = search::filter(&request)?;
+    let filter = search::filter(request)?;
     let is_search = filter.is_some();
     let token = request.query.text("continuation-token").filter(|_| !is_search);
     let resume = token.map(decode_token).transpose()?;
@@ -68,7 +68,7 @@ pub(crate) async fn list_objects_v2(server: &ServerState, request: S3Request) ->
     let (query, encoding) = (parse_query(&request.query, start)?, encoding(&request.query)?);
     let limit = query.limit;
     let (listing, next) = if let Some(filter) = filter {
-        Box::pin(search::page(server, &request, &bucket, filter, limit)).await?
+        Box::pin(search::page(server, request, &bucket, filter, limit)).await?
     } else {
         let listing = list_objects(&server.store, &bucket, query).await?;
         let last = listing.entries.last().filter(|_| listing.truncated);
@@ -110,7 +110,7 @@ pub(crate) async fn list_objects_v2(server: &ServerState, request: S3Request) ->
     })
 }
 
-pub(crate) async fn versions(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn versions(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
     let (key_marker, version_marker) = (
         request.query.text("key-marker"),

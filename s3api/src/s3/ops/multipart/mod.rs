@@ -13,6 +13,7 @@ use super::settings::lifecycle::with_expiration;
 use super::{acl, content_addressing, lock, metadata};
 use crate::bucket::Action;
 use crate::checksum::{Algorithm, Checksum, ChecksumKind, without_parts};
+use crate::http::budget;
 use crate::http::error::{Code, S3Error};
 use crate::http::response::S3Response;
 use crate::http::xml::Writer;
@@ -24,6 +25,9 @@ use crate::store::multipart::{Completion, PART_NUMBER_MAX};
 use crate::store::scan::UploadId;
 use crate::store::{CompleteUpload, NewUpload, ObjectStore, PartTarget};
 use completion::parse_parts;
+
+/// The approximate memory that a store needs for each part while it completes an upload.
+const COMPLETION_BYTES_PER_PART: usize = 1 << 10;
 
 pub(crate) async fn create(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Write).await?;
@@ -106,7 +110,8 @@ pub(crate) async fn part(server: &ServerState, request: S3Request) -> Result<S3R
     let customer_key = encryption::customer_key(server, &request, "")?;
     let body = request
         .body
-        .into_sized_body(&request.headers)?
+        .into_sized_body(&request.headers)
+        .await?
         .with_customer_key(customer_key);
     let part = server.store.put_part(&origin, &bucket, &target, body).await?;
     let response = S3Response::empty(StatusCode::OK).header(ETAG, part.etag.to_string());
@@ -139,6 +144,7 @@ pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result
         .document(&document_headers, server.config.xml_max_bytes)
         .await?;
     let parts = parse_parts(&document)?;
+    let _memory = budget::reserve_for_stream(parts.len() * COMPLETION_BYTES_PER_PART).await?;
     let numbers: Vec<u16> = parts.iter().map(|part| part.number).collect();
     let completion = Completion {
         parts,

@@ -18,13 +18,13 @@ use crate::store::multipart::{PART_NUMBER_MAX, PartInfo};
 use crate::store::scan::{UploadBound, UploadId, UploadInfo};
 use crate::store::{ObjectStore, Rest};
 
-pub(crate) async fn list(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn list(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
     let encoding = encoding(&request.query)?;
     let query = Query {
         prefix: request.query.get("prefix").unwrap_or_default().to_owned(),
         delimiter: request.query.text("delimiter").map(str::to_owned),
-        from: start_bound(&request),
+        from: start_bound(request),
         limit: limit(&request.query, "max-uploads")?,
     };
     let max_uploads = query.limit;
@@ -84,16 +84,16 @@ fn write_upload(writer: &mut Writer, upload: &UploadInfo, encoding: KeyEncoding,
         .text("UploadId", &upload.id.0);
 }
 
-pub(crate) async fn parts(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
+pub(crate) async fn parts(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
-    let (key, upload, encoding) = (request.object_key()?, upload_id(&request), encoding(&request.query)?);
+    let (key, upload, encoding) = (request.object_key()?, upload_id(request), encoding(&request.query)?);
     let max_parts = limit(&request.query, "max-parts")?;
     let marker = request
         .query
         .number("part-number-marker", i32::MAX.unsigned_abs())?
         .unwrap_or(0);
     let after = u16::try_from(marker).unwrap_or(PART_NUMBER_MAX);
-    let customer_key = customer_key(server, &request, "")?;
+    let customer_key = customer_key(server, request, "")?;
     let page = server
         .store
         .list_parts_with_key(&bucket, &key, &upload, after, max_parts, customer_key.as_ref())

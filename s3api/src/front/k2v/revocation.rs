@@ -1,0 +1,132 @@
+//! Ends the waiting long polls of K2V when their access key, their grant or their bucket is deleted.
+//!
+//! The polls of one key in one bucket share a task, which repeats their lookups in the store.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use hyper::rt::Executor as _;
+use hyper_util::rt::TokioExecutor;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::Backend;
+use crate::bucket::{AccessKey, Action, BucketId, BucketInfo, BucketName, Caller, access};
+use crate::error::StoreError;
+use crate::http::error::{Code, S3Error};
+use crate::s3::request::S3Request;
+use crate::store::ObjectStore;
+
+/// The interval between two checks of a grant grows by a second for this many grants, to limit the store's load.
+const CHECKS_PER_S: usize = 20;
+const CHECK_INTERVAL_MAX_S: usize = 10;
+
+/// The facts on which the authorisation of a poll depends.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Grant {
+    key: AccessKey,
+    secret: String,
+    /// The name in the request, which can be an alias.
+    bucket_name: BucketName,
+    bucket: BucketId,
+}
+
+type Channels = BTreeMap<Arc<Grant>, watch::Sender<Option<S3Error>>>;
+
+/// The grants of all waiting polls, each with a channel for the error that ends them.
+#[derive(Default)]
+pub(super) struct Grants(Mutex<Channels>);
+
+/// The grant of one poll.
+pub(super) struct Revocation {
+    grant: Arc<Grant>,
+    error: watch::Receiver<Option<S3Error>>,
+}
+
+impl Grants {
+    fn lock(&self) -> MutexGuard<'_, Channels> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Revocation {
+    /// Starts to watch the grant of a request that has been authorised.
+    pub(super) fn watch(server: &Arc<Backend>, request: &S3Request, bucket: &BucketInfo) -> Result<Self, S3Error> {
+        let (Caller::Key(key), Some(credential), Some(bucket_name)) =
+            (&request.caller, &request.credential, request.target.bucket())
+        else {
+            return Err(Code::AccessDenied.into());
+        };
+        let grant = Arc::new(Grant {
+            key: key.clone(),
+            secret: credential.secret.0.clone(),
+            bucket_name: bucket_name.clone(),
+            bucket: bucket.id,
+        });
+        let mut channels = server.grants.lock();
+        if let Some((grant, sender)) = channels.get_key_value(&grant) {
+            let (grant, error) = (Arc::clone(grant), sender.subscribe());
+            return Ok(Revocation { grant, error });
+        }
+        let (sender, error) = watch::channel(None);
+        channels.insert(Arc::clone(&grant), sender.clone());
+        TokioExecutor::new().execute(check_repeatedly(Arc::clone(server), Arc::clone(&grant), sender));
+        Ok(Revocation { grant, error })
+    }
+
+    /// Waits until the grant is revoked, and returns the error for the client.
+    pub(super) async fn occurred(&mut self) -> S3Error {
+        let _ = self.error.changed().await;
+        let error = self.error.borrow().clone();
+        error.unwrap_or_else(|| Code::SlowDown.into())
+    }
+
+    /// Fails if the grant has been revoked. A poll calls this before it returns data.
+    pub(super) async fn check(&self, server: &Backend) -> Result<(), S3Error> {
+        Box::pin(self.grant.check(server)).await
+    }
+}
+
+impl Grant {
+    /// Fails only if the store reports a change. An outage does not end polls.
+    async fn check(&self, server: &Backend) -> Result<(), S3Error> {
+        let denied = |message: &'static str| Err(S3Error::with(Code::AccessDenied, message));
+        if let Ok(credential) = server.store.credential(&self.key).await
+            && credential.is_none_or(|credential| credential.secret.0 != self.secret)
+        {
+            return denied("The access key was deleted, expired or rotated while the poll was waiting.");
+        }
+        match server.store.bucket(&self.bucket_name).await {
+            Ok(bucket) if bucket.id == self.bucket => {
+                match access(&Caller::Key(self.key.clone()), &bucket).allows(Action::Read) {
+                    true => Ok(()),
+                    false => denied("The access key lost its permission to read while the poll was waiting."),
+                }
+            }
+            Ok(_) | Err(StoreError::NoSuchBucket) => Err(Code::NoSuchBucket.into()),
+            Err(_) => Ok(()),
+        }
+    }
+}
+
+/// Checks a grant until it is revoked, or no poll has it any more.
+async fn check_repeatedly(server: Arc<Backend>, grant: Arc<Grant>, sender: watch::Sender<Option<S3Error>>) {
+    loop {
+        let interval_s = (1 + server.grants.lock().len() / CHECKS_PER_S).min(CHECK_INTERVAL_MAX_S);
+        let check = async {
+            sleep(Duration::from_secs(interval_s as u64)).await;
+            grant.check(&server).await.err()
+        };
+        let error = tokio::select! {
+            error = check => error,
+            () = sender.closed() => None,
+        };
+        let mut channels = server.grants.lock();
+        if error.is_some() || sender.is_closed() {
+            channels.remove(&grant);
+            sender.send_replace(error);
+            return;
+        }
+    }
+}
