@@ -206,6 +206,11 @@ pub fn encode<T: Serialize>(value: &T) -> Bytes {
     encoded.into()
 }
 
+/// The length that [`encode`] would return, apart from the version.
+pub(crate) fn encoded_bytes<T: Serialize>(value: &T) -> usize {
+    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or(0)
+}
+
 /// Decodes a message or a row. Public for tools that inspect traffic between nodes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     decode_in_place(bytes)

@@ -12,6 +12,7 @@
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
 
+mod backlog;
 mod calling;
 mod connection;
 mod dialing;

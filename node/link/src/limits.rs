@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
 
+use crate::backlog::QueuedReply;
 use crate::{Lane, Message};
 
 /// The maximum size of a control message, including head and body. It fits a row with an inline body of 64 KiB, or a
@@ -158,6 +159,8 @@ pub(crate) struct Credit {
 pub(crate) struct ServingPermit {
     pub(crate) _credit: Credit,
     pub(crate) _slot: OwnedSemaphorePermit,
+    /// The memory of the reply, if it is long.
+    pub(crate) _queued: Option<QueuedReply>,
 }
 
 impl Window {

@@ -148,7 +148,8 @@ pub(crate) async fn serve(shared: Arc<Shared>, peer: PeerId, lane: Lane, from: S
             .incoming
             .log_rejection(&shared, from, "too many open connections");
     }
-    let serving = Serving::new(Arc::clone(&connection), peer, version, Arc::clone(&shared.service));
+    let (service, backlog) = (Arc::clone(&shared.service), Arc::clone(&shared.backlog));
+    let serving = Serving::new(Arc::clone(&connection), peer, version, service, backlog);
     let close_reason = connection
         .run(stream, &serving, &entry.stop, shared.finish.cancelled())
         .await;

@@ -11,6 +11,7 @@ use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use trellis_env::{Boxed, Env};
 
+use crate::backlog::NodeBacklog;
 use crate::connection::{Connection, Idling, Remote, Side};
 use crate::handshake::Handshaker;
 use crate::joining::Host;
@@ -82,6 +83,7 @@ pub(crate) struct Shared {
     pub host: Option<Arc<dyn Host>>,
     pub(crate) roster: Arc<Roster>,
     pub(crate) incoming: IncomingConnections,
+    pub(crate) backlog: Arc<NodeBacklog>,
     /// Starts a graceful shutdown: no connections are opened, and incoming ones close once their requests have been
     /// served.
     pub finish: CancellationToken,
@@ -153,6 +155,7 @@ impl Mesh {
             host,
             roster: Arc::new(Roster::new()),
             incoming: IncomingConnections::default(),
+            backlog: Arc::default(),
             finish: stop.child_token(),
             stop,
             me: identity.peer_id(),

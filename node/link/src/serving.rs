@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Semaphore;
 
+use crate::backlog::{Backlog, NodeBacklog};
 use crate::connection::{Connection, Receive};
 use crate::frame::{Frame, Violation};
 use crate::limits::{Credit, ServingPermit};
@@ -21,6 +22,7 @@ pub(crate) struct Serving {
     service: Arc<dyn Service>,
     /// Limits the number of requests that are served concurrently.
     slots: Arc<Semaphore>,
+    backlog: Arc<Backlog>,
     /// The requests that can still be cancelled. It is `None` on the control [lane](Lane), whose replies are too short
     /// to be worth cancelling.
     awaited: Option<Arc<AwaitedRequests>>,
@@ -37,10 +39,17 @@ impl AwaitedRequests {
 }
 
 impl Serving {
-    pub(crate) fn new(connection: Arc<Connection>, peer: PeerId, version: u16, service: Arc<dyn Service>) -> Self {
+    pub(crate) fn new(
+        connection: Arc<Connection>,
+        peer: PeerId,
+        version: u16,
+        service: Arc<dyn Service>,
+        node_backlog: Arc<NodeBacklog>,
+    ) -> Self {
         let slots = Arc::new(Semaphore::new(connection.lane.concurrency_max()));
         Self {
             awaited: (connection.lane == Lane::Bulk).then(Arc::default),
+            backlog: Backlog::new(node_backlog, connection.lane),
             connection,
             peer,
             version,
@@ -67,7 +76,7 @@ impl Serving {
     fn serve(&self, number: u64, message: Message, credit: Credit) {
         let (slots, service, peer) = (Arc::clone(&self.slots), Arc::clone(&self.service), self.peer);
         let (connection, version) = (Arc::clone(&self.connection), self.version);
-        let awaited = self.awaited.clone();
+        let (awaited, backlog) = (self.awaited.clone(), Arc::clone(&self.backlog));
         if let Some(awaited) = &awaited {
             awaited.lock().insert(number);
         }
@@ -82,10 +91,11 @@ impl Serving {
                 permit: Some(ServingPermit {
                     _credit: credit,
                     _slot: slot,
+                    _queued: None,
                 }),
             };
             let reply = service.serve_versioned(peer, version, message).await;
-            guard.reply(reply);
+            guard.reply(reply, &backlog);
         };
         self.connection.env.spawner.spawn("serve", Box::pin(serving));
     }
@@ -128,18 +138,25 @@ struct ReplyGuard {
 }
 
 impl ReplyGuard {
-    fn reply(&mut self, reply: Message) {
+    fn reply(&mut self, reply: Message, backlog: &Arc<Backlog>) {
         let (number, bytes) = (self.number, reply.size_bytes());
         let limit = self.connection.lane.message_max_bytes();
-        self.send(if bytes > limit {
+        let frame = if bytes > limit {
             tracing::error!(bytes, limit, "a reply exceeds the size limit of its lane");
             Frame::TooLarge {
                 number,
                 bytes: bytes as u64,
             }
-        } else {
+        } else if !self.connection.lane.is_long(bytes) {
             Frame::Reply { number, message: reply }
-        });
+        } else if let Some(queued) = backlog.add(bytes) {
+            let _queued = Some(queued);
+            self.permit = self.permit.take().map(|permit| ServingPermit { _queued, ..permit });
+            Frame::Reply { number, message: reply }
+        } else {
+            Frame::Failed { number }
+        };
+        self.send(frame);
     }
 
     fn send(&mut self, frame: Frame) {

@@ -17,6 +17,7 @@ pub(crate) mod fencing;
 mod formats;
 mod holds;
 pub mod items;
+mod page_slots;
 mod partitions;
 mod payload;
 mod references;
@@ -65,6 +66,7 @@ use digest::Digests;
 use fencing::RequestContext;
 use holds::HeldKeys;
 use items::{ItemReplica, Items};
+use page_slots::PageSlots;
 use rows::RowReplica;
 use rows::corrupt::RowRepair;
 use rows::floors::ActivePulls;
@@ -86,6 +88,7 @@ pub struct Replica {
     items: Items,
     /// The keys whose writes are delayed in favour of a read.
     pub(crate) held_keys: HeldKeys,
+    page_slots: PageSlots,
     pub shards: ShardState,
     pub block_store: BlockStore,
     repairs: RepairState,
@@ -134,6 +137,7 @@ impl Replica {
             layouts,
             cells: Cells::new(rows, Periods::of_age(limits.tombstone_age_us())).with_counters(has_counters),
             items: Items::new(),
+            page_slots: PageSlots::default(),
             shards: ShardState::default(),
             repairs: RepairState::default(),
             active_pulls: ActivePulls::default(),
@@ -348,6 +352,7 @@ impl Replica {
         {
             return (rejection, Bytes::new());
         }
+        let _slot = self.page_slots.acquire_for(&call).await;
         let result = match call {
             Call::Row { key, gate, request } => {
                 let gate = gate.as_deref();

@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use trellis_env::tags::message::HOLD;
 use trellis_env::{Boxed, Env};
 use trellis_link::{Lane, LinkError, Message, Network, PeerId, SINCE_CONDITION, SINCE_HOLDS, SINCE_PARTS_OF_BLOCKS};
+use trellis_s3api::budget;
 use trellis_spec::hold::HoldId;
 use trellis_spec::layout::{Partition, Refusal, View};
 use trellis_spec::peer::{CallReply, Envelope};
@@ -26,7 +27,7 @@ use crate::common::limits::Limits;
 use crate::layouts::Layouts;
 use crate::peers::trust::PeerTrust;
 use crate::replica::{Payload, Replica, ReplyWithBody};
-use crate::wire::{decode, encode, tagged, untagged};
+use crate::wire::{decode, encode, encoded_bytes, tagged, untagged};
 
 /// Sends requests to nodes. Clones share their state.
 #[derive(Clone)]
@@ -60,7 +61,8 @@ impl Calls {
         self.replica.layouts()
     }
 
-    /// Calls one node, resending until it replies. The caller enforces the timeout by dropping the future.
+    /// Calls one node, resending until it replies. The caller enforces the timeout by dropping the future. The reply
+    /// counts towards the memory budget of the client's request, if there is one.
     pub fn call(
         &self,
         node: NodeId,
@@ -94,7 +96,9 @@ impl Calls {
                 while envelope.call.needs_floor() && replica.is_entering(partition) {
                     replica.sleep(resend_delay).await;
                 }
-                replica.serve_own_call(envelope, payload, holder).await
+                let reply = replica.serve_own_call(envelope, payload, holder).await;
+                budget::record_received(|| encoded_bytes(&reply.0) + reply.1.len());
+                reply
             });
         }
         let calls = self.clone();
@@ -166,7 +170,10 @@ impl Calls {
                 None => self.network.call(peer, lane, message.clone()),
             };
             match call.await {
-                Ok(reply) => return decode_reply(reply),
+                Ok(reply) => {
+                    budget::record_received(|| reply.size_bytes());
+                    return decode_reply(reply);
+                }
                 Err(LinkError::NotConnected | LinkError::Lost) => self.env.clock.sleep(self.resend_delay).await,
                 Err(error @ LinkError::TooLarge { .. }) => {
                     tracing::error!(%error, "cannot send a request to a peer");

@@ -83,6 +83,8 @@ pub(in crate::coordinator) struct Quorum<'a> {
     has_strict_deadline: bool,
     /// Whether the driver sends a rejected request again, so that rejections do not end the attempt.
     pub retries_rejections: bool,
+    /// The memory that outstanding proposals hold after the attempt has ended.
+    pub proposal_bytes: usize,
 }
 
 impl<'a> Quorum<'a> {
@@ -97,6 +99,7 @@ impl<'a> Quorum<'a> {
             stragglers: None,
             has_strict_deadline: false,
             retries_rejections: false,
+            proposal_bytes: coordinator.limits.inline_max_bytes,
         }
     }
 
@@ -294,6 +297,6 @@ impl<'a> Quorum<'a> {
                 pending_acks.record(received.node, ack_of(&received.reply));
             }
         };
-        coordinator.linger(self.calls, coordinator.limits.inline_max_bytes, record);
+        coordinator.linger(self.calls, self.proposal_bytes, record);
     }
 }
