@@ -585,6 +585,14 @@ flaws! {
     RelayCountedAsVote,
     /// A replica that fetches a block from another replica checks the request's view after the fetch.
     ViewCheckedBeforeFetch,
+    /// A replica finds changed items in its log only if the marker covers every write from before the log.
+    ChangeLogAssumedComplete,
+    /// The writes that a replica drops from its log of changes count as being from before the log.
+    DroppedChangesNotInBase,
+    /// A write to a full item replaces only values that are equal to its own, apart from those in its token.
+    UnequalValueReplaced,
+    /// The dot of a rejected write is cancelled only if every replica has rejected it.
+    CancelledWithoutAllRejections,
     /// A replica delays new ballots of a key that an operation holds.
     HoldIgnored,
     /// A replica rejects the prepare of a holder while an older operation holds the key.

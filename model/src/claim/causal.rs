@@ -239,6 +239,10 @@ pub(super) fn k4() -> Claim {
             violation_search(Guarantee::PollMissesNothing, script, STABLE, seed),
         )
     };
+    let log_rule = |flaw, script, seed| {
+        let size = violation_search(Guarantee::PollMissesNothing, script, optimised(STABLE), seed);
+        Mutant::rule(flaw, size)
+    };
     Claim {
         name: "K4",
         sentence: "A poll keeps waiting only while its client knows of every acknowledged write, and a marker covers no \
@@ -252,6 +256,8 @@ pub(super) fn k4() -> Claim {
             exhaustive("B|P", with_layouts(A_B, STABLE), 4_250),
             exhaustive("B@AB;L@AB;Q|B", optimised(STABLE), 1_413),
             exhaustive("B@AB;L@AB;Q|b", optimised(STABLE), 2_016),
+            exhaustive("B@AB;L@AB;C|b", optimised(STABLE), 3_179),
+            walks("L;C;C|B;b;R;W;r;d|X", optimised(ALL_FAULTS), 23_942),
             walks("B|R;P;P|R;W;R;D;F", with_layouts(ABC_BCD, ALL_FAULTS), 31_338),
             walks("B;b|L;Q;Q|R;W;r;d", ALL_FAULTS, 22_550),
             walks(
@@ -267,6 +273,8 @@ pub(super) fn k4() -> Claim {
             rule(Flaw::PollIgnoresPurgedValue, "B;R;P|R;D;F", 4),
             rule(Flaw::MarkerOfAnyReplica, "B|L", 133),
             rule(Flaw::MarkerOfAnyPage, "B;b;B|L", 210),
+            log_rule(Flaw::ChangeLogAssumedComplete, "B;C", 0),
+            log_rule(Flaw::DroppedChangesNotInBase, "L@ABC;B@ABC;b@ABC;b@ABC;C", 1),
         ],
     }
 }
@@ -285,6 +293,9 @@ pub(super) fn k5() -> Claim {
         source: "own",
         sizes: vec![
             exhaustive("B|B;R;W", STABLE, 13_385),
+            exhaustive("E@AB;B@BC;R;E;R", STABLE, 382),
+            exhaustive("B@AB;X;L", STABLE, 87),
+            walks("B;R;X;R|X;R;E|E;R;E;L", with_layouts(ABC_BCD, ALL_FAULTS), 35_082),
             exhaustive("B|R;R", with_lost_row(STABLE), 7_628),
             exhaustive("B@AB;R", with_lost_row(REPAIR), 6_066),
             exhaustive("B@AB;b@AB;R@AB;W", optimised(REPAIR), 11_932),
@@ -301,6 +312,8 @@ pub(super) fn k5() -> Claim {
         ],
         mutants: vec![
             rule(Flaw::TokenCoversEarlierDots, "B|B;R;W", STABLE, 8),
+            rule(Flaw::UnequalValueReplaced, "B;R;E", STABLE, 0),
+            rule(Flaw::CancelledWithoutAllRejections, "B@AB;X", STABLE, 10),
             rule(Flaw::LostValueTakenForReplaced, "B;R", with_lost_row(STABLE), 3),
             rule(Flaw::LostValueNotReported, "B;R", with_lost_row(REPAIR), 105),
         ],

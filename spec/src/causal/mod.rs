@@ -30,6 +30,8 @@
 //! | Operation | Round trips | Steps |
 //! |---|---|---|
 //! | [`Command::Write`] | 1 | Send the value to all replicas, and wait for a quorum. |
+//! | | 2 | If all replicas reject it, write its [cancellation](Value::cancellation), so that it leaves no gap in the vector. |
+//! | | 4 | If the item is full of equal values, read it, and write again with a [token that covers them](Token::with_equal_values). |
 //! | [`Command::Read`] | 1 | Return the values if a quorum has the same dots. |
 //! | | 2 or more | Otherwise *offer* all values that are not known to be replaced, until a quorum has the same dots or all offered values. A replica that declines a value has replaced it, and reports what it has instead. |
 //! | [`Command::Poll`] | 1, then 1 or more | Register the token with a quorum. Offer what a replica reports, and continue as a read. |
@@ -58,7 +60,9 @@
 //! | `PollBelowQuorum` | A write is acknowledged by replicas that are not watching. |
 //! | `PollIgnoresPurgedValue` | A poll misses a deletion that was purged before it was reported. |
 //! | `MarkerOfAnyReplica`, `MarkerOfAnyPage` | A marker covers a value that was not returned. |
-//! | `TokenCoversEarlierDots` | A write replaces a value that its client never saw. |
+//! | `ChangeLogAssumedComplete`, `DroppedChangesNotInBase` | A range poll misses a write that is older than the replica's log of changes. |
+//! | `TokenCoversEarlierDots`, `UnequalValueReplaced` | A write replaces a value that its client never saw. |
+//! | `CancelledWithoutAllRejections` | A value that one replica has accepted, and that a read can return, disappears. |
 //! | `PurgedWithoutQuorum` | The only replica with a tombstone purges it. The item is read as empty, and then with its value again. |
 //! | `LostValueTakenForReplaced`, `LostValueNotReported` | A read or a sync spreads the loss of one row to other replicas. |
 //! | `VectorCommittedAlone`, `BatchNotDurable` | A crash loses an acknowledged value. |
@@ -73,12 +77,14 @@
 //!   together with the keys of its value rows looks like a deletion.
 //! - A range poll misses a deletion that was purged before the poll.
 //! - A poll cannot distinguish a token of another item from one whose values were purged, and returns immediately.
-//! - Vectors only grow: by one run for each process that writes to the partition, and one for each gap. Early dots that
-//!   were forged never arrive, and so are never pruned.
+//! - Vectors only grow: by one run for each process that writes to the partition, and one for each write
+//!   that reached no replica and was not cancelled. Early dots that were forged never arrive, and so are never pruned.
 //! - A request that a client repeats has a new dot, so it can restore a value that was replaced in the meantime.
 
+mod change_log;
 pub mod index;
 mod item;
+mod limits;
 mod merge;
 mod message;
 mod observed;
@@ -90,11 +96,16 @@ pub mod sync;
 mod token;
 mod vector;
 
+pub use change_log::ChangeLog;
 pub use item::{Counts, Entry, Item, ItemChange, ItemRows, Siblings, Value, ValueRow};
+pub use limits::{
+    ContentDigests, DUPLICATE_BYTES_MAX, ITEM_BYTES_MAX, ITEM_DOTS_MAX, ITEM_VALUES_MAX, is_rejected_by_all,
+    needs_digests,
+};
 pub use message::{Offer, Rejection, Request, Response};
 pub use operation::{Command, Operation, Outcome};
 pub use range::{RangeWatch, Scan};
-pub use replica::{Batch, ITEM_BYTES_MAX, ITEM_DOTS_MAX, ITEM_VALUES_MAX, Replica};
+pub use replica::{Batch, Replica};
 pub use round::{Input, Step};
 pub use token::{DecodeError, MARKER_CHARS_MAX, Marker, TOKEN_CHARS_MAX, Token};
 pub use vector::{Dot, DotIssuer, Run, VersionVector};

@@ -6,7 +6,8 @@
 //! an item on which no quorum agrees. Apply filters and limits only afterwards.
 //!
 //! To poll a range, run a [`RangeWatch`], resolve the item that it reports, and then read the range through
-//! [`Changes`]. If no item is new, start again with the new [marker](Marker).
+//! [`Changes`]. If no item is new, start again with the new [marker](Marker). A replica finds the changed items in its
+//! [`ChangeLog`](super::ChangeLog), or else by reading the range.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -172,6 +173,14 @@ impl Changes {
         let dots = siblings.values().iter().map(|value| value.dot);
         self.returned.extend(dots.clone());
         self.previous.is_outdated_by(dots)
+    }
+
+    /// Bounds the memory for a long range: beyond `dots_max` returned dots, it forgets those that the pages so far
+    /// cover. If a later page does not cover them, the next poll repeats their items.
+    pub fn compact(&mut self, dots_max: usize) {
+        if let Some(common) = self.common.as_ref().filter(|_| self.returned.len() > dots_max) {
+            self.returned.retain(|dot| !common.contains(*dot));
+        }
     }
 
     /// Returns the next marker. All pages of the range and all of their items must have been recorded.

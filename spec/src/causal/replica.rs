@@ -4,21 +4,13 @@ use alloc::vec::Vec;
 use core::slice;
 
 use super::item::{Item, ItemChange, ItemRows, Value};
+use super::limits::{ContentDigests, exceeds_limits};
 use super::merge::Merge;
 use super::message::{Rejection, Request, Response};
 use super::sync::SyncState;
 use super::vector::VersionVector;
 use crate::flaw::{Flaw, Rules};
 use crate::gate::Gate;
-
-/// The number of concurrent values beyond which a write cannot grow an item. Offers and syncs are exempt, because
-/// replicas that accepted different writes must still be able to merge.
-pub const ITEM_VALUES_MAX: usize = 1_000;
-/// Like [`ITEM_VALUES_MAX`], but for the dots that an item's values replace, and for its early dots. It bounds the
-/// effect of forged tokens.
-pub const ITEM_DOTS_MAX: usize = 20_000;
-/// Like [`ITEM_VALUES_MAX`], but for the total length of an item's values.
-pub const ITEM_BYTES_MAX: usize = 2 << 20;
 
 /// The state that all items of a partition share on one replica. `K` is the key of an item.
 ///
@@ -98,13 +90,26 @@ impl<K> Replica<K> {
 
 impl<K: Ord + Clone> Replica<K> {
     /// Serves a request whose [view](crate::layout::View) the replica has accepted. `rows` must include the content
-    /// that the request [needs](Request::needs_bytes).
+    /// that the request [needs](Request::needs_bytes). All values count as distinct towards the item's limits.
     pub fn serve<B: Clone, R: Rules>(
         &self,
         key: &K,
         rows: &ItemRows<B>,
         gate: Gate,
         request: &Request<B>,
+    ) -> (Response<B>, Batch<K, B>) {
+        self.serve_with_digests::<B, R>(key, rows, gate, request, &ContentDigests::new())
+    }
+
+    /// Like [`serve`](Self::serve), but values with equal digests count once towards the item's limits. The digests can
+    /// be empty unless the request is a write that [needs](super::needs_digests) them.
+    pub fn serve_with_digests<B: Clone, R: Rules>(
+        &self,
+        key: &K,
+        rows: &ItemRows<B>,
+        gate: Gate,
+        request: &Request<B>,
+        digests: &ContentDigests,
     ) -> (Response<B>, Batch<K, B>) {
         let reject = |rejection| (Response::Rejected(rejection), Batch::default());
         let (values, replaced_dots) = match request {
@@ -125,7 +130,7 @@ impl<K: Ord + Clone> Replica<K> {
         let change = merge.finish();
         let item = change.as_ref().map_or(&rows.item, |change| &change.item);
         let response = match request {
-            Request::Write(_) if exceeds_limits(&rows.item, item) => return reject(Rejection::ItemFull),
+            Request::Write(_) if exceeds_limits(&rows.item, item, digests) => return reject(Rejection::ItemFull),
             Request::Write(_) => Response::Written,
             Request::Watch(token, _) if !token.is_outdated_by::<R>(item.entries.keys().copied()) => Response::Watching,
             Request::Read(_) | Request::Offer(_) | Request::Watch(..) => {
@@ -160,15 +165,4 @@ impl<K: Ord + Clone> Replica<K> {
             generation: Some(self.generation + 1),
         }
     }
-}
-
-/// Whether a write grows an item beyond a limit. A write that shrinks an oversized item is allowed.
-fn exceeds_limits(before: &Item, after: &Item) -> bool {
-    let grows_beyond = |limit: usize, size: fn(&Item) -> usize| size(after) > limit.max(size(before));
-    let replaced = |item: &Item| item.entries.values().map(|entry| entry.replaces.len()).sum();
-    let bytes = |item: &Item| item.entries.values().filter_map(|entry| entry.length).sum::<u64>() as usize;
-    grows_beyond(ITEM_VALUES_MAX, |item| item.entries.len())
-        || grows_beyond(ITEM_BYTES_MAX, bytes)
-        || grows_beyond(ITEM_DOTS_MAX, replaced)
-        || grows_beyond(ITEM_DOTS_MAX, |item| item.early.len())
 }

@@ -32,7 +32,7 @@ const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwx
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Token {
     dots: Vec<Dot>,
-    has_live_value: bool,
+    pub(super) has_live_value: bool,
 }
 
 /// The dots that a range poll no longer needs to report to its client. It is valid for the same or a smaller range.

@@ -83,6 +83,11 @@ impl VersionVector {
         self.find(dot).is_ok()
     }
 
+    /// The run that has this dot.
+    pub(super) fn run_of(&self, dot: Dot) -> Option<Run> {
+        self.find(dot).ok().map(|at| self.0[at])
+    }
+
     /// Whether the set has every dot of `other`.
     pub fn contains_all(&self, other: &VersionVector) -> bool {
         self.intersection(other) == *other

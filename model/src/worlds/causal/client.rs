@@ -5,13 +5,14 @@
 use trellis_spec::causal::range::{Changes, Page, RangeOutcome, RangeReport};
 use trellis_spec::causal::{
     Command, Input, Marker, Operation, Outcome, RangeWatch, Request, Response, Scan, Siblings, Step, Token, Value,
+    is_rejected_by_all,
 };
 use trellis_spec::machine::Machine;
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use trellis_spec::register::Audience;
 
 use super::history::{Guarantee, Results, Writes};
-use super::script::Kind;
+use super::script::{Kind, Line};
 use super::{Bytes, CausalWorld, Key, LateRequest, Stage, State, node_id};
 use crate::worlds::exception::Exception;
 use crate::worlds::rules::MutantRules;
@@ -20,7 +21,7 @@ use crate::worlds::rules::MutantRules;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Client {
     /// The token of the last read of each item, and the values that this read returned.
-    reads: [(Token, Writes); 2],
+    pub(super) reads: [(Token, Writes); 2],
     marker: Marker,
     /// The values that range operations have returned.
     listed: Writes,
@@ -48,6 +49,8 @@ pub(super) struct Coordinator {
     round: u32,
     /// The number of rounds of all tasks.
     rounds: u32,
+    /// The number of replicas that have rejected the write in this round.
+    rejections: u8,
     /// The replicas whose final response in this round has not arrived, as a bit mask.
     pub(super) outstanding: u8,
     /// The outstanding replicas that have registered the poll, and reply when an item changes.
@@ -138,6 +141,10 @@ impl Coordinator {
         is_mutation.then_some((*key, request))
     }
 
+    fn is_cancelling(&self) -> bool {
+        matches!(self.mutation(), Some((_, Request::Write(value))) if value.is_cancellation())
+    }
+
     fn in_flight(&self) -> Vec<LateRequest> {
         let Some((key, request)) = self.mutation() else {
             return Vec::new();
@@ -173,10 +180,7 @@ impl CausalWorld {
         let item = |command| Task::Item(line.key, Operation::new(command, sets.clone()), None);
         let task = match line.kind {
             Kind::Insert | Kind::Replace | Kind::Delete => {
-                state.history.start_write(op, seen);
-                let dot = self.dots[op].expect("every write has a dot");
-                let bytes = (line.kind != Kind::Delete).then_some([op as u8]);
-                item(Command::Write(Value::new(dot, &token, bytes, op as u64)))
+                item(Command::Write(self.start_write(state, op, token, seen)))
             }
             Kind::Read if self.setup.omits_bytes => item(Command::Read(Audience::One(node_id(op % state.nodes.len())))),
             Kind::Read => item(Command::Read(Audience::All)),
@@ -198,6 +202,7 @@ impl CausalWorld {
             range,
             round: 0,
             rounds: 0,
+            rejections: 0,
             outstanding: 0,
             watching: 0,
         }));
@@ -256,12 +261,18 @@ impl CausalWorld {
         if let Err(stage) = admitted {
             return self.notify(state, op, Event::View(stage));
         }
+        if coordinator.range.is_some() && self.script.iter().any(Line::uses_change_log) {
+            node.start_change_log();
+        }
         let mut in_flight = coordinator.in_flight();
         in_flight.retain(|(node, ..)| *node != to);
         let (round, mut is_watching) = (coordinator.round, false);
         let next = match &mut coordinator.task {
             Task::Item(key, operation, request) => {
                 let response = node.serve(to, *key, request.as_ref().expect("the operation has started"));
+                if matches!(response, Response::Rejected(_)) {
+                    return self.on_rejection(state, op, to, in_flight);
+                }
                 is_watching = response == Response::Watching;
                 to_progress(
                     operation.on(Input::Response(round, node_id(to), response)),
@@ -292,6 +303,25 @@ impl CausalWorld {
         self.proceed(state, op, next, in_flight);
     }
 
+    /// Counts the rejection of a write. The driver waits for all replicas, and cancels the write if none has accepted it.
+    fn on_rejection(&self, state: &mut State, op: usize, from: usize, in_flight: Vec<LateRequest>) {
+        let Call::Running(mut coordinator) = std::mem::replace(&mut state.calls[op], Call::Failed) else {
+            return;
+        };
+        coordinator.rejections += 1;
+        coordinator.outstanding &= !(1 << from);
+        let sets = &self.sets[coordinator.stage as usize];
+        if is_rejected_by_all::<MutantRules>(coordinator.round, sets, coordinator.rejections.into()) {
+            let command = Command::Write(self.start_cancellation(state, op));
+            coordinator.task = Task::Item(self.script[op].key, Operation::new(command, sets.clone()), None);
+            state.late.extend(in_flight);
+            state.calls[op] = Call::Running(coordinator);
+            self.notify(state, op, Event::Start);
+        } else if coordinator.outstanding != 0 {
+            state.calls[op] = Call::Running(coordinator);
+        }
+    }
+
     /// Acts on a task's step. If the step ends the round, its requests that are `in_flight` can still arrive.
     fn proceed(&self, state: &mut State, op: usize, next: Progress, in_flight: Vec<LateRequest>) {
         if matches!(next, Progress::Wait) {
@@ -305,6 +335,7 @@ impl CausalWorld {
             Progress::Send(_) if coordinator.rounds == self.setup.rounds => return,
             Progress::Send(round) => {
                 (coordinator.round, coordinator.rounds) = (round, coordinator.rounds + 1);
+                coordinator.rejections = 0;
                 (coordinator.outstanding, coordinator.watching) = (self.members[coordinator.stage as usize], 0);
                 if let Some((_, Request::Offer(offer))) = coordinator.mutation()
                     && (self.expected_exception != Some(Exception::PurgedDeletion)
@@ -316,6 +347,7 @@ impl CausalWorld {
                 state.calls[op] = Call::Running(coordinator);
                 return;
             }
+            Progress::Item(_, Outcome::Written) if coordinator.is_cancelling() => {}
             Progress::Item(_, Outcome::Written) => state.history.results.acknowledged |= 1 << op,
             Progress::Item(_, Outcome::Purged) => {}
             Progress::Item(_, Outcome::Unchanged) if self.script[op].kind == Kind::Purge => {}
@@ -342,7 +374,7 @@ impl CausalWorld {
     ) {
         let found = writes_of(siblings.values());
         self.check_read(state, coordinator, key, found);
-        let is_intact = |value: &Value<Bytes>| value.bytes == value.is_live().then_some([value.entry.time_ms as u8]);
+        let is_intact = |value: &Value<Bytes>| value.bytes == self.content(value.entry.time_ms as usize);
         self.check(
             state,
             Guarantee::AcknowledgedIsRead,
@@ -420,7 +452,9 @@ impl CausalWorld {
             client.marker = range.changes.take().expect("a page has arrived").finish();
             client.listed |= range.new_writes;
             let covered = self.writes_with_dot(|dot| !client.marker.is_outdated_by([dot]));
-            let holds = state.history.accounts_for(client.listed, covered);
+            let holds = state
+                .history
+                .accounts_for(client.listed, covered & !state.history.cancelled);
             return self.check(state, Guarantee::PollMissesNothing, holds);
         };
         state.calls[op] = Call::Running(coordinator);

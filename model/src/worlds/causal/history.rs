@@ -50,6 +50,8 @@ pub(super) struct History {
     ancestors: [Writes; Writes::BITS as usize],
     /// The tombstones for which a purge was sent.
     pub(super) purged: Writes,
+    /// The writes that were cancelled although no replica had ever stored them. They are not values.
+    pub(super) cancelled: Writes,
 }
 
 /// The lines of these writes.
@@ -77,7 +79,7 @@ impl History {
 
     /// The writes that a replica may have discarded.
     pub(super) fn discardable(&self) -> Writes {
-        self.replaced_by(Writes::MAX) | self.purged
+        self.replaced_by(!self.cancelled) | self.purged | self.cancelled
     }
 
     /// Records a read of the item that has the writes `item`, and evaluates K1 to K3. If `may_return` is set, a

@@ -21,6 +21,7 @@ mod node;
 pub mod script;
 mod steps;
 mod walk;
+mod writes;
 
 use std::fmt;
 
@@ -226,7 +227,7 @@ impl CausalWorld {
 
     fn initial_state(&self) -> State {
         let mut state = State {
-            nodes: vec![Node::default(); self.nodes],
+            nodes: vec![Node::new(self.writes(Line::can_be_rejected)); self.nodes],
             clients: vec![Client::default(); self.script.last().map_or(0, |line| line.client + 1)],
             calls: vec![Call::Waiting(Stage::Initial); self.script.len()],
             ..State::default()

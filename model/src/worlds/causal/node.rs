@@ -6,12 +6,15 @@ use std::collections::BTreeMap;
 
 use trellis_spec::causal::range::{RangeReport, Scanned};
 use trellis_spec::causal::sync::{Pull, SourcePage, Summary, SyncStep};
-use trellis_spec::causal::{Batch, ItemRows, Marker, Replica, Request, Response, ValueRow, VersionVector};
+use trellis_spec::causal::{
+    Batch, ChangeLog, ItemRows, Marker, Rejection, Replica, Request, Response, ValueRow, VersionVector,
+};
 use trellis_spec::flaw::{Flaw, Rules};
 use trellis_spec::gate::Gate;
 use trellis_spec::layout::{Certificate, Health, LayoutVersion, Refusal, Sources};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 
+use super::history::Writes;
 use super::{Bytes, CausalWorld, Key, Stage, State, node_id};
 use crate::worlds::rules::{MutantRules, PARTITION};
 
@@ -31,6 +34,10 @@ pub(super) struct Node {
     pub(super) pulls: BTreeMap<usize, (u64, PullMessage)>,
     /// The state to which a crash reverts, under the flaws that leave a batch volatile.
     durable: Option<(VersionVector, Rows)>,
+    /// The writes that are rejected if they would add a second value to their item.
+    limited_writes: Writes,
+    /// The log of changes, whose generations hold one value each.
+    change_log: Option<ChangeLog<Key>>,
 }
 
 /// The optional rows stand for digests, and are present only if the sync omits identical items.
@@ -45,6 +52,25 @@ pub(super) enum PullMessage {
 }
 
 impl Node {
+    pub(super) fn new(limited_writes: Writes) -> Self {
+        Node {
+            limited_writes,
+            ..Node::default()
+        }
+    }
+
+    pub(super) fn start_change_log(&mut self) {
+        (self.change_log).get_or_insert_with(|| ChangeLog::new(self.replica.vector()));
+    }
+
+    /// The items that a range operation examines, in ascending order.
+    fn candidates(&self, since: Option<&Marker>) -> impl Iterator<Item = Key> {
+        let log = self.change_log.as_ref().zip(since);
+        let logged = log.and_then(|(log, since)| log.keys_since::<MutantRules>(since));
+        let is_logged = move |key: &Key| logged.as_ref().is_none_or(|logged| logged.contains(key));
+        (0..self.rows.len()).filter(move |key| is_logged(key) && !self.rows[*key].item.entries.is_empty())
+    }
+
     pub(super) fn serve(&mut self, node_index: usize, key: Key, request: &Request<Bytes>) -> Response<Bytes> {
         let (mut response, batch) = self.evaluate(key, request);
         self.commit(batch);
@@ -61,12 +87,19 @@ impl Node {
 
     /// Serves a request without committing it.
     pub(super) fn evaluate(&self, key: Key, request: &Request<Bytes>) -> (Response<Bytes>, Batch<Key, Bytes>) {
-        (self.replica).serve::<_, MutantRules>(&key, &self.rows[key], Gate::Open, request)
+        let (response, batch) = (self.replica).serve::<_, MutantRules>(&key, &self.rows[key], Gate::Open, request);
+        let is_limited =
+            matches!(request, Request::Write(value) if self.limited_writes >> value.entry.time_ms & 1 == 1);
+        let values_max = self.rows[key].item.entries.len().max(1);
+        match is_limited && (batch.items.iter()).any(|(_, change)| change.item.entries.len() > values_max) {
+            true => (Response::Rejected(Rejection::ItemFull), Batch::default()),
+            false => (response, batch),
+        }
     }
 
     /// Returns a page with at most one item, which is omitted if it does not outdate the marker.
     pub(super) fn scan(&self, start: Key, since: Option<&Marker>) -> Scanned<Key, Bytes> {
-        let mut keys = (start..self.rows.len()).filter(|key| !self.rows[*key].item.entries.is_empty());
+        let mut keys = self.candidates(since).filter(|key| *key >= start);
         let is_included =
             |key: &Key| since.is_none_or(|since| since.is_outdated_by(self.rows[*key].item.entries.keys().copied()));
         Scanned {
@@ -81,8 +114,8 @@ impl Node {
     }
 
     pub(super) fn watch_range(&self, marker: &Marker) -> RangeReport<Key, Bytes> {
-        let is_changed = |rows: &ItemRows<Bytes>| marker.is_outdated_by(rows.item.entries.keys().copied());
-        match self.rows.iter().position(is_changed) {
+        let is_changed = |key: &Key| marker.is_outdated_by(self.rows[*key].item.entries.keys().copied());
+        match self.candidates(Some(marker)).find(is_changed) {
             Some(key) => RangeReport::Changed(key, self.rows[key].to_values()),
             None => RangeReport::Watching,
         }
@@ -103,6 +136,12 @@ impl Node {
         if MutantRules::lacks(Flaw::VectorCommittedAlone) {
             self.durable = Some((self.replica.vector().clone(), self.rows.clone()));
         }
+        if let Some(log) = &mut self.change_log {
+            if log.lengths().1 > 0 {
+                log.rotate::<MutantRules>();
+            }
+            log.record(&batch);
+        }
         for (key, change) in batch.items {
             self.rows[key].commit(change);
         }
@@ -114,6 +153,7 @@ impl Node {
             (vector, self.rows) = durable;
         }
         self.replica = Replica::new(vector, self.replica.generation());
+        self.change_log = None;
         self.abandon_sync();
     }
 

@@ -1,8 +1,10 @@
 //! The fixture of the K2V tests: a partition of three replicas in memory. The [parent module](super) defines the terms.
 
+mod change_log;
 mod index;
 mod item;
 mod laws;
+mod limits;
 mod operation;
 mod range;
 mod sync;

@@ -77,6 +77,27 @@ fn marker_selects_each_change_once() {
 }
 
 #[test]
+fn compaction_forgets_only_returned_dots_that_the_pages_cover() {
+    let mut cluster = Cluster::default();
+    cluster.put(0, &value(1, &[]), ALL);
+    cluster.put(1, &value(2, &[]), &[0, 1]);
+    let (page, empty_page) = (
+        scan(&cluster, 0, &[2, 0]).unwrap(),
+        scan(&Cluster::default(), 0, ALL).unwrap(),
+    );
+    let covered_after = |dots_max| {
+        let mut changes = Changes::since(Marker::default());
+        changes.add_page::<_, _, Sound>(&page);
+        changes.add_item(&Siblings::new(vec![value(1, &[]), value(2, &[])]));
+        changes.compact(dots_max);
+        changes.add_page::<_, _, Sound>(&empty_page);
+        let marker = changes.finish();
+        [1, 2].map(|number| !marker.is_outdated_by([dot(1, number)]))
+    };
+    assert_eq!([covered_after(2), covered_after(1)], [[true, true], [false, true]]);
+}
+
+#[test]
 fn range_watch_counts_only_replicas_of_the_current_round() {
     let mut watch = RangeWatch::<Sound>::new(Marker::default(), sets(ALL));
     let mut feed = |input: Input<RangeReport<Key, Bytes>>| watch.on(input);
