@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 
 use trellis_spec::flaw::{Flaw, Rules};
+use trellis_spec::trace::items::{self, ItemRecord};
 use trellis_spec::trace::{MAGIC, Record, ReplicaRecord, RowCommit, RowStep};
 
 use super::Mismatch;
@@ -74,6 +75,7 @@ pub(super) enum Contents {
     Record(Box<Record>),
     Step(Box<RowStep>, RowCommit),
     Replica(Box<ReplicaRecord>),
+    Item(Box<ItemRecord>),
     /// The end of the file.
     End,
     /// A truncated record.
@@ -108,19 +110,7 @@ impl<'a> Frames<'a> {
             return Ok(Contents::CutOff);
         };
         self.rest = rest;
-        let (contents, rest) = match record.split_first() {
-            Some((&ReplicaRecord::TAG, record)) => {
-                let (record, rest) = decode(record)?;
-                (Contents::Replica(record), rest)
-            }
-            _ => match decode(record)? {
-                (Record::Row(step), rest) => {
-                    let (commit, rest) = decode(rest)?;
-                    (Contents::Step(Box::new(step), commit), rest)
-                }
-                (record, rest) => (Contents::Record(Box::new(record)), rest),
-            },
-        };
+        let (contents, rest) = decode_frame(record)?;
         match rest.len() {
             0 => Ok(contents),
             surplus => Err(Mismatch::malformed(&format!(
@@ -128,6 +118,22 @@ impl<'a> Frames<'a> {
             ))),
         }
     }
+}
+
+fn decode_frame(frame: &[u8]) -> Result<(Contents, &[u8]), Mismatch> {
+    if let [items::TAG, record @ ..] = frame {
+        return decode(record).map(|(record, rest)| (Contents::Item(record), rest));
+    }
+    if let [ReplicaRecord::TAG, record @ ..] = frame {
+        return decode(record).map(|(record, rest)| (Contents::Replica(record), rest));
+    }
+    Ok(match decode(frame)? {
+        (Record::Row(step), rest) => {
+            let (commit, rest) = decode(rest)?;
+            (Contents::Step(Box::new(step), commit), rest)
+        }
+        (record, rest) => (Contents::Record(Box::new(record)), rest),
+    })
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Mismatch> {

@@ -25,11 +25,12 @@ mod counts;
 mod describe;
 mod file;
 mod history;
+mod items;
 mod machines;
+mod report;
 mod rules;
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Display, Formatter};
 
 use trellis_spec::flaw::Sound;
 use trellis_spec::layout::Admitted;
@@ -43,46 +44,16 @@ use counts::MachineCounts;
 pub use counts::ReplayCounts;
 use file::{Contents, Frames, Version7};
 pub use file::{TraceFile, read_directory};
+pub use items::ItemCounts;
+use items::Items;
 use machines::blocks::Blocks;
 use machines::{attempt, blocks, deletion, pages, sync};
+pub use report::{Divergence, FullReport, Mismatch, ReplayReport};
 use rules::elector::Ballots;
 use rules::fencing::Request;
 use rules::layouts::{Layouts, SnapshotPosition};
 use rules::rows::Rows;
 use rules::{fencing, purge, replica, row_step, scans};
-
-/// A difference between a record and its replay.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mismatch {
-    /// The state machine or rule that took the step.
-    pub machine: String,
-    /// The input of the step.
-    pub input: String,
-    /// The output in the replay, or the requirement that was violated.
-    pub expected: String,
-    /// The output in the trace.
-    pub recorded: String,
-}
-
-/// The first mismatch in a trace, with its location.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Divergence {
-    /// The name of the trace file.
-    pub file: String,
-    /// The zero-based index of the record in the file.
-    pub record: u64,
-    /// The mismatch.
-    pub wrong: Mismatch,
-}
-
-/// The result of a replay.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplayReport {
-    /// How much was checked until the end or the first divergence.
-    pub tally: ReplayCounts,
-    /// The first divergence.
-    pub divergence: Option<Divergence>,
-}
 
 /// The replay state of one node.
 #[derive(Default)]
@@ -98,6 +69,7 @@ struct Node {
     ballots: Ballots,
     layouts: Layouts,
     blocks: Blocks,
+    items: Items,
 }
 
 impl Node {
@@ -176,6 +148,7 @@ impl Node {
     fn check_cleared(&mut self, node: NodeId, step: &ClearedStep) -> Result<(), Mismatch> {
         self.layouts.check_cleared(node, step)?;
         self.rows.on_cleared(step.partition, step.entered);
+        self.items.on_cleared(step.partition);
         Ok(())
     }
 
@@ -185,6 +158,7 @@ impl Node {
         self.rows.reset();
         self.ballots = Ballots::default();
         self.layouts = Layouts::default();
+        self.items = Items::default();
         self.blocks = Blocks::default();
     }
 
@@ -192,6 +166,7 @@ impl Node {
         self.ballots.on_clean_restart();
         self.layouts.on_clean_restart();
         self.rows.on_clean_restart();
+        self.items.on_clean_restart();
     }
 
     fn on_crash(&mut self) {
@@ -200,25 +175,34 @@ impl Node {
         // The crash may have undone the latest deletions.
         self.blocks = Blocks::default();
         self.rows.on_crash();
+        self.items.on_crash();
     }
 }
 
 /// Replays all steps in these files. The files of each node must be ordered by name.
 pub fn replay(files: impl IntoIterator<Item = TraceFile>) -> ReplayReport {
+    replay_all(files).report
+}
+
+/// Like [`replay`], but also returns the counts of K2V records.
+pub fn replay_all(files: impl IntoIterator<Item = TraceFile>) -> FullReport {
     let mut replay = Replay::default();
     let divergence = files
         .into_iter()
         .find_map(|trace_file| replay.replay_file(&trace_file).err());
-    ReplayReport {
+    let report = ReplayReport {
         tally: replay.counts,
         divergence: divergence.map(|divergence| *divergence),
-    }
+    };
+    let items = replay.item_counts;
+    FullReport { report, items }
 }
 
 /// The state of a replay, across all nodes.
 #[derive(Default)]
 struct Replay {
     counts: ReplayCounts,
+    item_counts: ItemCounts,
     nodes: BTreeMap<NodeId, Node>,
 }
 
@@ -254,6 +238,10 @@ impl Replay {
                     replica::check(node, &record, (layouts, rows), &mut self.counts)
                 }
                 Contents::Step(step, commit) => self.replay_row_step(&step, commit, node),
+                Contents::Item(record) => {
+                    let state = self.nodes.entry(node).or_default();
+                    items::replay(node, *record, (&mut state.items, &state.layouts), &mut self.item_counts)
+                }
             };
             result.map_err(|mismatch| divergence_at(number, mismatch))?;
         }
@@ -265,7 +253,7 @@ impl Replay {
     fn read_header(&mut self, frames: &mut Frames<'_>, number: u64) -> Result<Option<NodeId>, Mismatch> {
         let record = match frames.next()? {
             Contents::Record(record) => Some(*record),
-            Contents::Step(..) | Contents::Replica(_) => None,
+            Contents::Step(..) | Contents::Replica(_) | Contents::Item(_) => None,
             Contents::End | Contents::CutOff => {
                 self.counts.gaps += 1;
                 return Ok(None);
@@ -386,68 +374,6 @@ impl Replay {
         node_state.is_closed = false;
         node_state.last_header = Some(opened);
         node_state.file_number = number;
-    }
-}
-
-impl Mismatch {
-    /// Returns the mismatch for a record that refers to a value that it does not contain.
-    fn missing_value() -> Self {
-        Mismatch::malformed("every value that a record mentions must be in it")
-    }
-
-    /// Returns the mismatch for a malformed trace.
-    fn malformed(requirement: &str) -> Self {
-        Mismatch {
-            machine: "the trace itself".to_owned(),
-            input: "reading it".to_owned(),
-            expected: requirement.to_owned(),
-            recorded: "something else".to_owned(),
-        }
-    }
-}
-
-impl ReplayReport {
-    /// Returns a hint if no row operation was recorded, which can happen if the sample includes none of the keys in
-    /// use.
-    fn sampling_hint(&self) -> &'static str {
-        match (self.tally.steps, self.tally.attempts) {
-            (0, 0) => {
-                "\nNO OBJECT OPERATIONS were recorded. Nodes record `trace_percent` percent of rows, 3 by default; \
-                 set it to 100 to record all rows"
-            }
-            _ => "",
-        }
-    }
-
-    /// Returns whether at least one record was checked and all records matched.
-    pub fn is_good(&self) -> bool {
-        self.divergence.is_none() && self.tally.has_checked_any()
-    }
-}
-
-impl Display for Divergence {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Mismatch {
-            machine,
-            input,
-            expected,
-            recorded,
-        } = &self.wrong;
-        write!(
-            f,
-            "{}, record {}: {machine}\n  input     {input}\n  expected  {expected}\n  recorded  {recorded}",
-            self.file, self.record
-        )
-    }
-}
-
-impl Display for ReplayReport {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match &self.divergence {
-            Some(divergence) => write!(f, "{divergence}\nchecked before that: {}", self.tally),
-            None if !self.is_good() => f.write_str("there is nothing to check in this trace"),
-            None => write!(f, "all steps match: {}{}", self.tally, self.sampling_hint()),
-        }
     }
 }
 

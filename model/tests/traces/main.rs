@@ -11,6 +11,7 @@ mod blocks;
 mod elections;
 mod entry;
 mod fencing;
+mod items;
 mod pages;
 mod purge;
 mod scans;

@@ -26,7 +26,8 @@ pub struct Totals {
 }
 
 /// One replica's response to an index scan.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(bound(deserialize = "K: Ord + Deserialize<'de>"))]
 pub struct IndexReport<K> {
     /// The totals of every partition key below the bound that has a live value.
     pub totals: BTreeMap<K, Totals>,
@@ -35,7 +36,8 @@ pub struct IndexReport<K> {
 }
 
 /// A merged page of the index.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(bound(deserialize = "K: Ord + Deserialize<'de>"))]
 pub struct IndexPage<K> {
     /// The counts of each partition key on which a quorum agrees. `None` marks a key whose items must be read and
     /// counted.

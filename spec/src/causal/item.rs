@@ -81,7 +81,7 @@ impl Item {
 }
 
 /// The state of a value row, as the driver has loaded it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ValueRow<B> {
     /// The row exists. It belongs to a tombstone, or was not read.
     Present,
@@ -92,7 +92,7 @@ pub enum ValueRow<B> {
 }
 
 /// The rows of one item on one replica.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ItemRows<B> {
     /// The item row. It is empty if the row is absent or corrupt.
     pub item: Item,
@@ -101,7 +101,7 @@ pub struct ItemRows<B> {
 }
 
 /// A change to the rows of one item.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ItemChange<B> {
     /// The new item row.
     pub item: Item,
@@ -155,8 +155,8 @@ impl<B: Clone> ItemRows<B> {
 }
 
 /// The concurrent values of an item, as a quorum holds them. An item without any was never written, or was purged.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Siblings<B>(Vec<Value<B>>);
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Siblings<B>(pub(crate) Vec<Value<B>>);
 
 /// An item's contribution to the index of its partition key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

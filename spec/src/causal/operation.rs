@@ -6,6 +6,8 @@
 use alloc::vec::Vec;
 use core::marker::PhantomData;
 
+use serde::{Deserialize, Serialize};
+
 use super::item::{Siblings, Value};
 use super::message::{Offer, Rejection, Request, Response};
 use super::observed::{Observed, dots_of};
@@ -18,7 +20,7 @@ use crate::quorum::{NodeId, ReplicaSets, Verdict};
 use crate::register::Audience;
 
 /// An operation on one item.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Command<B> {
     /// Writes a value or a tombstone.
     Write(Value<B>),
@@ -33,7 +35,7 @@ pub enum Command<B> {
 }
 
 /// The result of an operation.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Outcome<B> {
     /// A quorum has the write.
     Written,

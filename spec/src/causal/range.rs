@@ -38,7 +38,8 @@ pub struct Scanned<K, B> {
 }
 
 /// A merged page.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(bound(deserialize = "K: Ord + Deserialize<'de>, B: Deserialize<'de>"))]
 pub struct Page<K, B> {
     /// The items on which a quorum agrees.
     pub items: BTreeMap<K, Siblings<B>>,
@@ -47,7 +48,7 @@ pub struct Page<K, B> {
     /// The start of the next page, if there is one.
     pub bound: Option<K>,
     /// The dots that every responding replica had received.
-    vector: VersionVector,
+    pub(crate) vector: VersionVector,
 }
 
 /// The read of one page. Its outcome is `None` if the deadline passed without a quorum.
@@ -202,7 +203,7 @@ pub enum RangeReport<K, B> {
 }
 
 /// The result of a range watch.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RangeOutcome<K, B> {
     /// A replica reported this item. Unless it is resolved, a scan could miss it, and the replica would report it
     /// again.

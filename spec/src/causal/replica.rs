@@ -3,6 +3,8 @@
 use alloc::vec::Vec;
 use core::slice;
 
+use serde::{Deserialize, Serialize};
+
 use super::item::{Item, ItemChange, ItemRows, Value};
 use super::limits::{ContentDigests, exceeds_limits};
 use super::merge::Merge;
@@ -16,7 +18,7 @@ use crate::gate::Gate;
 ///
 /// The driver holds the partition's lock from loading the rows for a method until it has [committed](Self::commit) the
 /// batch.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Replica<K> {
     pub(super) vector: VersionVector,
     pub(super) generation: u64,
@@ -25,7 +27,7 @@ pub struct Replica<K> {
 }
 
 /// Changes that must become durable atomically, and before any response that depends on them.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch<K, B> {
     /// The changes of item rows and value rows.
     pub items: Vec<(K, ItemChange<B>)>,

@@ -3,11 +3,13 @@
 
 use alloc::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use crate::flaw::{Flaw, Rules};
 use crate::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 
 /// An event for a coordinator. `T` is a replica's response.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Input<T> {
     /// Starts the operation.
     Start,
@@ -25,7 +27,7 @@ pub enum Input<T> {
 }
 
 /// A coordinator's next action. `Q` is a request, and `O` an outcome.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step<Q, O> {
     /// Wait for the next event.
     Wait,

@@ -52,9 +52,9 @@ impl Summary {
 /// An item as a source [exports](ItemRows::export) it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SourceRow<B> {
-    values: Vec<Value<B>>,
-    early: Vec<Dot>,
-    lost: BTreeSet<Dot>,
+    pub(crate) values: Vec<Value<B>>,
+    pub(crate) early: Vec<Dot>,
+    pub(crate) lost: BTreeSet<Dot>,
 }
 
 /// Consecutive items of a source.
@@ -70,7 +70,7 @@ pub struct SourcePage<K, B> {
 }
 
 /// The next action of a sync.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncStep<K> {
     /// Wait for other sources.
     Wait,
@@ -80,7 +80,7 @@ pub enum SyncStep<K> {
     Done,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) struct SyncState<K> {
     sets: ReplicaSets,
     sources: BTreeMap<NodeId, Source<K>>,
@@ -89,7 +89,7 @@ pub(super) struct SyncState<K> {
 
 /// The progress with one source, and the ID of the outstanding request. Each request has a separate ID, so that a page
 /// is never combined with a vector that was read after it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 enum Source<K> {
     Starting(u64),
     /// The items below the key are imported.

@@ -17,6 +17,7 @@ mod blocks;
 mod deletion;
 mod election;
 mod fencing;
+pub mod items;
 mod layouts;
 mod pages;
 mod purge;

@@ -1,7 +1,8 @@
 //! Items of the K2V key-value API (docs/use/k2v.md) on simulated nodes: runs that must pass, and an injected bug that
 //! must be detected.
 
-use trellis_verification::simulation::{Counters, Run, Sabotage, Setup, run};
+use trellis_model::trace::{FullReport, replay_all};
+use trellis_verification::simulation::{Counters, Run, Sabotage, Setup, run_recorded};
 
 /// The seeds in which the events and the bug must occur.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=60;
@@ -28,26 +29,43 @@ const EVENTS: &[&str] = &[
     "a node crashed",
 ];
 
-fn short_run(seed: u64, nodes: usize, sabotage: Sabotage) -> Run {
+/// Returns a run, and the replay of its trace.
+fn short_run(seed: u64, nodes: usize, sabotage: Sabotage) -> (Run, FullReport) {
     let mut setup = Setup::k2v(seed, nodes);
     (setup.sabotage, setup.scale.fault_time_max_s) = (sabotage, 6);
-    run(setup)
+    let (run, trace) = run_recorded(setup);
+    (run, replay_all(trace))
 }
 
 #[test]
-fn items_satisfy_their_claims_under_faults() {
-    let counters = Counters::default();
+fn items_satisfy_their_claims_under_faults_and_their_traces_replay() {
+    let (counters, mut replayed) = (Counters::default(), [0; 8]);
     let missing = || EVENTS.iter().find(|event| counters.get(event) == 0);
     for seed in SEEDS.take_while(|_| missing().is_some()) {
-        let run = short_run(seed, 3, Sabotage::None);
+        let (run, report) = short_run(seed, 3, Sabotage::None);
         assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
+        assert!(report.is_good(), "{}\n{report}", run.setup);
         counters.add_all(&run.counters);
+        let items = report.items;
+        let of_replicas = [items.steps, items.linked, items.sync_pages, items.commits];
+        let of_coordinators = [items.operations, items.scans, items.watches, items.index_reads];
+        let counts = of_replicas.into_iter().chain(of_coordinators);
+        replayed.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
     }
     assert_eq!(missing(), None, "\n{counters}");
+    assert!(!replayed.contains(&0), "a kind of record is missing: {replayed:?}");
 }
 
 #[test]
 fn writes_that_were_acknowledged_before_they_were_durable_are_detected() {
-    let mut violations = SEEDS.flat_map(|seed| short_run(seed, 1, Sabotage::EagerWrites).violations);
-    assert!(violations.any(|violation| violation.starts_with("LostWrite")));
+    let (mut is_in_history, mut is_in_trace) = (false, false);
+    for seed in SEEDS {
+        let (run, replay) = short_run(seed, 1, Sabotage::EagerWrites);
+        is_in_history |= (run.violations.iter()).any(|violation| violation.starts_with("LostWrite"));
+        is_in_trace |= (replay.report.divergence).is_some_and(|divergence| divergence.wrong.machine.contains("K2V"));
+        if is_in_history && is_in_trace {
+            return;
+        }
+    }
+    panic!("detected by the history: {is_in_history}; by the trace: {is_in_trace}");
 }

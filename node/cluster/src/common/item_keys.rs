@@ -9,6 +9,7 @@ use std::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 use trellis_s3api::store::items::KeyRange;
 use trellis_spec::row::{Blob, BucketId, Placement, RowKey, split_terminated_key, successor, terminate_key};
+use trellis_spec::trace::items::{RangeKey, Redact};
 
 const BUCKET_BYTES: usize = size_of::<BucketId>();
 
@@ -134,6 +135,17 @@ impl ItemRange {
 pub(crate) enum DirectedKey {
     Ascending(Blob),
     Descending(Reverse<Blob>),
+}
+
+impl Redact for DirectedKey {
+    type Output = RangeKey;
+
+    fn redact(&self) -> RangeKey {
+        match self {
+            DirectedKey::Ascending(key) => RangeKey::Ascending(key.to_vec()),
+            DirectedKey::Descending(Reverse(key)) => RangeKey::Descending(Reverse(key.to_vec())),
+        }
+    }
 }
 
 impl DirectedKey {

@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use serde::Serialize;
+use trellis_spec::layout::Partition;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::shard::{object_key_of, shard_of_row};
+use trellis_spec::trace::items::{self, ItemRecord};
 use trellis_spec::trace::{MAGIC, Opened, Record, Replacement, ReplicaRecord, Sink};
 use trellis_storage::Position;
 
@@ -123,6 +125,19 @@ impl Recorder {
             // Encoded outside the queue's lock, because some records are large, and holders of partition locks wait for
             // it.
             self.queue.append(&frame(Vec::with_capacity(RECORD_BYTES), record));
+        }
+    }
+
+    /// Whether the K2V items of this partition are traced. They share state, so they are sampled together.
+    pub fn traces_items(&self, partition: Partition) -> bool {
+        self.is_traced(&partition.0.to_be_bytes())
+    }
+
+    /// Buffers a record about K2V items, or counts it as lost if the buffer is full.
+    pub fn record_item(&self, record: impl FnOnce() -> ItemRecord) {
+        if self.queue.has_capacity() {
+            let frame = start_frame(Vec::with_capacity(RECORD_BYTES), &(items::TAG, record()));
+            self.queue.append(&finish_frame(frame, 0));
         }
     }
 }

@@ -14,9 +14,11 @@ use trellis_link::{Lane, SINCE_ITEM_CALLS};
 use trellis_spec::causal::{Input, Request, Step};
 use trellis_spec::machine::Machine;
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::quorum::NodeId;
+use trellis_spec::quorum::{NodeId, ReplicaSets};
+use trellis_spec::trace::items::{ItemRecord, Redact};
 
 use super::listeners::Subscription;
+use super::traced::{RunOf, Traced};
 use crate::coordinator::quorum::calls::Calls;
 use crate::coordinator::quorum::driver::{Quorum, Timeout};
 use crate::coordinator::quorum::replies::RoundReply;
@@ -35,11 +37,18 @@ const WATCH_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A state machine that exchanges messages about items with replicas.
 pub(super) trait Exchange:
-    Machine<Input<Self::Response>, Step = Step<Self::Request, Self::Outcome>> + Send
+    Machine<Input<Self::Response>, Step = Step<Self::Request, Self::Outcome>> + Send + Sized
 {
-    type Request: Send;
-    type Response: Send;
-    type Outcome: Send;
+    /// The argument of the constructor, other than the replicas.
+    type Argument: Redact + Send;
+    type Request: Redact + Send;
+    type Response: Redact + Send;
+    type Outcome: Redact + Send;
+
+    fn create(argument: Self::Argument, sets: ReplicaSets) -> Self;
+
+    /// Wraps a run of this machine for the trace.
+    fn record(run: RunOf<Self>) -> ItemRecord;
 
     /// Extracts the response, unless the reply is of another kind.
     fn response(reply: ItemReply) -> Option<Self::Response>;
@@ -73,15 +82,17 @@ struct Round {
 }
 
 impl Coordinator {
-    /// Runs `machine` to its end. `call_for` converts its requests, and `timeout` limits the duration of a poll.
+    /// Creates a machine, and runs it to its end. `call_for` converts its requests, and `timeout` limits the duration of
+    /// a poll.
     pub(super) async fn exchange<M: Exchange>(
         &self,
         place: Place,
-        mut machine: M,
+        argument: M::Argument,
         call_for: impl Fn(M::Request) -> ItemCall + Send,
         timeout: Option<Duration>,
     ) -> AttemptResult<M::Outcome> {
         let mut timeout = timeout.map(|timeout| self.env.clock.sleep(timeout));
+        let mut machine = Traced::<M>::new(self.replica.recorder(), &place, argument);
         let (mut quorum, mut current) = (Quorum::new(self, place), None);
         let mut step = machine.on(Input::Start);
         let outcome = loop {
@@ -95,6 +106,7 @@ impl Coordinator {
                     quorum
                         .tracker
                         .next_round(round, matches!(*call, ItemCall::Item(_, Request::Write(_))));
+                    machine.record_sent(&quorum.place);
                     current.insert(self.start_round(&quorum.place, round, call))
                 }
             };

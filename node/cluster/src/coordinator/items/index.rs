@@ -13,10 +13,13 @@ use trellis_s3api::store::items::KeyRange;
 use trellis_spec::causal::Counts;
 use trellis_spec::causal::index::{EmptinessCheck, IndexPage, IndexReport, IndexScan, Occupancy};
 use trellis_spec::gate::Emptiness;
+use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::row::{BucketId, ITEM_SHARDS, Placement, RowKey};
 use trellis_spec::stamp::Stamp;
+use trellis_spec::trace::items::ItemRecord;
 
 use super::driver::Exchange;
+use super::traced::RunOf;
 use super::{ItemClient, ItemError, ItemPage};
 use crate::common::item_keys::{DirectedKey, ItemRange, bucket_in};
 use crate::coordinator::Coordinator;
@@ -51,13 +54,8 @@ impl ItemClient<'_> {
         let keys_per_partition = ((limit / places.len()).saturating_mul(2).saturating_add(EXTRA_KEYS)).min(limit);
         let keys_per_partition = u32::try_from(keys_per_partition).unwrap_or(u32::MAX);
         let scans = places.into_iter().map(|(_, place)| {
-            let scan = IndexScan::<_, NodeRules>::new(place.sets.clone());
-            (self.coordinator).exchange(
-                place,
-                scan,
-                move |()| ItemCall::Index(range.clone(), keys_per_partition),
-                None,
-            )
+            let call_for = move |()| ItemCall::Index(range.clone(), keys_per_partition);
+            (self.coordinator).exchange::<IndexScan<DirectedKey, NodeRules>>(place, (), call_for, None)
         });
         let (mut merged, mut bound) = (BTreeMap::new(), None);
         for result in join_all(scans).await {
@@ -99,8 +97,8 @@ impl ItemClient<'_> {
     #[boxed]
     pub async fn emptiness(&self, bucket: BucketId, ballot: Stamp) -> Result<Emptiness, ClusterError> {
         let checks = self.coordinator.item_places(bucket).into_iter().map(|(_, place)| {
-            let check = EmptinessCheck::<NodeRules>::new(ballot, place.sets.clone());
-            (self.coordinator).exchange(place, check, move |()| ItemCall::Occupancy(bucket), None)
+            let call_for = move |()| ItemCall::Occupancy(bucket);
+            (self.coordinator).exchange::<EmptinessCheck<NodeRules>>(place, ballot, call_for, None)
         });
         let outcomes: Vec<_> = join_all(checks)
             .await
@@ -118,9 +116,18 @@ impl ItemClient<'_> {
 }
 
 impl Exchange for IndexScan<DirectedKey, NodeRules> {
+    type Argument = ();
     type Request = ();
     type Response = IndexReport<DirectedKey>;
     type Outcome = Option<IndexPage<DirectedKey>>;
+
+    fn create((): (), sets: ReplicaSets) -> Self {
+        Self::new(sets)
+    }
+
+    fn record(run: RunOf<Self>) -> ItemRecord {
+        ItemRecord::Index(run)
+    }
 
     fn response(reply: ItemReply) -> Option<Self::Response> {
         let ItemReply::Index(totals, bound) = reply else {
@@ -131,9 +138,18 @@ impl Exchange for IndexScan<DirectedKey, NodeRules> {
 }
 
 impl Exchange for EmptinessCheck<NodeRules> {
+    type Argument = Stamp;
     type Request = ();
     type Response = Occupancy;
     type Outcome = Option<Emptiness>;
+
+    fn create(ballot: Stamp, sets: ReplicaSets) -> Self {
+        Self::new(ballot, sets)
+    }
+
+    fn record(run: RunOf<Self>) -> ItemRecord {
+        ItemRecord::Emptiness(run)
+    }
 
     fn response(reply: ItemReply) -> Option<Self::Response> {
         let ItemReply::Occupancy(occupancy) = reply else {

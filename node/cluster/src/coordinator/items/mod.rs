@@ -8,6 +8,7 @@ mod driver;
 mod index;
 pub(super) mod listeners;
 mod range;
+mod traced;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,9 +20,11 @@ use trellis_env::{Env, boxed};
 use trellis_spec::causal::{Command, Dot, DotIssuer, Operation, Outcome, Rejection, Response, Siblings, Token, Value};
 use trellis_spec::gate::Gate;
 use trellis_spec::layout::Partition;
+use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::register::Audience;
 use trellis_spec::row::{Blob, RowKey};
 use trellis_spec::stamp::Incarnation;
+use trellis_spec::trace::items::ItemRecord;
 
 use super::routing::place::Place;
 use super::rows::operations::ClusterError;
@@ -30,6 +33,7 @@ use crate::common::item_keys::placement_of;
 use crate::replica::items::message::{ItemCall, ItemReply};
 use driver::Exchange;
 pub use range::ItemPage;
+use traced::RunOf;
 
 /// Why an operation on items failed.
 #[derive(Debug, thiserror::Error)]
@@ -144,9 +148,10 @@ impl<'a> ItemClient<'a> {
         command: Command<Blob>,
         timeout: Option<Duration>,
     ) -> Result<Outcome<Blob>, ItemError> {
-        let operation = Operation::<_, NodeRules>::new(command, place.sets.clone());
         let call_for = |request| ItemCall::Item(key.clone(), request);
-        let result = self.coordinator.exchange(place, operation, call_for, timeout).await;
+        let result = (self.coordinator)
+            .exchange::<Operation<Blob, NodeRules>>(place, command, call_for, timeout)
+            .await;
         let rejections = result.rejections;
         match self.record_gate(result) {
             Outcome::Rejected(Rejection::Gated) => Err(ClusterError::Gated.into()),
@@ -180,9 +185,18 @@ fn siblings_in(outcome: Outcome<Blob>) -> Result<Siblings<Blob>, ItemError> {
 }
 
 impl Exchange for Operation<Blob, NodeRules> {
+    type Argument = Command<Blob>;
     type Request = trellis_spec::causal::Request<Blob>;
     type Response = Response<Blob>;
     type Outcome = Outcome<Blob>;
+
+    fn create(command: Command<Blob>, sets: ReplicaSets) -> Self {
+        Self::new(command, sets)
+    }
+
+    fn record(run: RunOf<Self>) -> ItemRecord {
+        ItemRecord::Operation(run)
+    }
 
     fn response(reply: ItemReply) -> Option<Self::Response> {
         if let ItemReply::Item(response) = reply {

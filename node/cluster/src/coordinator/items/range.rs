@@ -10,10 +10,13 @@ use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::causal::range::{Changes, Page, RangeOutcome, RangeReport, Scanned};
 use trellis_spec::causal::{Marker, RangeWatch, Scan, Siblings};
+use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::register::Audience;
 use trellis_spec::row::{Blob, RowKey};
+use trellis_spec::trace::items::ItemRecord;
 
 use super::driver::Exchange;
+use super::traced::RunOf;
 use super::{ItemClient, ItemError};
 use crate::common::item_keys::{DirectedKey, ItemRange};
 use crate::coordinator::rows::operations::ClusterError;
@@ -71,10 +74,11 @@ impl ItemClient<'_> {
         let (end, mut has_read) = (clock.monotonic() + timeout, false);
         loop {
             let place = self.place(&range.parent);
-            let watch = RangeWatch::<NodeRules>::new(marker.clone(), place.sets.clone());
             let call_for = |marker| ItemCall::WatchRange(range.clone(), marker);
             let remaining = Some(end.saturating_sub(clock.monotonic()));
-            match self.record_gate(self.coordinator.exchange(place, watch, call_for, remaining).await) {
+            let watch =
+                (self.coordinator).exchange::<RangeWatch<NodeRules>>(place, marker.clone(), call_for, remaining);
+            match self.record_gate(watch.await) {
                 RangeOutcome::Changed(key, values) => drop(self.resolve(&key, values).await?),
                 RangeOutcome::Unchanged => return Ok(None),
                 // The poll ended between a read of the range and the next watch.
@@ -133,8 +137,8 @@ impl ItemClient<'_> {
                 since: since.cloned(),
             })
         };
-        let scan = Scan::<_, _, NodeRules>::new(place.sets.clone());
-        let page = self.record_gate(self.coordinator.exchange(place, scan, call_for, None).await);
+        let scan = (self.coordinator).exchange::<Scan<DirectedKey, Blob, NodeRules>>(place, (), call_for, None);
+        let page = self.record_gate(scan.await);
         Ok(page.ok_or(ClusterError::Unreached)?)
     }
 
@@ -162,9 +166,18 @@ impl ItemClient<'_> {
 }
 
 impl Exchange for Scan<DirectedKey, Blob, NodeRules> {
+    type Argument = ();
     type Request = ();
     type Response = Scanned<DirectedKey, Blob>;
     type Outcome = Option<Page<DirectedKey, Blob>>;
+
+    fn create((): (), sets: ReplicaSets) -> Self {
+        Self::new(sets)
+    }
+
+    fn record(run: RunOf<Self>) -> ItemRecord {
+        ItemRecord::Scan(run)
+    }
 
     fn response(reply: ItemReply) -> Option<Self::Response> {
         let ItemReply::Scanned(scanned) = reply else {
@@ -175,9 +188,18 @@ impl Exchange for Scan<DirectedKey, Blob, NodeRules> {
 }
 
 impl Exchange for RangeWatch<NodeRules> {
+    type Argument = Marker;
     type Request = Marker;
     type Response = RangeReport<RowKey, Blob>;
     type Outcome = RangeOutcome<RowKey, Blob>;
+
+    fn create(marker: Marker, sets: ReplicaSets) -> Self {
+        Self::new(marker, sets)
+    }
+
+    fn record(run: RunOf<Self>) -> ItemRecord {
+        ItemRecord::Watch(run)
+    }
 
     fn response(reply: ItemReply) -> Option<Self::Response> {
         if let ItemReply::Range(report) = reply {

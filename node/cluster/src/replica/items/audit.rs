@@ -14,6 +14,7 @@ use trellis_env::tags::table::{BUCKET_ITEM_SUMS, PARTITION_KEY_SUMS};
 use trellis_spec::causal::{self, Dot, ItemChange, ItemRows, Offer, Request, Value};
 use trellis_spec::gate::Gate;
 use trellis_spec::row::{Blob, RowKey};
+use trellis_spec::trace::items::ReplicaEvent;
 use trellis_storage::{Batch, Change, SpaceClass};
 
 use super::ItemReplica;
@@ -186,6 +187,7 @@ impl ItemWriter<'_> {
         if dots.is_empty() {
             return Ok(());
         }
+        self.tracer.record(|| ReplicaEvent::Repaired);
         // The vector changes first. After a crash in between, the values must not look replaced.
         self.remove_from_vector(dots)?;
         let mut item = self.tables.item(key)?.value.item;
@@ -218,6 +220,7 @@ impl ItemWriter<'_> {
         values: Vec<Value<Blob>>,
         is_corrupt: bool,
     ) -> Result<(), CellsError> {
+        self.tracer.record(|| ReplicaEvent::Repaired);
         let request = Request::Offer(Offer {
             values,
             gone: Vec::new(),

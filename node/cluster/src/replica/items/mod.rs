@@ -14,6 +14,7 @@ mod scan;
 pub mod sums;
 mod sweep;
 pub mod tables;
+mod traced;
 pub(crate) mod watches;
 mod writer;
 
@@ -31,6 +32,7 @@ use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::CallReply;
 use trellis_spec::row::{Address, Blob, BucketId, RowKey};
+use trellis_spec::trace::items::{Redact, ReplicaEvent, Rule};
 use trellis_storage::{Position, SpaceClass, Versioned};
 
 use super::fencing::{ReplicaError, RequestContext};
@@ -153,6 +155,9 @@ impl ItemReplica<'_> {
             ItemCall::Pull(request) => self.export_items(context, request)?,
         };
         self.replica.durable(served.written_at).await?;
+        if let Some(recorder) = self.replica.recorder() {
+            recorder.record_durable(served.written_at);
+        }
         let call_reply = CallReply::Items {
             gate: served.gate,
             is_rejected: matches!(served.reply, ItemReply::Item(Response::Rejected(_))),
@@ -185,6 +190,7 @@ impl ItemReplica<'_> {
             let (me, item, values) = (self.replica.layouts.now().peer.me, value.item, BTreeMap::new());
             let mut rows = ItemRows { item, values };
             tables.load_values(key, &mut rows, |dot| request.needs_bytes(me, dot))?;
+            (self.tracer(tables.epoch)).record(|| ReplicaEvent::Read(key.to_vec(), rows.item.clone()));
             let reply = ItemReply::Item(Response::Values(rows.to_values()));
             Ok(Served::new(reply, &self.item_gate(tables, bucket_in(key))?, written_at))
         })
@@ -205,6 +211,14 @@ impl ItemReplica<'_> {
             let mut rows = writer.tables.rows_of(key)?;
             (writer.tables).load_values(key, &mut rows, |dot| request.needs_bytes(me, dot))?;
             let (response, batch) = (writer.state.replica).serve::<_, NodeRules>(key, &rows, gate.value.gate, request);
+            writer.record_rule(&writer.state.replica, &batch, || Rule::Serve {
+                key: key.clone(),
+                rows: rows.redact(),
+                gate: gate.value.gate,
+                request: request.redact(),
+                digests: Default::default(),
+                response: response.redact(),
+            });
             // Deletes and the offers that reads depend on may use the reserve of a disk that is nearly full.
             let is_insert = matches!(request, Request::Write(value) if value.is_live());
             writer.commit(&batch, if is_insert { SpaceClass::New } else { SpaceClass::Upkeep })?;
@@ -265,6 +279,12 @@ impl ItemReplica<'_> {
             *state = PartitionItems::load(tables)?;
         }
         let watches = &self.replica.items.watches;
-        Ok(work(&mut ItemWriter { tables, state, watches })?)
+        let tracer = self.tracer(tables.epoch);
+        Ok(work(&mut ItemWriter {
+            tables,
+            state,
+            watches,
+            tracer,
+        })?)
     }
 }

@@ -13,6 +13,7 @@ use trellis_spec::causal::sync::{SourcePage, SyncStep};
 use trellis_spec::causal::{ItemRows, VersionVector};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::row::{Blob, RowKey};
+use trellis_spec::trace::items::{Redact, Rule};
 use trellis_storage::{SpaceClass, Versioned};
 
 use super::message::{ItemReply, PullRequest, PulledItems, SourceState};
@@ -179,7 +180,17 @@ impl ItemWriter<'_> {
         page: &SourcePage<RowKey, Blob>,
         own_items: &BTreeMap<RowKey, ItemRows<Blob>>,
     ) -> Result<(SyncStep<RowKey>, Amount), CellsError> {
+        let before = self.tracer.is_enabled().then(|| self.state.replica.clone());
         let (step, mut batch) = self.state.replica.on_page::<_, NodeRules>(id, from, page, own_items);
+        if let Some(before) = &before {
+            self.record_rule(before, &batch, || Rule::Join {
+                id,
+                from,
+                page: page.redact(),
+                rows: own_items.redact(),
+                step: step.clone(),
+            });
+        }
         if self.state.replica.vector().contains_all(&batch.received) {
             batch.received = Default::default();
         }

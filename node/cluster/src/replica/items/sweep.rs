@@ -10,6 +10,7 @@ use trellis_env::seeded::NodeRules;
 use trellis_spec::causal::{Batch, ItemChange};
 use trellis_spec::gate::contents_are_dead;
 use trellis_spec::row::{BucketState, RowKey};
+use trellis_spec::trace::items::{ReplicaEvent, Rule};
 use trellis_storage::SpaceClass;
 
 use super::ItemReplica;
@@ -77,7 +78,9 @@ impl ItemReplica<'_> {
             if (writer.state.pulled_at).is_some_and(|pulled_at| now < pulled_at + SYNC_IDLE) {
                 return Ok(());
             }
-            let batch = writer.state.replica.prune(key, &writer.tables.item(key)?.value.item);
+            let item = writer.tables.item(key)?.value.item;
+            let batch = writer.state.replica.prune(key, &item);
+            writer.record_rule(&writer.state.replica, &batch, || Rule::Prune(key.clone(), item));
             writer.commit(&batch, SpaceClass::Upkeep)
         })
     }
@@ -97,6 +100,7 @@ impl ItemReplica<'_> {
                 let delete = writer.tables.rows_of(key)?.values.into_keys().collect();
                 let (item, put) = Default::default();
                 let items = vec![(key.clone(), ItemChange { item, put, delete })];
+                writer.tracer.record(|| ReplicaEvent::Discarded(key.clone(), *state));
                 writer.commit(
                     &Batch {
                         items,

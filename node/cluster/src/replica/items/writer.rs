@@ -12,11 +12,13 @@ use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{ITEM_VECTORS, ITEMS};
 use trellis_spec::causal::{self, Dot, ItemChange, Run, VersionVector};
 use trellis_spec::row::{Blob, RowKey};
+use trellis_spec::trace::items::{Redact, ReplicaEvent};
 use trellis_storage::{Batch, Change, Position, SpaceClass};
 
 use super::audit::Audit;
 use super::sums::{Sums, digest};
 use super::tables::{StoredItem, Tables};
+use super::traced::Tracer;
 use super::watches::Watches;
 use crate::common::keyspace::{CellsError, PartitionEpoch, end_of};
 use crate::wire::{SINCE_ITEMS, encode};
@@ -57,6 +59,7 @@ pub(super) struct ItemWriter<'a> {
     pub(super) tables: Tables<'a>,
     pub(super) state: &'a mut PartitionItems,
     pub(super) watches: &'a Watches,
+    pub(super) tracer: Tracer<'a>,
 }
 
 impl ItemWriter<'_> {
@@ -69,6 +72,14 @@ impl ItemWriter<'_> {
         if batch.is_empty() {
             return Ok(());
         }
+        let previous = self.state.written_at;
+        let result = self.write_batch(batch, space_class);
+        let position = Some(self.state.written_at).filter(|position| result.is_ok() || *position != previous);
+        (self.tracer).record(|| ReplicaEvent::Committed(batch.redact(), position.map(|position| position.0)));
+        result
+    }
+
+    fn write_batch(&mut self, batch: &causal::Batch<RowKey, Blob>, space_class: SpaceClass) -> Result<(), CellsError> {
         let mut changes = Batch::with_capacity(8);
         let mut deltas = Vec::with_capacity(batch.items.len());
         for (key, change) in &batch.items {
