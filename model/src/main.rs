@@ -53,7 +53,8 @@ struct Arguments {
 enum Command {
     /// List the claims, with their sizes and mutants.
     List,
-    /// Check one claim or all claims. Fails if a claim is violated, or if a state count differs from the recorded one.
+    /// Check one claim or all claims. Fails if a claim is violated, if a state count differs from the recorded one, or if
+    /// an exhaustive search or the random walks never reach a situation that the claim is about.
     Check {
         /// A claim name as shown by `list`, such as C1, or `all`.
         claim: String,
@@ -109,9 +110,12 @@ enum Command {
     /// Check the safety proof for any cluster size with SMT solvers.
     ///
     /// The first run installs pinned versions of Z3 and cvc5 from PyPI, which requires Python 3 with venv. The command
-    /// fails if a solver finds a counterexample or returns `unknown`, or if the proof does not need one of its guards.
+    /// fails if a solver finds a counterexample or returns `unknown`, if a theorem's premise is unreachable, or if the
+    /// proof does not need one of its guards.
     Prove(prover::Arguments),
     /// Check that the protocol code takes only steps of the abstract system that `prove` proves safe.
+    ///
+    /// Without --size, it also fails if the premise of a theorem never becomes true.
     Refine(refinement::Arguments),
     /// Remove each guard in turn and verify that its claim is violated. Fails if a mutant survives.
     Mutants {

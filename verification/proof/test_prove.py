@@ -87,6 +87,19 @@ class ProveTest(unittest.TestCase):
         self.assertEqual(status, 1, output)
         self.assertIn("the proof needs 0 of", output)
 
+    def test_theorem_with_an_unreachable_premise_is_a_failure(self) -> None:
+        text = self.replace_once(REGISTER, "  set before(P, r) := confirmed(P)\n", "")
+        status, output = self.prove(text, "--solver z3 --skip-guards")
+        self.assertEqual(status, 1, output)
+        self.assertIn("FAILED C1_C2: z3 found no execution", output)
+        self.assertIn("1 of 2 premises", output)
+
+    def test_premise_is_reached_only_by_complete_executions(self) -> None:
+        # Two rounds must each start, receive a reply and be confirmed.
+        for steps, expected in [(5, 1), (6, 0)]:
+            status, output = self.prove(REGISTER, f"--solver z3 --skip-guards --premise-steps {steps}")
+            self.assertEqual(status, expected, output)
+
     def test_exercise_matches_the_manual(self) -> None:
         blocks = re.findall(r"^```(\w+)\n(.*?)^```$", EXERCISE.read_text(), re.MULTILINE | re.DOTALL)
         self.assertEqual({language for language, _ in blocks}, {"console", "diff", "mermaid"})

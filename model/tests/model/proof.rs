@@ -5,11 +5,12 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::process::Output;
 
 use trellis_model::claim;
 use trellis_model::proof::file;
 use trellis_model::proof::logic::System;
-use trellis_model::proof::refinement::{self, Limits, Report, mutants};
+use trellis_model::proof::refinement::{self, Limits, Premises, Report, mutants};
 
 use super::run;
 
@@ -30,8 +31,8 @@ fn check_edited(title: &str, (old, new): (&str, &str), limits: Limits) -> Report
     refinement::check(&system, title, &world, limits)
 }
 
-/// Runs the binary with a temporary file in place of the argument `FILE`, and returns its error message.
-fn error_with(name: &str, contents: &str, arguments: &[&str]) -> String {
+/// Runs the binary with a temporary file in place of the argument `FILE`.
+fn run_with(name: &str, contents: &str, arguments: &[&str]) -> Output {
     let path = std::env::temp_dir().join(format!("trellis-model-{}-{name}.sys", std::process::id()));
     fs::write(&path, contents).expect("the file can be written");
     let file = path.to_str().expect("the path is text");
@@ -41,6 +42,12 @@ fn error_with(name: &str, contents: &str, arguments: &[&str]) -> String {
         .collect();
     let output = run(&arguments);
     fs::remove_file(&path).expect("the file exists");
+    output
+}
+
+/// Like [`run_with`], for a command that is rejected. Returns its error message.
+fn error_with(name: &str, contents: &str, arguments: &[&str]) -> String {
+    let output = run_with(name, contents, arguments);
     assert_eq!(output.status.code(), Some(2));
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
@@ -52,15 +59,16 @@ const NEAREST: Limits = Limits {
 };
 
 #[test]
-fn every_size_in_scope_refines_the_proved_system_and_every_action_occurs() {
+fn every_size_in_scope_refines_the_proved_system_and_every_action_and_premise_occurs() {
     let (system, mut executed) = (system(), BTreeSet::new());
+    let mut premises = Premises::of(&system);
     let limits = Limits {
         states: 60,
         walks: 20,
         audits: 0,
     };
     for (title, world) in refinement::worlds() {
-        let report = refinement::check(&system, &title, &world, limits);
+        let report = refinement::check_with_premises(&system, &title, &world, limits, &mut premises);
         if let Some(counterexample) = report.counterexample {
             panic!(
                 "{title} violates {}\n{}",
@@ -71,6 +79,30 @@ fn every_size_in_scope_refines_the_proved_system_and_every_action_occurs() {
     }
     let all: BTreeSet<String> = system.actions.iter().map(|action| action.name.clone()).collect();
     assert_eq!(executed, all);
+    assert_eq!(premises.unreached(), [""; 0]);
+}
+
+#[test]
+fn refine_fails_if_the_premise_of_a_theorem_never_becomes_true() {
+    let update = "  set before(P, r) := confirmed(P)\n";
+    assert!(text().contains(update));
+    let arguments = ["refine", "--system", "FILE", "--states", "0", "--walks", "1"];
+    let output = run_with("vacuous", &text().replace(update, ""), &arguments);
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{printed}");
+    assert!(printed.contains("FAILED: the premise of C1_C2"), "{printed}");
+}
+
+#[test]
+fn premises_are_those_of_all_nested_and_conjoined_implications() {
+    let formula = |text: &str| {
+        let system = System::parse(&format!("fixed aa(N)\nfixed bb\nfixed cc\ntheorem it: {text}")).unwrap();
+        system.theorems[0].formula.clone()
+    };
+    assert_eq!(formula("aa(N) -> bb").premises(), [formula("exists N. aa(N)")]);
+    assert_eq!(formula("bb -> cc -> false").premises(), [formula("bb & cc")]);
+    assert_eq!(formula("(bb -> cc) & (cc -> bb)").premises(), ["bb", "cc"].map(formula));
+    assert_eq!(formula("bb | cc").premises(), []);
 }
 
 #[test]

@@ -95,6 +95,12 @@ impl Variable {
         Some(Variable { letter, digit, sort })
     }
 
+    /// The capital of this sort with this number. `sort` must be one of [`Sort::DOMAINS`].
+    pub(super) fn numbered(sort: Sort, number: u8) -> Variable {
+        let (letter, digit) = (b"NQRSL"[sort as usize], Some(b'0'.wrapping_add(number)));
+        Variable { letter, digit, sort }
+    }
+
     /// The sort that the variable's letter determines.
     pub fn sort(self) -> Sort {
         self.sort
@@ -126,7 +132,7 @@ impl Formula {
         }
     }
 
-    fn operands_mut(&mut self) -> &mut [Formula] {
+    pub(super) fn operands_mut(&mut self) -> &mut [Formula] {
         match self {
             Formula::Literal(_) | Formula::Variable(_) => &mut [],
             Formula::Apply(_, arguments) => arguments,
@@ -165,6 +171,27 @@ impl Formula {
         operand_variables
             .filter(|variable| !self.bound().contains(variable))
             .collect()
+    }
+
+    /// The premises of the implications that a closed formula asserts, as closed formulas. If a premise is never true,
+    /// its implication says nothing. The premise of `a -> b -> c` is `a & b`.
+    pub fn premises(&self) -> Vec<Formula> {
+        if let Formula::Forall(variables, body) = self {
+            let close = |premise| Formula::Exists(variables.clone(), Box::new(premise));
+            return body.premises().into_iter().map(close).collect();
+        }
+        if let Formula::And(pair) = self {
+            return pair.iter().flat_map(Formula::premises).collect();
+        }
+        let Formula::Implies(pair) = self else {
+            return Vec::new();
+        };
+        let nested = pair[1].premises();
+        if nested.is_empty() {
+            return vec![pair[0].clone()];
+        }
+        let conjoin = |premise| Formula::And(Box::new([pair[0].clone(), premise]));
+        nested.into_iter().map(conjoin).collect()
     }
 
     /// Quantifies the free capitals universally.

@@ -4,6 +4,7 @@ mod formula;
 mod parser;
 mod run;
 mod system;
+mod unroll;
 
 pub use formula::{Formula, Sort, Variable};
 pub use run::{Rejection, Run, Structure};

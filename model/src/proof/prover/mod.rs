@@ -1,5 +1,5 @@
-//! `trellis-model prove`: checks with SMT solvers that the invariants are inductive and imply the theorems, and that
-//! the proof needs every guard.
+//! `trellis-model prove`: checks with SMT solvers that the invariants are inductive and imply the theorems, that
+//! the premise of each theorem is reachable, and that the proof needs every guard.
 
 mod fragment;
 mod obligations;
@@ -18,8 +18,8 @@ use crate::program::Outcome;
 /// The systems that are proved by default.
 const SYSTEMS: [&str; 2] = ["register.sys", "trellis.sys"];
 
-/// The structures in which a counterexample is sought after a guard is removed: nodes, sets, rounds, stamps and
-/// layouts.
+/// The structures in which a state that satisfies a premise is sought, or a counterexample after a guard is removed:
+/// nodes, sets, rounds, stamps and layouts.
 const BOUNDS: [Bounds; 4] = [[1, 1, 2, 2, 2], [1, 1, 2, 3, 3], [2, 2, 2, 3, 3], [2, 2, 3, 4, 3]];
 
 /// The arguments of `prove`.
@@ -33,6 +33,9 @@ pub struct Arguments {
     /// Do not check that removing each guard breaks the proof.
     #[arg(long)]
     skip_guards: bool,
+    /// The number of steps within which the premise of each theorem must become true.
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=64))]
+    premise_steps: u8,
     /// The time limit for one query, in milliseconds. A query that reaches it fails.
     #[arg(long, default_value_t = 300_000, value_parser = clap::value_parser!(u32).range(1..))]
     timeout_ms: u32,
@@ -67,9 +70,13 @@ pub fn prove(out: &mut impl Write, arguments: &Arguments) -> io::Result<Outcome>
             let save = arguments.save.as_deref().map(|directory| (directory, &*name));
             file_outcome = file_outcome.and(check_obligations(out, system, *solver, start(*solver)?, save)?);
         }
-        // Removing a guard from a proof that is already broken shows nothing.
-        if file_outcome == Outcome::AsClaimed && !arguments.skip_guards {
-            file_outcome = check_guards(out, system, start(Solver::Z3)?)?;
+        // The other checks show nothing about a proof that is already broken.
+        if file_outcome == Outcome::AsClaimed {
+            let mut session = start(Solver::Z3)?;
+            file_outcome = check_premises(out, system, arguments.premise_steps.into(), &mut session)?;
+            if !arguments.skip_guards {
+                file_outcome = file_outcome.and(check_guards(out, system, session)?);
+            }
         }
         outcome = outcome.and(file_outcome);
     }
@@ -121,6 +128,33 @@ fn check_obligations(
     }
     writeln!(out, "    {solver} proved {proved} of {} obligations", obligations.len())?;
     Ok(to_outcome(proved == obligations.len()))
+}
+
+/// Checks that some execution makes the premise of each theorem true. The invariants would also imply a theorem whose
+/// premise is never true.
+fn check_premises(out: &mut impl Write, system: &System, steps: usize, session: &mut Session) -> io::Result<Outcome> {
+    let (mut reachable, mut total) = (0, 0);
+    for theorem in &system.theorems {
+        'premises: for premise in theorem.formula.premises() {
+            total += 1;
+            let executions = system.unrolled(steps, &premise);
+            for bounds in BOUNDS {
+                let query = obligations::satisfiable(&executions, bounds);
+                if session.solve(&query.to_string())? == SolverResult::Satisfiable {
+                    reachable += 1;
+                    continue 'premises;
+                }
+            }
+            writeln!(
+                out,
+                "    FAILED {}: z3 found no execution of up to {steps} steps in which its premise is true; the theorem \
+                 may be vacuous, or need a higher --premise-steps",
+                theorem.name
+            )?;
+        }
+    }
+    writeln!(out, "    {reachable} of {total} premises of the theorems are reachable")?;
+    Ok(to_outcome(reachable == total))
 }
 
 fn check_guards(out: &mut impl Write, system: &System, mut session: Session) -> io::Result<Outcome> {

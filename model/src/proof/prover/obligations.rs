@@ -57,6 +57,15 @@ pub(super) fn without_guard<'a>(system: &'a System, action: &'a Action, guard: &
     }
 }
 
+/// A query that is satisfiable if the axioms of a system have a model within the bounds.
+pub(super) fn satisfiable(system: &System, bounds: Bounds) -> Query<'_> {
+    static FALSE: Formula = Formula::Literal(false);
+    Query {
+        bounds: Some(bounds),
+        ..implication(system, Vec::new(), vec![&FALSE])
+    }
+}
+
 /// The usable facts, or those of them that a `using` line names.
 fn premises<'a>(system: &'a System, obligation: &str, usable: impl Iterator<Item = &'a Named>) -> Vec<&'a Formula> {
     let named = system.premises.get(obligation);

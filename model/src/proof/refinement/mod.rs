@@ -8,6 +8,7 @@ mod execution;
 mod instance;
 mod mapping;
 pub mod mutants;
+mod premises;
 mod search;
 
 use std::collections::BTreeSet;
@@ -16,7 +17,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 pub use execution::Violation;
-pub use search::{Counterexample, Limits, Report, check, is_in_scope};
+pub use premises::Premises;
+pub use search::{Counterexample, Limits, Report, check, check_with_premises, is_in_scope};
 
 use super::logic::{Kind, System};
 use crate::claim::{self, Mutant, Size, WorldConfig};
@@ -131,9 +133,9 @@ fn check_sizes(out: &mut impl Write, system: &System, arguments: &Arguments) -> 
     if limits.states + limits.walks == 0 {
         return Err(io::Error::other("nothing would be checked; raise --states or --walks"));
     }
-    let (mut transitions, mut used) = (0, BTreeSet::new());
+    let (mut transitions, mut used, mut premises) = (0, BTreeSet::new(), Premises::of(system));
     for (title, world) in &worlds {
-        let report = check(system, title, world, limits);
+        let report = check_with_premises(system, title, world, limits, &mut premises);
         if let Some(counterexample) = &report.counterexample {
             writeln!(out, "FAILS    {title}")?;
             return print(out, counterexample, arguments).map(|()| Outcome::Otherwise);
@@ -154,6 +156,18 @@ fn check_sizes(out: &mut impl Write, system: &System, arguments: &Arguments) -> 
     )?;
     if !missing.is_empty() {
         writeln!(out, "not used: {}", missing.join(", "))?;
+    }
+    let unreached = premises.unreached().join(", ");
+    if unreached.is_empty() {
+        writeln!(out, "the premise of every theorem became true")?;
+    } else if arguments.size.is_empty() {
+        writeln!(
+            out,
+            "FAILED: the premise of {unreached} never became true; the theorem may be vacuous, or need more --walks"
+        )?;
+        return Ok(Outcome::Otherwise);
+    } else {
+        writeln!(out, "not reached in these sizes: the premise of {unreached}")?;
     }
     Ok(Outcome::AsClaimed)
 }

@@ -9,6 +9,7 @@ use stateright::Model;
 
 use super::execution::{Checked, Violation};
 use super::mapping::{Mapping, Transition};
+use super::premises::Premises;
 use crate::operations::script::Kind;
 use crate::operations::value::Key;
 use crate::proof::logic::System;
@@ -73,6 +74,7 @@ struct Search<'a> {
     world: World,
     unsorted: World,
     report: Report,
+    premises: &'a mut Premises,
 }
 
 /// Whether the proof covers a world. It assumes durable, intact disks and elected layouts, and covers only operations
@@ -86,6 +88,17 @@ pub fn is_in_scope(world: &World) -> bool {
 
 /// Checks that the transitions of a world that [`is_in_scope`] are steps of the system.
 pub fn check(system: &System, title: &str, world: &World, limits: Limits) -> Report {
+    check_with_premises(system, title, world, limits, &mut Premises::default())
+}
+
+/// Like [`check`], and removes the premises that are true in one of the nearest states, or at the end of a walk.
+pub fn check_with_premises(
+    system: &System,
+    title: &str,
+    world: &World,
+    limits: Limits,
+    premises: &mut Premises,
+) -> Report {
     let prelude = world.prelude;
     let mut world = world.clone();
     world.prelude = &[];
@@ -100,6 +113,7 @@ pub fn check(system: &System, title: &str, world: &World, limits: Limits) -> Rep
         unsorted: world.clone().unsorted(),
         world,
         report: Report::default(),
+        premises,
     };
     if let Err(counterexample) = search.run(prelude, limits) {
         search.report.counterexample = Some(*counterexample);
@@ -138,6 +152,7 @@ impl<'a> Search<'a> {
                 };
                 self.extend(&mut path, action)?;
             }
+            self.observe(&path);
             if number < limits.audits {
                 self.audit(&path)?;
             }
@@ -156,10 +171,15 @@ impl<'a> Search<'a> {
                     queue.push_back(next);
                 }
             }
+            self.observe(&path);
             self.report.states += 1;
         }
         self.report.complete = seen.len() <= limit;
         Ok(())
+    }
+
+    fn observe(&mut self, path: &Path<'_>) {
+        (path.mappings.iter()).for_each(|mapping| self.premises.observe(&mapping.execution));
     }
 
     fn enabled(&self, path: &Path<'_>) -> Vec<Action> {
