@@ -111,15 +111,18 @@ fn shortest_trail(world: &dyn AnyWorld, strategy: Search) -> Option<Trail<Value>
     }
 }
 
-/// Returns whether a report has the verdict and the state count that are recorded for the size.
+/// Returns whether a report has the verdict and the state count that are recorded for the size, and has reached the
+/// situations in which the claim is meaningful.
 pub fn is_as_recorded(size: &Size, report: &Report) -> bool {
     matches_record(size, report)
 }
 
 fn matches_record<W>(size: &Size, report: &check::Report<W>) -> bool {
     let count_matches = size.unique.is_none_or(|unique| unique == report.unique);
+    // Only a breadth-first search that ends at its limit is not expected to reach the end of a script.
+    let must_reach_all = report.complete || matches!(size.search, Search::Walks { .. } | Search::Biased { .. });
     match size.verdict() {
-        Verdict::Kept => report.failure.is_none() && count_matches && (report.never.is_empty() || !report.complete),
+        Verdict::Kept => report.failure.is_none() && count_matches && (report.never.is_empty() || !must_reach_all),
         Verdict::Broken => report.failure.is_some(),
     }
 }

@@ -15,6 +15,7 @@ mod strides;
 mod svg;
 mod sweep;
 mod versions;
+mod witnesses;
 mod workbench;
 
 use std::fs;

@@ -59,13 +59,19 @@ const PROPERTY: &str = "the claims hold across every move";
 /// A name, and a situation that must be reachable for a size to be meaningful.
 type Witness = (&'static str, fn(&ShardWorld, &State) -> bool);
 
-const WITNESSES: [Witness; 3] = [
+const WITNESSES: [Witness; 6] = [
     (
         "all operations, moves and layout changes finish",
         ShardWorld::has_finished,
     ),
     ("a layout changes in the joint stage", ShardWorld::has_overlap),
     ("a session reads locally", ShardWorld::serves_locally),
+    ("a content-addressed read finds an object", ShardWorld::serves_immutable),
+    ("an offline read finds an object", ShardWorld::serves_offline),
+    (
+        "an offline read returns an unconfirmed write",
+        ShardWorld::serves_unconfirmed,
+    ),
 ];
 
 /// A script, its moves and faults, and the guard that is missing, if any.

@@ -96,12 +96,48 @@ impl ShardWorld {
 
     /// Whether a session can read a value locally. Trivially true without local reads.
     pub(in crate::worlds::shards) fn serves_locally(&self, state: &State) -> bool {
-        let serves = |key| {
-            let reads = self.reads(state, key);
-            let mut candidates = reads.candidates.iter();
-            candidates.any(|candidate| reads.sessions(candidate).next().is_some())
+        self.has_local_read(state, |reads, candidate| reads.sessions(candidate).next().is_some())
+    }
+
+    /// Whether a content-addressed read can find an object. Trivially true for a versioned key, for which A2 is not
+    /// checked.
+    pub(in crate::worlds::shards) fn serves_immutable(&self, state: &State) -> bool {
+        let mode = |max_stale_ms| Mode::Immutable { max_stale_ms };
+        self.versions().is_some() || self.has_local_read(state, |reads, candidate| reads.finds_object(candidate, mode))
+    }
+
+    /// Whether an offline read can find an object.
+    pub(in crate::worlds::shards) fn serves_offline(&self, state: &State) -> bool {
+        let mode = |max_stale_ms| Mode::Offline { max_stale_ms };
+        self.has_local_read(state, |reads, candidate| reads.finds_object(candidate, mode))
+    }
+
+    /// Whether an offline read can return an unconditional write that a bounded read would not. Trivially true if the
+    /// search runs no such write, or if every shard has one replica, which confirms a write by storing it.
+    pub(in crate::worlds::shards) fn serves_unconfirmed(&self, state: &State) -> bool {
+        let is_unconfirmed = |reads: &Reads<'_>, candidate: &ReplicaReport| {
+            let offline = reads.read(candidate, |max_stale_ms| Mode::Offline { max_stale_ms });
+            !candidate.report.is_confirmed && offline.is_some_and(|read| reads.is_unconditional(read))
         };
-        self.setup.local.is_none() || (0..self.keys()).any(serves)
+        let has_minority = self.partitions.iter().any(|partition| partition.replication > 1);
+        let has_write = (self.prelude..self.operations()).any(|op| self.is_unconditional(op));
+        !(has_minority && has_write) || self.has_local_read(state, is_unconfirmed)
+    }
+
+    /// Whether some replica's report of some key satisfies `test`. Trivially true without local reads.
+    fn has_local_read(&self, state: &State, test: impl Fn(&Reads<'_>, &ReplicaReport) -> bool) -> bool {
+        let is_satisfied = |key| {
+            let reads = self.reads(state, key);
+            reads.candidates.iter().any(|candidate| test(&reads, candidate))
+        };
+        self.setup.local.is_none() || (0..self.keys()).any(is_satisfied)
+    }
+
+    fn is_unconditional(&self, op: usize) -> bool {
+        match &self.clients {
+            Clients::Rows(script) => matches!(script.ops()[op].kind, Kind::Write | Kind::Delete),
+            Clients::Versions(versions) => versions.is_unconditional_put(op),
+        }
     }
 
     fn reads<'a>(&'a self, state: &'a State, key: u8) -> Reads<'a> {
@@ -150,6 +186,11 @@ impl Reads<'_> {
             found: candidate.report.accepted.as_ref(),
             after: earlier.iter().map(|completion| 1 << completion.op).sum(),
         })
+    }
+
+    fn finds_object(&self, candidate: &ReplicaReport, mode: impl Fn(u64) -> Mode) -> bool {
+        let found = self.read(candidate, mode).and_then(|read| read.found);
+        found.is_some_and(|found| found.content.live().is_some())
     }
 
     /// The session reads that accept the report, with the token of any operation, or of a local read that precedes
@@ -224,10 +265,7 @@ impl Reads<'_> {
     fn is_unconditional(&self, read: Read<'_>) -> bool {
         let wrote = |op: &usize| read.found.is_some_and(|found| found.op == OpId([*op as u8 + 1; 16]));
         let op = (0..self.world.operations()).find(wrote);
-        op.is_some_and(|op| match &self.world.clients {
-            Clients::Rows(script) => matches!(script.ops()[op].kind, Kind::Write | Kind::Delete),
-            Clients::Versions(versions) => versions.is_unconditional_put(op),
-        })
+        op.is_some_and(|op| self.world.is_unconditional(op))
     }
 
     /// Whether the history is linearizable with these reads, and with any linearizable read that follows them.
