@@ -1,0 +1,116 @@
+"""A minimal S3 and K2V client that reports which node served each request."""
+
+import hashlib
+import hmac
+import http.client
+import time
+import uuid
+from dataclasses import dataclass, field
+from urllib.parse import quote
+from xml.etree import ElementTree
+
+from nodes import TIMEOUT_S, Cluster, Node, Stuck, Violation
+
+RESPONSE_TIMEOUT_S = 20
+
+
+@dataclass
+class Request:
+    method: str
+    path: str
+    query: dict[str, str] = field(default_factory=dict)
+    headers: dict[str, str] = field(default_factory=dict)
+    body: bytes = b""
+    service: str = "s3"
+
+    def __str__(self) -> str:
+        return f"{self.method} {self.path} {self.query or ''}".rstrip()
+
+
+@dataclass
+class Response:
+    request: Request
+    # The description of the node, and whether it ran the old binary.
+    server: str
+    is_old: bool
+    # Zero if there was no response.
+    status: int
+    headers: dict[str, str] = field(default_factory=dict)
+    body: bytes = b""
+    # Whether an earlier attempt may also have taken effect.
+    is_retry: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.request} through {self.server} returned {self.status} {self.body[:400]!r}"
+
+    def expect(self, *statuses: int, body: bytes | None = None) -> "Response":
+        if self.status not in statuses or body not in (None, self.body):
+            raise Violation(f"{self}, instead of {statuses} {(body or b'')[:60]!r}")
+        return self
+
+    def texts(self, path: str) -> list[str]:
+        """The texts of the XML elements at a path below the root, such as `Contents/Key`."""
+        steps = "/".join("{*}" + name for name in path.split("/"))
+        return [element.text or "" for element in ElementTree.fromstring(self.body).findall(steps)]
+
+
+class Client:
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+
+    def send_once(self, node: Node, request: Request) -> Response:
+        host = f"127.0.0.1:{node.k2v_port if request.service == 'k2v' else node.s3_port}"
+        query = "&".join(
+            f"{quote(name, safe='')}={quote(value, safe='')}" for name, value in sorted(request.query.items())
+        )
+        response = Response(request, str(node), self.cluster.is_old(node), status=0)
+        connection = http.client.HTTPConnection(host, timeout=RESPONSE_TIMEOUT_S)
+        try:
+            target = f"{request.path}?{query}" if query else request.path
+            connection.request(request.method, target, request.body, self.signed_headers(request, host, query))
+            reply = connection.getresponse()
+            response.body, response.status = reply.read(), reply.status
+            response.headers = {name.lower(): value for name, value in reply.getheaders()}
+        except (OSError, http.client.HTTPException) as error:
+            response.body = repr(error).encode()
+        finally:
+            connection.close()
+        # The node may have been switched while the request was on its way.
+        response.server, response.is_old = str(node), self.cluster.is_old(node)
+        return response
+
+    def send(self, node: Node, request: Request) -> Response:
+        """Sends a request, and retries transient errors on the next nodes, like an SDK behind a load balancer."""
+        request.headers["amz-sdk-invocation-id"] = str(uuid.uuid4())
+        deadline, is_retry = time.monotonic() + TIMEOUT_S, False
+        while True:
+            response = self.send_once(node, request)
+            has_late_error = response.status == 200 and b"<Error>" in response.body[:200]
+            if response.status not in (0, 500, 503) and not has_late_error:
+                response.is_retry = is_retry
+                return response
+            if time.monotonic() > deadline:
+                raise Stuck(f"no node serves a request: {response}")
+            time.sleep(0.05)
+            node, is_retry = self.after(node), True
+
+    def after(self, node: Node) -> Node:
+        return self.cluster.nodes[node.number % len(self.cluster.nodes)]
+
+    def signed_headers(self, request: Request, host: str, query: str) -> dict[str, str]:
+        """The headers with Signature Version 4. Paths must not need escaping."""
+        credentials, now = self.cluster.credentials, time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+        payload = hashlib.sha256(request.body).hexdigest()
+        headers = request.headers | {"host": host, "x-amz-date": now, "x-amz-content-sha256": payload}
+        names = ";".join(sorted(headers))
+        lines = "".join(f"{name}:{value}\n" for name, value in sorted(headers.items()))
+        canonical = f"{request.method}\n{request.path}\n{query}\n{lines}\n{names}\n{payload}"
+        scope = f"{now[:8]}/{credentials['AWS_REGION']}/{request.service}/aws4_request"
+        text = f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(canonical.encode()).hexdigest()}"
+        digest = f"AWS4{credentials['AWS_SECRET_ACCESS_KEY']}".encode()
+        for part in [*scope.split("/"), text]:
+            digest = hmac.digest(digest, part.encode(), "sha256")
+        fields = (
+            f"Credential={credentials['AWS_ACCESS_KEY_ID']}/{scope}, SignedHeaders={names}, Signature={digest.hex()}"
+        )
+        return headers | {"authorization": f"AWS4-HMAC-SHA256 {fields}"}

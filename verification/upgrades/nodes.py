@@ -1,0 +1,243 @@
+"""A cluster of real processes, each of which can switch between two versions of `trellis`."""
+
+import contextlib
+import functools
+import json
+import random
+import socket
+import subprocess
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+TIMEOUT_S = 60
+# Few partitions make a layout change fast. Older versions of `trellis dev` cannot change the default.
+PARTITIONS = 16
+# The length of a day for lifecycle rules. They are applied 24 times a day.
+LIFECYCLE_DAY_S = 4
+# `trellis dev` derives its initial layout from these values, so the other nodes must be configured with them.
+INITIAL_LAYOUT = """
+[initial_layout]
+replication_factor = 1
+{partitions}
+[[initial_layout.nodes]]
+id = "{id}"
+zone = "zone-1"
+capacity_bytes = 1099511627776
+address = "127.0.0.1:{port}"
+"""
+
+
+class Violation(Exception):
+    """The cluster broke a guarantee."""
+
+
+class Stuck(Exception):
+    """The cluster did not reach a state that the run depends on."""
+
+
+def until(description: str, is_met: Callable[[], object]) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while not is_met():
+        if time.monotonic() > deadline:
+            raise Stuck(f"timed out waiting until {description}")
+        time.sleep(0.1)
+
+
+@dataclass(frozen=True)
+class Binary:
+    path: Path
+
+    def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run([self.path, *arguments], capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+
+    def offers(self, command: str, option: str = "") -> bool:
+        """Whether this version has a command, and that command has an option."""
+        text = help_text(self, command)
+        return text is not None and option in text
+
+
+@functools.cache
+def help_text(binary: Binary, command: str) -> str | None:
+    result = binary.run(*command.split(), "--help")
+    return result.stdout if result.returncode == 0 else None
+
+
+def reserve_port(reservations: contextlib.ExitStack) -> int:
+    """A free loopback port that other tests avoid even while its node is stopped; see node/src/testing/ports.rs."""
+    for port in random.sample(range(12_000, 20_000), 1_000):
+        reservation = reservations.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
+        with contextlib.suppress(OSError):
+            reservation.bind(f"\0trellis-test-port-{port}")
+            socket.create_server(("127.0.0.1", port)).close()
+            return port
+    raise Stuck("there is no free port")
+
+
+class Node:
+    """One node and its process."""
+
+    def __init__(self, directory: Path, number: int, binary: Binary, resources: contextlib.ExitStack) -> None:
+        self.number, self.binary, self.directory = number, binary, directory
+        self.s3_port, self.peer_port, self.k2v_port = (reserve_port(resources) for _ in range(3))
+        self.data, self.log = directory / f"node-{number}", directory / f"node-{number}.log"
+        self.id = ""
+        # Tables of the configuration file, apart from the listeners.
+        self.settings = ""
+        # Only `trellis dev` can shorten the day of lifecycle rules, and a server first applies them after an hour.
+        self.has_short_days = False
+        self.process: subprocess.Popen[bytes] | None = None
+        resources.callback(self.kill)
+
+    def __str__(self) -> str:
+        return f"node {self.number} ({self.binary.path.name})"
+
+    @property
+    def has_k2v(self) -> bool:
+        return self.binary.offers("dev", "--k2v")
+
+    def data_format(self) -> int:
+        return int((self.data / "format").read_text().split()[-1])
+
+    def start(self, binary: Binary) -> None:
+        self.binary = binary
+        is_dev = self.has_short_days and binary.offers("dev", "--lifecycle-day")
+        arguments = self.dev_arguments() if is_dev else self.server_arguments()
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen([binary.path, *arguments], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def dev_arguments(self) -> list[str]:
+        k2v = ["--k2v", f"127.0.0.1:{self.k2v_port}"] if self.has_k2v else []
+        listeners = ["--s3", f"127.0.0.1:{self.s3_port}", "--admin", "off", *k2v]
+        return [
+            "dev",
+            "--nodes",
+            "1",
+            "--data",
+            str(self.directory),
+            "--lifecycle-day",
+            str(LIFECYCLE_DAY_S),
+            *listeners,
+        ]
+
+    def server_arguments(self) -> list[str]:
+        ports = {"s3": self.s3_port, "links": self.peer_port} | ({"k2v": self.k2v_port} if self.has_k2v else {})
+        text = f'data_folder = "{self.data.name}"\ncluster_secret_file = "cluster.secret"\n'
+        text += 'first_access_key_file = "credentials.env"\n' if self.number == 1 else ""
+        text += "".join(f'[{table}]\nlisten = "127.0.0.1:{port}"\n' for table, port in ports.items())
+        config = self.directory / f"node-{self.number}.toml"
+        config.write_text(text + self.settings)
+        return ["server", "--config", str(config)]
+
+    def stop(self) -> None:
+        if self.process:
+            self.process.terminate()
+            if self.process.wait(TIMEOUT_S) != 0:
+                raise Violation(f"{self} exited with status {self.process.returncode}")
+            self.process = None
+
+    def kill(self) -> None:
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+
+    def check_alive(self) -> None:
+        if self.process and self.process.poll() is not None:
+            raise Violation(f"{self} exited with status {self.process.returncode}")
+
+    def command(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        """Runs a command of this node's version against it."""
+        return self.binary.run(*arguments, "--data", str(self.data))
+
+    def must(self, *arguments: str) -> str:
+        result = self.command(*arguments)
+        if result.returncode != 0:
+            raise Stuck(f"`trellis {' '.join(arguments)}` failed on {self}: {result.stderr.strip()}")
+        return result.stdout
+
+    def query(self, *arguments: str) -> Any:
+        """The JSON output of a command, or an empty object if the node does not respond."""
+        return json.loads(self.command(*arguments, "--json").stdout or "{}")
+
+    def is_connected_to(self, count: int) -> bool:
+        """Whether the node serves, and has connections to this many others."""
+        self.check_alive()
+        status = self.query("status")
+        connected = [node for node in status.get("nodes", []) if node["state"] == "connected"]
+        return len(connected) >= count and status["health"]["state"] == "well"
+
+
+class Cluster:
+    """Four storage nodes with three replicas, which start with the old binary. The first stores every partition."""
+
+    def __init__(self, directory: Path, old: Binary, new: Binary, resources: contextlib.ExitStack) -> None:
+        self.directory, self.old, self.new = directory, old, new
+        self.nodes = [Node(directory, number, old, resources) for number in (1, 2, 3, 4)]
+        # It is never upgraded, and has no role.
+        self.bystander = Node(directory, 5, old, resources)
+        self.credentials: dict[str, str] = {}
+
+    def start(self) -> None:
+        first = self.nodes[0]
+        generate = ["config", "generate", "--nodes", "5", "--folder", str(self.directory)]
+        self.old.run(*generate).check_returncode()
+        (self.directory / "nodes").write_text("1\n")
+        partitions = ""
+        if self.old.offers("dev", "--partitions") or not self.old.offers("dev", "--lifecycle-day"):
+            (self.directory / "partitions").write_text(f"{PARTITIONS}\n")
+            partitions = f"partitions = {PARTITIONS}"
+        lines = (self.directory / "credentials.env").read_text().splitlines()
+        self.credentials = dict(line.split("=", 1) for line in lines if "=" in line)
+        for node in self.nodes:
+            node.id = node.must("node", "id").strip()
+            node.settings = INITIAL_LAYOUT.format(partitions=partitions, id=first.id, port=first.peer_port)
+            node.start(self.old)
+        self.wait_until_connected()
+        for node, zone, capacity in zip(
+            self.nodes[1:], ["zone-2", "zone-3", "zone-3"], ["1TB", "500GB", "500GB"], strict=True
+        ):
+            first.must("layout", "assign", node.id, "--zone", zone, "--capacity", capacity)
+        first.must("layout", "config", "--replication-factor", "3")
+        first.must("layout", "apply")
+        # The other nodes now know the first one, so its peer port may change, as it does with `trellis dev`.
+        first.has_short_days = True
+        if self.old.offers("dev", "--lifecycle-day"):
+            self.switch(first, self.old)
+        self.wait_until_settled()
+
+    def start_bystander(self) -> None:
+        """Starts the node without a role. It caches buckets and keys for long, and fails requests quickly."""
+        limits = "[limits]\ncontrol_cache_ms = 600_000\nrequest_deadline_ms = 1_000\n"
+        self.bystander.settings = self.nodes[0].settings + limits
+        self.bystander.id = self.bystander.must("node", "id").strip()
+        self.bystander.start(self.old)
+        self.nodes[1].must("node", "connect", f"{self.bystander.id}@127.0.0.1:{self.bystander.peer_port}")
+        until(f"{self.bystander} is connected", lambda: self.bystander.is_connected_to(len(self.nodes)))
+
+    def switch(self, node: Node, binary: Binary) -> None:
+        node.stop()
+        node.start(binary)
+        self.wait_until_connected()
+
+    def wait_until_connected(self) -> None:
+        for node in self.nodes:
+            until(f"{node} is connected", functools.partial(node.is_connected_to, len(self.nodes) - 1))
+
+    def wait_until_settled(self) -> None:
+        """Waits until every node has finished the migration to the newest layout."""
+
+        def is_settled() -> bool:
+            layouts = [node.query("layout", "show") for node in self.nodes]
+            return all(
+                layout.get("state") == "settled" and layout["version"] == layouts[0]["version"] for layout in layouts
+            )
+
+        until("the layout change has finished", is_settled)
+
+    def is_old(self, node: Node) -> bool:
+        return node.binary == self.old
+
+    def is_mixed(self) -> bool:
+        return len({node.binary for node in self.nodes}) > 1
