@@ -5,11 +5,13 @@
 //!
 //! [`shards`](crate::worlds::shards) defines *map*, *fence*, *gate*, *floor*, *header* and *view*.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use trellis_spec::layout::{Health, Sources, Sync, SyncInput, SyncStep};
 use trellis_spec::machine::Machine;
 use trellis_spec::register::{Accepted, Settle, SettleOutcome};
+use trellis_spec::shard::{RepairRoute, RepairRouter};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::trace;
 use trellis_spec::version::{Request, Response};
@@ -27,6 +29,7 @@ pub(super) struct Repair {
     shard: usize,
     view: View,
     sync: Sync<Slot, Stored, MutantRules>,
+    router: RepairRouter,
     phase: Phase,
 }
 
@@ -37,8 +40,8 @@ enum Phase {
     Syncing,
     /// Storing a page, with the rows that remain and those that a promise has blocked.
     Copying(Vec<(Slot, Accepted<Stored>)>, Vec<(Slot, Stamp)>),
-    /// About to settle the sync's row through the map, above this stamp.
-    ReadingMap(Row, Stamp),
+    /// About to read the map, and then to settle the sync's row above this stamp.
+    ReadingMap(Stamp),
     Settling(Row, Settle<Value, MutantRules>),
     Storing(Row, Accepted<Value>),
     Finishing,
@@ -60,6 +63,7 @@ impl Repair {
                 true => Sync::new(sources),
                 false => Sync::entering(sources, CONTROL_SLOTS),
             },
+            router: RepairRouter::default(),
             phase: Phase::Syncing,
         }
     }
@@ -91,7 +95,13 @@ impl Repair {
                 trace::reply(&reply, &mut Stored::of_object),
             ),
             (Phase::Syncing, Event::Timeout) => SyncInput::Patience,
-            (Phase::Syncing, Event::NewMap) => return self.reroute(context, Stamp::ZERO),
+            (Phase::Syncing, Event::NewMap) => {
+                self.router.on_resharded(shard_id(self.shard), shard_id(0));
+                match self.route(context, Stamp::ZERO) {
+                    ControlFlow::Continue(input) => input,
+                    ControlFlow::Break(has_stopped) => return has_stopped,
+                }
+            }
             (Phase::Copying(rows, blocked), Event::Advance) => {
                 let (mut rows, mut blocked) = (std::mem::take(rows), std::mem::take(blocked));
                 let first_object = rows.iter().position(|(slot, _)| !CONTROL_SLOTS.contains(slot));
@@ -103,14 +113,13 @@ impl Repair {
                 }
                 SyncInput::Copied(blocked)
             }
-            (&mut Phase::ReadingMap(row, above), Event::Advance) => {
+            (&mut Phase::ReadingMap(above), Event::Advance) => {
                 context.read_map();
-                match context
-                    .map()
-                    .repair_route::<MutantRules>(shard_id(self.shard), row.key_name())
-                {
-                    Some(_) => return self.settle(context, row, above),
-                    None => SyncInput::Rerouted,
+                self.router
+                    .on_map(shard_id(0), context.state.maps[context.endpoint.map].clone());
+                match self.route(context, above) {
+                    ControlFlow::Continue(input) => input,
+                    ControlFlow::Break(has_stopped) => return has_stopped,
                 }
             }
             (Phase::Settling(row, settle), event) => match context.drive(settle, *row, event) {
@@ -142,6 +151,7 @@ impl Repair {
             input = match self.sync.on(input) {
                 SyncStep::Wait => return false,
                 SyncStep::Pull { round, from } => {
+                    self.router.on_page();
                     context.endpoint.round = round;
                     context.send(self.shard, &self.sync.sources().pull_nodes(), None, Call::PullAll(from));
                     return false;
@@ -152,12 +162,9 @@ impl Repair {
                     SyncInput::Raised
                 }
                 SyncStep::Copy(rows) => return self.await_local_step(context, Phase::Copying(rows, Vec::new())),
-                SyncStep::Again { above } if self.local_replica(context).fence.is_some() => {
-                    return self.reroute(context, above);
-                }
-                SyncStep::Again { above } => match context.stamp(above) {
-                    Some(stamp) => SyncInput::Again(stamp),
-                    None => return true,
+                SyncStep::Again { above } => match self.route(context, above) {
+                    ControlFlow::Continue(input) => input,
+                    ControlFlow::Break(has_stopped) => return has_stopped,
                 },
                 SyncStep::Ask(slot, round_request) => {
                     let (row, request) = (
@@ -175,9 +182,22 @@ impl Repair {
         }
     }
 
-    fn reroute(&mut self, context: &mut StepContext<'_>, above: Stamp) -> bool {
-        let row = self.sync.settling().expect("only a settle is rerouted").object();
-        self.await_local_step(context, Phase::ReadingMap(row, above))
+    /// Routes the row that the sync must settle. Returns the sync's next input, or whether the repair has stopped.
+    fn route(&mut self, context: &mut StepContext<'_>, above: Stamp) -> ControlFlow<bool, SyncInput<Slot, Stored>> {
+        let row = self.sync.settling().expect("only a settle is routed").object();
+        let fence = context.state.replicas[self.replica].fence.as_ref();
+        match self
+            .router
+            .route::<MutantRules>(shard_id(self.shard), row.key_name(), fence)
+        {
+            RepairRoute::InPartition => match context.stamp(above) {
+                Some(stamp) => ControlFlow::Continue(SyncInput::Again(stamp)),
+                None => ControlFlow::Break(true),
+            },
+            RepairRoute::ReadMap(_) => ControlFlow::Break(self.await_local_step(context, Phase::ReadingMap(above))),
+            RepairRoute::Skip => ControlFlow::Continue(SyncInput::Rerouted),
+            RepairRoute::ThroughMap(_) => ControlFlow::Break(self.settle(context, row, above)),
+        }
     }
 
     fn await_local_step(&mut self, context: &mut StepContext<'_>, phase: Phase) -> bool {
