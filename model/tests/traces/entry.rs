@@ -4,7 +4,7 @@ use trellis_model::trace::TraceFile;
 use trellis_spec::trace::{
     AttemptRun, ClearedStep, DeleteStep, DeletionRun, ElectionRun, ElectorStep, LayoutsKnown, LayoutsStep, ListingRun,
     MAGIC, PageStep, PlaceRun, PullRun, PurgeDecisionStep, PurgedRow, RaisedFloor, Record, RefusedStep, ReleaseStep,
-    ReportStep, RowCommit, RowStep, StoreRun, SyncRun, UploadVerdictStep,
+    ReplicaRecord, ReportStep, RowCommit, RowStep, StoreRun, SyncRun, UploadVerdictStep,
 };
 
 /// One frame of a trace file.
@@ -12,6 +12,7 @@ use trellis_spec::trace::{
 pub(super) enum Entry {
     Record(Record),
     Step(RowStep, RowCommit),
+    Replica(Box<ReplicaRecord>),
 }
 
 /// Defines an accessor for each kind of record, which panics if the entry has another kind.
@@ -56,13 +57,21 @@ impl Entry {
     pub(super) fn step(&mut self) -> (&mut RowStep, &mut RowCommit) {
         match self {
             Entry::Step(step, commit) => (step, commit),
-            Entry::Record(_) => panic!("the entry is not a replica step"),
+            Entry::Record(_) | Entry::Replica(_) => panic!("the entry is not the step of a single row"),
+        }
+    }
+
+    pub(super) fn replica(&mut self) -> &mut ReplicaRecord {
+        match self {
+            Entry::Replica(record) => record,
+            Entry::Record(_) | Entry::Step(..) => panic!("the entry is not a replica step"),
         }
     }
 
     fn to_frame(&self) -> Vec<u8> {
         let frame = match self {
             Entry::Record(record) => postcard::to_allocvec(record).unwrap(),
+            Entry::Replica(record) => postcard::to_allocvec(&(ReplicaRecord::TAG, record)).unwrap(),
             Entry::Step(step, commit) => {
                 let record: Record = Record::Row(step.clone());
                 let both = [postcard::to_allocvec(&record), postcard::to_allocvec(commit)];

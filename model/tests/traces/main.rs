@@ -14,6 +14,7 @@ mod fencing;
 mod items;
 mod pages;
 mod purge;
+mod replica;
 mod scans;
 mod versions;
 

@@ -34,6 +34,7 @@ mod peers_trust;
 mod peers_trust_rotation;
 mod replica_cells;
 mod replica_shards_sizes;
+mod replica_step;
 mod replica_summary;
 mod replica_tombstone_runs;
 mod replica_totals;

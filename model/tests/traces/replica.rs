@@ -1,0 +1,285 @@
+//! Valid and forged traces of the replica's step, for a versioned key in a shard.
+//!
+//! `docs/design/replica-step.md` describes the step, and `docs/concepts/glossary.md` defines gates and fences.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use trellis_spec::flaw::Sound;
+use trellis_spec::gate::{Gate, GateState};
+use trellis_spec::local::Ledger;
+use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId, Request};
+use trellis_spec::replica::{
+    self, Clock, Fencing, GateRef, Loaded, Openness, Operation, Reply, RowRef, Served, Store, Target, VersionPage,
+};
+use trellis_spec::row::{self, Address, Body, BucketId, Object, Row, RowKey, VersionedKey};
+use trellis_spec::shard::{Fence, Header, KeySpan, ShardId};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::trace::{Load, RecordingStore, Replacement, ValueRef};
+use trellis_spec::version::{self, Response, RowId, Version, VersionId, Window};
+
+use super::entry::Entry;
+use super::fencing::{PARTITION, fencing_input, layout_snapshot};
+use super::{assert_contains, forged_report_of, header, knowledge, replay_single, stamp};
+
+const BUCKET: BucketId = BucketId([1; 16]);
+const ENABLED: GateState = GateState {
+    gate: Gate::Enabled,
+    ballot: Stamp::new(1, 1),
+};
+// The indices of the entries of `valid_trace`.
+const SECOND_PUT: usize = 3;
+const READ: usize = 4;
+const REPORT: usize = 5;
+const STALE_MAP: usize = 6;
+
+/// The rows of one key whose current row always agrees with its versions.
+#[derive(Default)]
+struct MemoryKey {
+    rows: BTreeMap<RowKey, Cell<Row>>,
+    position: u64,
+}
+
+fn row_key(row: RowRef) -> RowKey {
+    let key = VersionedKey {
+        bucket: BUCKET,
+        shard: 0,
+        key: b"key".to_vec(),
+    };
+    match row {
+        RowRef::Target => key.row(RowId::Current).key,
+        RowRef::OfKey(row) => key.row(row).key,
+    }
+}
+
+fn fence(version: u64) -> Fence {
+    Fence {
+        bucket: BUCKET,
+        shard: BUCKET,
+        version,
+        stable: KeySpan::EMPTY,
+        end: None,
+    }
+}
+
+impl Store for MemoryKey {
+    type Value = Row;
+    type Payload = Object;
+
+    fn version_of(&self, value: Row) -> Option<Version<Object>> {
+        value.into_version()
+    }
+
+    fn value_of(&self, version: Version<Object>) -> Row {
+        Row::from_version(version, Row::Object)
+    }
+
+    fn row_key(&self, row: RowRef) -> Cow<'_, [u8]> {
+        Cow::Owned(row_key(row))
+    }
+
+    fn openness(&mut self) -> Loaded<Openness> {
+        let knowledge = knowledge();
+        Ok(fencing_input(&knowledge, knowledge.view(PARTITION)).opened.unwrap())
+    }
+
+    fn floor(&mut self) -> Loaded<Stamp> {
+        Ok(Stamp::ZERO)
+    }
+
+    fn fence(&mut self, _: ShardId) -> Loaded<Option<Fence>> {
+        Ok(Some(fence(2)))
+    }
+
+    fn gate(&mut self, _: GateRef) -> Loaded<GateState> {
+        Ok(ENABLED)
+    }
+
+    fn row(&mut self, row: RowRef, _: Fetch) -> Loaded<Cell<Row>> {
+        Ok(self.rows.get(&row_key(row)).cloned().unwrap_or_default())
+    }
+
+    fn mark(&mut self) -> Loaded<bool> {
+        Ok(false)
+    }
+
+    fn newest_version(&mut self, _: Stamp, _: Option<Stamp>) -> Loaded<Option<(Stamp, Cell<Row>)>> {
+        unreachable!("the key has no mark")
+    }
+
+    fn window(&mut self, _: Window) -> Loaded<VersionPage<Row>> {
+        unreachable!("no request is a scan")
+    }
+
+    fn ceiling(&mut self, _: RowRef) -> Loaded<Stamp> {
+        unreachable!("no row is corrupt")
+    }
+
+    fn is_sole_replica(&mut self) -> bool {
+        false
+    }
+
+    fn clock(&mut self) -> Clock {
+        Clock {
+            now_us: 1000,
+            skew_us: 1000,
+            due_ms: 1,
+        }
+    }
+
+    fn ledger(&self) -> Option<&Ledger> {
+        None
+    }
+
+    fn ledger_ms(&mut self) -> u64 {
+        0
+    }
+}
+
+impl MemoryKey {
+    /// Serves a request under this version of the shard map, and returns its record.
+    fn serve(&mut self, map_version: u64, operation: Operation<'_, Row, Object>) -> Entry {
+        let (knowledge, key) = (knowledge(), row_key(RowRef::Target));
+        let input = fencing_input(&knowledge, knowledge.view(PARTITION));
+        let header = Header {
+            fence: fence(map_version),
+            floor: Stamp::ZERO,
+            gate: ENABLED,
+        };
+        let request = replica::Request {
+            fencing: Fencing {
+                partition: PARTITION,
+                state: input.footing,
+                local_newest: input.newest,
+                view: input.asked,
+                sender_newest: input.newest,
+                needs_floor: true,
+            },
+            header: Some(&header),
+            target: Target::of_row(&key),
+            operation,
+        };
+        let mut store = RecordingStore::new(self, true);
+        let outcome = replica::serve::<_, Sound>(&mut store, &request);
+        let gate_key = Address::gate(BUCKET, 0).key;
+        let mut record = store.finish(0, (&key, Some(&gate_key)), &request, &outcome).unwrap();
+        record.commit.durable = self.position;
+        if let Some(transaction) = outcome.ok().and_then(|served| served.transaction) {
+            let changes = transaction.changes.as_slice().iter();
+            (self.rows).extend(changes.map(|change| (row_key(change.row), change.after.clone())));
+            self.position += 1;
+            record.commit.kept = Replacement::Replaced(self.position);
+        }
+        Entry::Replica(Box::new(record))
+    }
+
+    fn put(&mut self, time: u8) -> Entry {
+        let ballot = stamp(time.into());
+        let legacy = Version::legacy(Object {
+            version: row::VersionId([time; 16]),
+            modified_ms: 0,
+            size: 0,
+            etag: String::new(),
+            headers: BTreeMap::new(),
+            body: Body::Blocks(Vec::new()),
+        });
+        let write = Request::Write(Accepted {
+            ballot,
+            op: OpId([time; 16]),
+            base: None,
+            content: Content::Value(Version {
+                id: VersionId::Stamped(ballot),
+                stamp: ballot,
+                ..legacy
+            }),
+        });
+        self.serve(
+            2,
+            Operation::Key(ENABLED, &version::Request::Row(RowId::Current, write)),
+        )
+    }
+
+    fn read(&mut self, map_version: u64) -> Entry {
+        let read = version::Request::Row(RowId::Current, Request::Read(Fetch::Head));
+        self.serve(map_version, Operation::Key(ENABLED, &read))
+    }
+}
+
+/// Two PUTs, a read, a local read, and a read under an outdated shard map.
+fn valid_trace() -> Vec<Entry> {
+    let mut key = MemoryKey::default();
+    let mut entries = vec![header(1, 0), layout_snapshot(), key.put(3), key.put(4), key.read(2)];
+    entries.extend([key.serve(2, Operation::Report(Fetch::Head)), key.read(1)]);
+    entries
+}
+
+fn forged_report(forge: impl FnOnce(&mut Vec<Entry>)) -> String {
+    forged_report_of(valid_trace(), forge)
+}
+
+fn served(entry: &mut Entry) -> &mut Served<ValueRef, ValueRef> {
+    entry.replica().outcome.as_mut().unwrap()
+}
+
+#[test]
+fn valid_steps_are_linked_through_their_rows() {
+    let report = replay_single(&valid_trace());
+    assert!(report.is_good(), "{report}");
+    assert_eq!((report.tally.steps, report.tally.linked), (5, 3));
+}
+
+#[test]
+fn forged_agreement_is_reported() {
+    let text = forged_report(|entries| {
+        if let Reply::Key(Response::Current { agrees, .. }, _) = &mut served(&mut entries[READ]).reply {
+            *agrees = false;
+        }
+    });
+    assert_contains(&text, &["record 4", "for the current row", ", agrees", ", disagrees"]);
+}
+
+#[test]
+fn forged_local_report_is_reported() {
+    let text = forged_report(|entries| {
+        if let Reply::Report { report, .. } = &mut served(&mut entries[REPORT]).reply {
+            report.staleness_ms = Some(0);
+        }
+    });
+    assert_contains(&text, &["local read", "staleness unbounded", "staleness 0 ms"]);
+}
+
+#[test]
+fn request_served_under_an_outdated_map_is_reported() {
+    let text = forged_report(|entries| {
+        entries[READ].replica().header = entries[STALE_MAP].replica().header.clone();
+    });
+    assert_contains(&text, &["under fence 1", "expected  rejected by fence 2"]);
+}
+
+#[test]
+fn lost_version_is_reported() {
+    let mut key = MemoryKey::default();
+    key.put(3);
+    let text = forged_report(|entries| entries[READ] = key.read(2));
+    assert_contains(&text, &["record 4", "expected  on the row as it was left"]);
+}
+
+#[test]
+fn unstored_transaction_is_reported() {
+    let text = forged_report(|entries| entries[SECOND_PUT].replica().commit.kept = Replacement::AsItWas);
+    assert_contains(
+        &text,
+        &["expected  a stored change", "the current row then", "recorded  none"],
+    );
+}
+
+#[test]
+fn skipped_load_is_reported() {
+    let text = forged_report(|entries| {
+        entries[READ]
+            .replica()
+            .loads
+            .retain(|load| !matches!(load, Load::Mark(_)))
+    });
+    assert_contains(&text, &["expected  a load of the mark"]);
+}
