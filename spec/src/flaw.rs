@@ -581,6 +581,76 @@ flaws! {
     RepinnedVersionDeleted,
     /// A null version counts as pinned, because it may have replaced one that was.
     ReplacedNullLosesPin,
+    /// A lifecycle worker pins the current version before it deletes a noncurrent one, rather than only reading it.
+    ExpiryWithoutPin,
+    /// A lifecycle worker pins the current version again after each listing.
+    PinPrecedesListing,
+    /// A lifecycle worker deletes only the revision of a version that it listed.
+    ExpiryIgnoresRevision,
+    /// A lifecycle worker adds a delete marker only above the object that it evaluated.
+    ExpiryIgnoresObject,
+    /// The age of a noncurrent version counts from the creation of its successor, not from its own.
+    NoncurrentAgeFromCreation,
+    /// Delete markers do not count towards the noncurrent versions with content that a rule retains.
+    MarkersDisplaceVersions,
+    /// A current delete marker expires only if it is the only version of its key.
+    MarkerRemovedAboveVersions,
+    /// The deletion of a versioned bucket lists its versions.
+    DeletionSkipsVersions,
+    /// The deletion of a bucket that is marked as having K2V items checks them.
+    DeletionSkipsItems,
+    /// A partition whose check was inconclusive does not count as empty.
+    UncheckedPartitionEmpty,
+    /// A bucket gets neither versioning nor K2V items while it is being deleted.
+    BucketChangedDuringDeletion,
+    /// A read that encounters a closed gate checks whether the bucket has been deleted.
+    ClosedGateReadTrusted,
+    /// A completion is taken over or repeated only by a request with the same parts.
+    CompletionIgnoresParts,
+    /// A request that takes over a completion writes the object under a stamp above that of the earlier claim.
+    TakeoverBelowClaim,
+    /// Every claim of an upload extends its deadline.
+    ClaimKeepsDeadline,
+    /// A request that has taken over a completion does not open the upload again if its condition fails.
+    RejectedTakeoverReopens,
+    /// An abort fences a completion in progress.
+    AbortWithoutFence,
+    /// An abort that finds the upload's object records the completion instead.
+    WrittenUploadAborted,
+    /// The object of an upload in a versioned bucket is dead only if it is dead in its attempt log.
+    UploadLogUnchecked,
+    /// The object of an upload in a versioned bucket is dead only if it is also dead in the null version's row.
+    UploadObjectRowUnchecked,
+    /// The parts that have one part number are ordered by their sequence numbers, not by their operation IDs.
+    PartsOrderedById,
+    /// A part that starts when the upload's row is old renews that row.
+    PartDoesNotRenewUpload,
+    /// An upload with a recent part is not idle.
+    IdleExpiryIgnoresParts,
+    /// An idle upload expires only after the deadline of every part that did not renew its row.
+    IdleExpiryIgnoresPartsInFlight,
+    /// The expiry of an idle upload allows for clock skew.
+    IdleExpiryIgnoresSkew,
+    /// The parts and manifest pages of a dead version are kept for the grace period.
+    DependentRowWithoutGrace,
+    /// The grace period starts again if the row has changed since the version was seen to be replaced.
+    ReadableAgainIgnored,
+    /// The grace period of a shared block starts when the last of its versions became unreadable.
+    SharedBlockGraceIgnored,
+    /// The times of shared blocks that are no longer tracked individually still delay the grace period.
+    EvictedGraceIgnored,
+    /// A local read returns an object with blocks only within the grace period of a node that is low on space.
+    StaleReadIgnoresShortGrace,
+    /// A site is offline only if no quorum is reachable.
+    OfflineWithQuorum,
+    /// The offline limit applies only while the site is offline.
+    OfflineLimitOnline,
+    /// The offline limit does not apply to session reads.
+    SessionUsesOfflineLimit,
+    /// A content-addressed object that can be deleted is read locally only within the staleness bound.
+    DeletableObjectUnbounded,
+    /// A session read queries a quorum if its token is that of another row.
+    ForeignTokenCompared,
     /// A replica that fetches a block from another replica counts only by its own reply.
     RelayCountedAsVote,
     /// A replica that fetches a block from another replica checks the request's view after the fetch.

@@ -22,17 +22,19 @@
 //! | [`layout`] | Reconfiguration and placement | C6 to C8, C13 |
 //! | [`recovery`] | Reconciling buckets after a forced layout | C13 |
 //! | [`tombstone`] | Purging deleted rows | C9 |
-//! | [`block`] | Storage and garbage collection of blocks | C10 |
+//! | [`block`] | Storage and garbage collection of blocks | C10, `grace` |
 //! | [`hold`] | Priority for reads of a key that is overwritten continuously | `holds` |
 //! | [`listing`] | Range reads | C11 |
 //! | [`search`] | Range reads with a filter | Q1 |
-//! | [`gate`] | Bucket deletion | C12 |
+//! | [`gate`] | Bucket deletion | C12, `emptiness` |
 //! | [`events`] | Ordering of event notifications | C14 |
 //! | [`usage`] | Bucket usage | `usage` |
 //! | [`version`] | Object versioning and Object Lock | V1 to V7 |
+//! | [`lifecycle`] | Expiry of versions | `lifecycle` |
+//! | [`upload`] | Completion, abort and expiry of multipart uploads | `uploads` |
 //! | [`causal`] | Replication of K2V items | K1 to K5 |
 //! | [`shard`] | Range shards and their moves | S1 to S4 |
-//! | [`local`] | Reads from one replica | L1 to L4, A2 |
+//! | [`local`] | Reads from one replica | L1 to L4, A2, `read-modes` |
 //! | [`replica`] | The order of a replica's checks, and the marks of versioned keys | `replica-step` |
 //! | [`compatibility`] | Rejection of peers that cannot read the stored rows | `older-peers` |
 //! | [`incarnation`] | Rejection of a data directory that is an older copy | `stale-copy` |
@@ -82,6 +84,7 @@ pub mod hold;
 pub mod incarnation;
 pub mod key_deletion;
 pub mod layout;
+pub mod lifecycle;
 pub mod listing;
 pub mod local;
 pub mod machine;
@@ -96,6 +99,7 @@ pub mod shard;
 pub mod stamp;
 pub mod tombstone;
 pub mod trace;
+pub mod upload;
 pub mod usage;
 pub mod version;
 

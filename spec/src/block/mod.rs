@@ -26,12 +26,15 @@
 //! the object's row holds a different value under a ballot later than every stamp that the upload's row recorded
 //! ([`upload_verdict`]).
 
+mod grace;
 mod inquiry;
 mod relay;
 mod removal;
 mod storing;
 mod sync;
+mod unreadable;
 
+pub use grace::{GracePeriods, is_dependent_due};
 pub use inquiry::{Dead, Finding, Inquiry, InquirySubject, RefersToBlocks};
 pub use relay::{RelayStep, relay_steps};
 pub use removal::{
@@ -40,6 +43,7 @@ pub use removal::{
 };
 pub use storing::{Data, Placing, PlacingStatus, StoreEvent, StorePayload, StoreReply, StoreStep, Stored, Storing};
 pub use sync::{PulledReference, Pulling};
+pub use unreadable::UnreadableSince;
 
 // Aliases for released names.
 #[doc(hidden)]

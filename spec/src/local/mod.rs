@@ -23,11 +23,13 @@
 
 mod ledger;
 mod mode;
+mod policy;
 
 use serde::{Deserialize, Serialize};
 
 pub use ledger::{Fences, Ledger};
 pub use mode::{Mode, Report, Token};
+pub use policy::{Connectivity, Guarantee, Policy};
 
 use crate::register::Fetch;
 use crate::row::{Row, RowKey};

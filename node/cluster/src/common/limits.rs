@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use trellis_s3api::store::multipart::PART_MIN_BYTES;
+use trellis_spec::block::GracePeriods;
 use trellis_spec::register::WriteMode;
+use trellis_spec::upload::IdlePeriods;
 use trellis_storage::BLOCK_MAX_BYTES;
 
 /// The limits of one node. The defaults suit a few nodes on ordinary networks.
@@ -188,6 +190,23 @@ pub struct LimitError {
 }
 
 impl Limits {
+    /// The periods for which data outlives its version.
+    pub fn grace_periods(&self) -> GracePeriods {
+        GracePeriods {
+            normal_ms: self.collect_grace_ms,
+            low_space_ms: self.collect_grace_full_ms,
+        }
+    }
+
+    /// The periods after which an idle upload is aborted; `None` if it never is.
+    pub fn idle_periods(&self) -> Option<IdlePeriods> {
+        (self.upload_idle_s > 0).then(|| IdlePeriods {
+            idle_us: self.upload_idle_s.saturating_mul(1_000_000),
+            part_us: self.upload_valid_s.saturating_mul(1_000_000),
+            skew_us: self.clock_skew_max_ms.saturating_mul(1000),
+        })
+    }
+
     /// Rejects limits with which a node could not work.
     pub fn check(&self) -> Result<(), LimitError> {
         let check_range = |name, value, min, max| match value {

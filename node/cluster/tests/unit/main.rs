@@ -15,7 +15,6 @@ mod first_layout;
 mod folder;
 mod folder_disk_size;
 mod gc_blocks_rate_limit;
-mod gc_blocks_unreadable;
 mod health_condition;
 mod health_format;
 mod health_lost;

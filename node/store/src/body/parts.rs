@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use trellis_cluster::{Coordinator, Span};
+use trellis_env::seeded::NodeRules;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{Etag, Timestamp};
 use trellis_s3api::store::Rest;
@@ -13,6 +14,7 @@ use trellis_s3api::store::multipart::PartInfo;
 use trellis_spec::listing::ReplyFilter;
 use trellis_spec::register::OpId;
 use trellis_spec::row::{Address, Part, Placement, Row, RowKey, UploadId, successor};
+use trellis_spec::upload::precedence;
 
 use crate::object::attributes::{self, Headers};
 use crate::read_failed;
@@ -85,7 +87,9 @@ pub(crate) async fn parts_between(
 
 /// The current part among those stored under one number. Of two concurrent uploads, either may win.
 pub(crate) fn newest_part(writes: &[StoredPart]) -> Option<&StoredPart> {
-    writes.iter().max_by_key(|part| (part.sequence, part.op))
+    writes
+        .iter()
+        .max_by_key(|part| precedence::<NodeRules>(part.sequence, part.op))
 }
 
 fn stored_part(placement: Placement, key: RowKey, op: OpId, row: Part) -> StoredPart {

@@ -17,8 +17,8 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::items::KeyRange;
 use trellis_spec::gate::{
-    DeletionDecision, DeletionInput, DeletionOutcome, DeletionStep, Emptiness, Gate, GateOutcome, GateState,
-    SwapOutcome, may_decide,
+    Contents, DeletionDecision, DeletionInput, DeletionOutcome, DeletionStep, Emptiness, GateOutcome, GateState,
+    SwapOutcome, Table, may_decide,
 };
 use trellis_spec::listing::ReplyFilter;
 use trellis_spec::recovery::Recovery;
@@ -62,19 +62,19 @@ impl Buckets {
                 .collect::<Vec<_>>()
         };
         let mut views_at_close = current_views();
-        let (mut step, mut open_state) = (deletion.step(), Gate::Open);
+        let (mut step, mut contents) = (deletion.step(), Contents::default());
         loop {
             let input = match step {
                 DeletionStep::Claim => {
                     let outcome;
-                    (outcome, open_state) = self.claim_bucket(id, deletion_op).await?;
+                    (outcome, contents) = self.claim_bucket(id, deletion_op).await?;
                     DeletionInput::Swapped(outcome)
                 }
                 DeletionStep::SetGate(state) => {
                     views_at_close = current_views();
-                    DeletionInput::Gate(self.write_gates(id, open_state, state).await?)
+                    DeletionInput::Gate(self.write_gates(id, contents, state).await?)
                 }
-                DeletionStep::List(ballot) => match self.find_contents(id, open_state, ballot).await {
+                DeletionStep::List(ballot) => match self.find_contents(id, contents, ballot).await {
                     Ok(Some(rows)) => {
                         unconfirmed = rows;
                         DeletionInput::Listed(Emptiness::Live)
@@ -100,16 +100,18 @@ impl Buckets {
         Ok(())
     }
 
-    /// Claims the bucket for the deletion `deletion_op`. Also returns the open state of the bucket's gate, which is
-    /// stable because the settings cannot change while the claim holds.
-    async fn claim_bucket(&self, id: BucketId, deletion_op: OpId) -> Result<(SwapOutcome, Gate), StoreError> {
+    /// Claims the bucket for the deletion `deletion_op`. Also returns what the bucket can contain.
+    async fn claim_bucket(&self, id: BucketId, deletion_op: OpId) -> Result<(SwapOutcome, Contents), StoreError> {
         let mut stored = self.stored_bucket(id).await?.ok_or(StoreError::NoSuchBucket)?;
         if stored.row.bucket.state == BucketState::Deleted {
             return Err(StoreError::NoSuchBucket);
         }
         stored.row.claim(deletion_op, self.coordinator.now_ms());
-        let open_state = open_gate(&stored.row.settings);
-        Ok((self.swap_row(stored.op, deletion_op, stored.row).await?, open_state))
+        let contents = Contents {
+            open_gate: open_gate(&stored.row.settings),
+            has_items: stored.row.has_items(),
+        };
+        Ok((self.swap_row(stored.op, deletion_op, stored.row).await?, contents))
     }
 
     /// Records the decision in the bucket's row, if the claim still holds. `recovery` is the state at the start of the
@@ -145,9 +147,9 @@ impl Buckets {
         Ok(ballot.map_or(SwapOutcome::Lost, SwapOutcome::Under))
     }
 
-    async fn write_gates(&self, id: BucketId, open_state: Gate, state: GateState) -> Result<GateOutcome, StoreError> {
+    async fn write_gates(&self, id: BucketId, contents: Contents, state: GateState) -> Result<GateOutcome, StoreError> {
         let (index_result, items_result) = tokio::join!(
-            self.set_gate(id, state.gate.combined(open_state), state.ballot),
+            self.set_gate(id, state.gate.combined(contents.open_gate), state.ballot),
             self.set_item_gates(id, state.gate.is_closed(), state.ballot)
         );
         match index_result.and(items_result) {
@@ -163,19 +165,24 @@ impl Buckets {
     async fn find_contents(
         &self,
         id: BucketId,
-        open_state: Gate,
+        contents: Contents,
         ballot: Stamp,
     ) -> Result<Option<Vec<RowKey>>, StoreError> {
         let index = BucketIndex::from_id(id);
-        let found = match self.find_live_rows(index, index.objects_from(b""), ballot).await? {
-            None if open_state.is_versioned() => self.find_live_rows(index, index.versions(), ballot).await?,
-            found => found,
-        };
-        if found.is_some() || !self.marked.contains(id) {
-            return Ok(found);
+        for table in contents.tables::<NodeRules>() {
+            let found = match table {
+                Table::Objects => self.find_live_rows(index, index.objects_from(b""), ballot).await?,
+                Table::Versions => self.find_live_rows(index, index.versions(), ballot).await?,
+                Table::Items => {
+                    let items = ItemClient::new(&self.coordinator).emptiness(id, ballot).await;
+                    (items.map_err(read_failed)? == Emptiness::Live).then(Vec::new)
+                }
+            };
+            if found.is_some() {
+                return Ok(found);
+            }
         }
-        let items = ItemClient::new(&self.coordinator).emptiness(id, ballot).await;
-        Ok((items.map_err(read_failed)? == Emptiness::Live).then(Vec::new))
+        Ok(None)
     }
 
     async fn find_live_rows(

@@ -37,10 +37,16 @@ pub(crate) enum BucketStatus {
 }
 
 impl Buckets {
-    /// Validates a read: fails if it saw a closed gate and the bucket has been deleted. The gate of a deleted bucket is
-    /// closed on a majority, so every quorum sees it.
+    /// Validates a read that treated the bucket as unversioned, like [`Self::check_gate`]. Returns false if it must be
+    /// repeated as a versioned one.
+    pub(crate) async fn check_unversioned_read(&self, bucket: &BucketInfo, gate: Gate) -> Result<bool, StoreError> {
+        self.check_gate(bucket, gate).await?;
+        Ok(!gate.effect_on_read::<NodeRules>().needs_versioning)
+    }
+
+    /// Validates a read whose replies reported `gate`: fails if the bucket has been deleted.
     pub(crate) async fn check_gate(&self, bucket: &BucketInfo, gate: Gate) -> Result<(), StoreError> {
-        match gate.is_closed() {
+        match gate.effect_on_read::<NodeRules>().checks_bucket {
             false => Ok(()),
             // Boxed, so that other reads do not carry its state.
             true => match Box::pin(self.reopen(bucket)).await? {

@@ -10,12 +10,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use trellis_cluster::{ClusterError, GATE_OP, RecoveryState, SINCE_ITEMS, Target, has_items};
 use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
-use trellis_spec::gate::Gate;
+use trellis_spec::gate::{Gate, admits_change};
 use trellis_spec::layout::LayoutVersion;
 use trellis_spec::register::Content;
-use trellis_spec::row::{Address, BucketId, BucketState, Row};
+use trellis_spec::row::{Address, BucketId, Row};
 use trellis_spec::stamp::Stamp;
 
 use super::Buckets;
@@ -101,7 +102,7 @@ impl Buckets {
             if stored.row.has_items() {
                 return Ok(());
             }
-            if stored.row.bucket.state != BucketState::Active {
+            if !admits_change::<NodeRules>(&stored.row.bucket.state) {
                 return Err(self.closed_gate_error(bucket).await);
             }
             require_format(coordinator, SINCE_ITEMS).await?;

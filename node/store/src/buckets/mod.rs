@@ -27,12 +27,14 @@ use std::sync::Arc;
 
 use trellis_cluster::{Coordinator, SINCE_CONTENT_ADDRESSING, Swapped, Target};
 use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::{Access, AccessKey, BucketId as InfoId, BucketInfo, BucketName, Grant};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::Timestamp;
 use trellis_s3api::settings::Settings;
 use trellis_s3api::settings::consistency::ContentAddressing;
 use trellis_s3api::store::Origin;
+use trellis_spec::gate::admits_change;
 use trellis_spec::recovery::LifecycleConfirmation;
 use trellis_spec::register::{Accepted, Content, Fetch, OpId};
 use trellis_spec::row::{self as rows, Address, BucketId, BucketState, Guard, Row, Swap};
@@ -349,9 +351,9 @@ impl Buckets {
             stored = self.stored_bucket(id).await?.ok_or(StoreError::NoSuchBucket)?;
         }
         match stored.row.bucket.state {
-            BucketState::Active => Ok(stored),
+            state if admits_change::<NodeRules>(&state) => Ok(stored),
             // The deletion will soon succeed or fail.
-            BucketState::Deleting { .. } => Err(StoreError::SlowDown),
+            BucketState::Active | BucketState::Deleting { .. } => Err(StoreError::SlowDown),
             BucketState::Deleted => Err(StoreError::NoSuchBucket),
         }
     }

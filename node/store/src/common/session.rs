@@ -1,6 +1,7 @@
 //! Session tokens, with which a client makes sure that a [local read](trellis_spec::local) is no older than its
 //! previous request. A token encodes the Paxos ballot of one row.
 
+use trellis_env::seeded::NodeRules;
 use trellis_s3api::reads::SessionToken;
 use trellis_spec::local::Token;
 use trellis_spec::row::Address;
@@ -19,16 +20,15 @@ pub(crate) fn client_token(row: &Address, token: Token) -> SessionToken {
     }
 }
 
-/// Converts a client's token into the requirement for a read of `row`. A token of another row requires a quorum read,
-/// because ballots of different rows cannot be compared. A key changes its row when it is first written with
-/// versioning.
+/// Converts a client's token into the requirement for a read of `row`.
 pub(crate) fn row_token(row: &Address, token: Option<SessionToken>) -> Token {
     match token {
         None => Token::None,
-        Some(SessionToken::Position { key, order }) if key == row_id(row) => {
-            Token::Ballot(Stamp::new((order >> 64) as u64, order as u64))
+        Some(SessionToken::Position { key, order }) => {
+            let ballot = Stamp::new((order >> 64) as u64, order as u64);
+            Token::Ballot(ballot).for_row::<_, NodeRules>(key, row_id(row))
         }
-        Some(SessionToken::Position { .. } | SessionToken::Quorum) => Token::Quorum,
+        Some(SessionToken::Quorum) => Token::Quorum,
     }
 }
 

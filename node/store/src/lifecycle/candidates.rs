@@ -4,16 +4,18 @@
 //! their [stamps](trellis_spec::stamp).
 
 use trellis_cluster::Coordinator;
+use trellis_env::seeded::NodeRules;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
 use trellis_spec::gate::GateState;
+use trellis_spec::lifecycle::{History, Policy};
 use trellis_spec::register::Cell;
 use trellis_spec::row::{Object, Row, RowKey, UploadId, successor};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{Snapshot, Version, Window};
 
 use super::STEP_ROWS;
-use super::rules::{History, Rules};
+use super::rules::Rules;
 use crate::common::index::BucketIndex;
 use crate::listing::scan::just_after;
 
@@ -82,7 +84,8 @@ pub(super) fn scan(
         }
         let Some(key) = parse_key(&name) else { continue };
         let mut versions = live_versions(&snapshot, below).into_iter();
-        let is_due = versions.any(|version| history.visit(rules, &key, version).is_some());
+        let policy = rules.for_key(&key);
+        let is_due = versions.any(|version| policy.action(version, history.visit::<NodeRules>(version)).is_some());
         match snapshot.bound {
             Some(_) if is_due => {
                 candidates.push(Candidate::Versions(key));
@@ -92,7 +95,7 @@ pub(super) fn scan(
                 let below = Window::at_or_below(bound, 1).below;
                 return Ok((candidates, Some(Cursor::Below(name, below, Box::new(history)))));
             }
-            None if is_due || history.expired_marker(rules, &key).is_some() => {
+            None if is_due || history.expired_marker::<_, NodeRules>(&policy).is_some() => {
                 candidates.push(Candidate::Versions(key));
             }
             None => {}

@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use trellis_cluster::{Amount, Coordinator, Worker};
 use trellis_env::boxed;
-use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{ObjectKey, Timestamp};
@@ -194,7 +193,7 @@ impl LifecycleWorker {
     ) -> Result<u64, StoreError> {
         let result = match self.uploads.stored_upload(bucket, key, upload).await {
             Ok(stored) if rules.is_upload_due(key, &stored.row) => {
-                self.uploads.abort_stored(bucket, key, &stored).await.map(|()| true)
+                self.uploads.abort_stored(&stored).await.map(|()| true)
             }
             stored => stored.map(|_| false),
         };
@@ -207,8 +206,7 @@ impl LifecycleWorker {
         let mut fetch = Fetch::Head;
         let (content, cause, current) = loop {
             let found = self.coordinator.read_row(&target, fetch).await.map_err(read_failed)?;
-            self.buckets.check_gate(bucket, found.gate).await?;
-            if found.gate.invalidates_unversioned_read::<NodeRules>() {
+            if !self.buckets.check_unversioned_read(bucket, found.gate).await? {
                 return self.apply_to_versions(bucket, key).await;
             }
             let Some(mut accepted) = found.accepted else {

@@ -26,7 +26,7 @@ use crate::common::ids::{format_upload_id, parse_upload_id};
 use crate::common::index::BucketIndex;
 use crate::object::{Objects, attributes};
 use crate::read_failed;
-use crate::uploads::{Uploads, is_unfinished};
+use crate::uploads::Uploads;
 use crate::versions::convert::stored_id;
 
 /// The minimum number of rows to request. In a range with many tombstones, even a short page must read many rows.
@@ -71,7 +71,7 @@ impl Objects {
         };
         let live_page =
             first_live_rows::<Summary>(&self.coordinator, &self.buckets, bucket, from, &prefix, scan.limit).await?;
-        if live_page.gate.invalidates_unversioned_read::<NodeRules>() {
+        if live_page.gate.effect_on_read::<NodeRules>().needs_versioning {
             return Ok(None);
         }
         let key = |mut row_key: RowKey| {
@@ -269,5 +269,5 @@ pub(crate) fn listed_object(key: String, summary: Summary, etags: &EtagKey) -> O
 }
 
 fn open_upload(row: &Row) -> Option<&Upload> {
-    row.upload().filter(|upload| is_unfinished(upload))
+    row.upload().filter(|upload| upload.is_unfinished())
 }

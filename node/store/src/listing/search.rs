@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use trellis_cluster::{ClusterError, KeyPage, hit};
 use trellis_env::boxed;
-use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::search::{FoundObject, Search, SearchPage};
@@ -71,8 +70,7 @@ impl Searcher<'_> {
         while from.starts_with(prefix.as_bytes()) {
             let max_matches = limit.saturating_sub(page.objects.len());
             let round = self.round(versioning, &from, max_matches).await.map_err(read_failed)?;
-            buckets.check_gate(self.bucket, round.gate).await?;
-            if versioning.is_none() && round.gate.invalidates_unversioned_read::<NodeRules>() {
+            if !buckets.check_unversioned_read(self.bucket, round.gate).await? && versioning.is_none() {
                 versioning = Some(self.objects.versions.state(self.bucket).await?.gate);
                 continue;
             }

@@ -12,6 +12,7 @@ use trellis_spec::gate::null_lock_needs_all_replicas;
 use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{Object, ObjectChange, Row};
 use trellis_spec::version::lock::Lock;
+use trellis_spec::version::pin::Clause;
 use trellis_spec::version::{Condition, VersionId};
 
 use super::Objects;
@@ -29,7 +30,7 @@ impl Objects {
         &'a self,
         object_ref: ObjectRef<'a>,
         (id, object): (VersionId, &Object),
-        change: ObjectChange,
+        (change, clause): (ObjectChange, Clause),
         cause: ChangeCause,
     ) -> Result<Option<FoundVersion>, StoreError> {
         let (ObjectRef { bucket, key, .. }, op) = (object_ref, self.coordinator.fresh_op());
@@ -38,10 +39,7 @@ impl Objects {
             .record_version(bucket, key, id, op, change.amend(object), cause)
             .await?;
         let command = KeyCommand::Amend(id, change);
-        let (outcome, stamp) = self
-            .versions
-            .run_with(bucket, key, command, KeyOptions::default)
-            .await?;
+        let (outcome, stamp) = self.versions.run_with_clause(bucket, key, command, clause).await?;
         let KeyOutcome::Amended(version) = outcome else {
             event.report_aborted();
             return match outcome {

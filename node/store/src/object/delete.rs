@@ -1,6 +1,6 @@
 //! Deletes objects and versions.
 
-use trellis_cluster::{KeyCommand, KeyOptions, KeyOutcome};
+use trellis_cluster::{KeyCommand, KeyOutcome};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
@@ -12,6 +12,7 @@ use trellis_spec::derived::Requester;
 use trellis_spec::register::{Content, OpId};
 use trellis_spec::row::{Object, ObjectChange};
 use trellis_spec::version::lock::Bypass;
+use trellis_spec::version::pin::Clause;
 use trellis_spec::version::{Version, VersionId};
 
 use super::Objects;
@@ -30,6 +31,8 @@ pub struct VersionDeletion {
     pub id: VersionId,
     pub bypass: Bypass,
     pub condition: Option<ObjectChange>,
+    /// The clause of an expiry. Any other deletion passes on the version's [pin](trellis_spec::version::pin).
+    pub(crate) clause: Option<Clause>,
     pub(crate) cause: ChangeCause,
 }
 
@@ -71,6 +74,7 @@ impl Objects {
                     id,
                     bypass: stored_bypass(request.bypass),
                     condition: self.committer.version_condition(condition),
+                    clause: None,
                     cause: ChangeCause::Delete,
                 };
                 match self.delete_version(bucket, key, deletion).await? {
@@ -183,11 +187,15 @@ impl Objects {
         let mut attempts = 0;
         let (outcome, stamp) = loop {
             attempts += 1;
-            match self
-                .versions
-                .run_with(bucket, key, command.clone(), KeyOptions::default)
-                .await
-            {
+            let result = match deletion.clause {
+                Some(clause) => {
+                    self.versions
+                        .run_with_clause(bucket, key, command.clone(), clause)
+                        .await
+                }
+                None => self.versions.delete_passing_pin(bucket, key, &command).await,
+            };
+            match result {
                 // A retry could delete a newer null version.
                 Err(StoreError::OutcomeUnknown) if attempts < DELETE_ATTEMPTS && id != VersionId::Null => {}
                 Err(error @ StoreError::Unavailable(_)) if attempts == 1 && is_plain_request => {

@@ -8,12 +8,12 @@ use std::time::Duration;
 use trellis_cluster::Hold;
 use trellis_cluster::events::ChangeGuard;
 use trellis_env::boxed;
-use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{InternalMetadataChange, ObjectInfo, ObjectKey};
 use trellis_spec::register::{Content, Fetch, OpId};
 use trellis_spec::row::{Object, ObjectChange, Row};
+use trellis_spec::version::pin::Clause;
 use trellis_spec::version::{Condition, VersionId};
 
 use super::Objects;
@@ -79,7 +79,12 @@ impl Objects {
         };
         let (cause, mut was_uncertain) = (ChangeCause::of_headers(change), false);
         loop {
-            let result = self.amend(object_ref, (id, &original.object), amendment.clone(), cause);
+            let result = self.amend(
+                object_ref,
+                (id, &original.object),
+                (amendment.clone(), Clause::None),
+                cause,
+            );
             match result.await {
                 Ok(amended) => return amended.ok_or_else(unexpected),
                 Err(StoreError::OutcomeUnknown) if clock.monotonic() < deadline => was_uncertain = true,
@@ -124,8 +129,12 @@ impl Objects {
             };
             let found = self.coordinator.read_row_holding(&target, Fetch::Full, &hold).await;
             let found = found.map_err(|error| mask_error(read_failed(error)))?;
-            self.buckets.check_gate(bucket, found.gate).await.map_err(mask_error)?;
-            if found.gate.invalidates_unversioned_read::<NodeRules>() {
+            if !self
+                .buckets
+                .check_unversioned_read(bucket, found.gate)
+                .await
+                .map_err(mask_error)?
+            {
                 return if was_uncertain {
                     Err(StoreError::OutcomeUnknown)
                 } else {

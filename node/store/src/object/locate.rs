@@ -1,6 +1,5 @@
 //! Finds the version of an object that a request addresses, in a bucket with or without versioning.
 
-use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{ObjectInfo, ObjectKey};
@@ -172,8 +171,11 @@ impl Objects {
             .read_row(&target, fetch)
             .await
             .map_err(to_store_error)?;
-        self.buckets.check_gate(object_ref.bucket, found.gate).await?;
-        if found.gate.invalidates_unversioned_read::<NodeRules>() {
+        if !self
+            .buckets
+            .check_unversioned_read(object_ref.bucket, found.gate)
+            .await?
+        {
             return Ok(None);
         }
         let is_null = object_ref.id.is_none_or(|id| id == VersionId::Null);

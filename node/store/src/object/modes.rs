@@ -15,7 +15,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{ObjectInfo, ObjectKey};
 use trellis_s3api::reads::{Guarantee, Observed, SessionToken};
 use trellis_s3api::settings::Settings;
-use trellis_spec::local::{Mode, Token};
+use trellis_spec::local::{self, Connectivity, Mode, Policy, Token};
 use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{Address, Body};
 use trellis_spec::version::RowId;
@@ -37,37 +37,34 @@ struct ModalRead<'a> {
     target: &'a Target,
 }
 
-/// Whether a quorum is reachable.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Connectivity {
-    Online,
-    Offline,
-}
-
 impl ModalRead<'_> {
-    /// The mode in which a single replica may serve the read, if there is one.
-    fn mode(self, connectivity: Connectivity) -> Option<Mode> {
+    /// The bucket's settings for local reads, if it allows them.
+    fn policy(self) -> Option<Policy> {
         let consistency = self.settings.consistency();
-        let is_extended = connectivity == Connectivity::Offline && consistency.offline_s > 0;
-        let bound_ms = u64::from(consistency.max_stale_s) * 1000;
-        let max_stale_ms = match is_extended {
-            true => consistency.offline_limit_ms(),
-            false => bound_ms,
-        };
-        Some(match self.guarantee {
-            _ if !consistency.allows_local_reads() => return None,
-            Guarantee::Linearizable => return None,
-            Guarantee::Bounded if is_extended => Mode::Offline { max_stale_ms },
-            Guarantee::Bounded => Mode::Bounded { max_stale_ms },
-            Guarantee::Session(token) => Mode::Session {
-                max_stale_ms: bound_ms,
-                token: row_token(&self.target.address, token),
-            },
-            Guarantee::ContentAddressed => match self.settings.content_addressing()?.allow_delete {
-                true => Mode::Immutable { max_stale_ms },
-                false => Mode::Immutable { max_stale_ms: u64::MAX },
-            },
+        consistency.allows_local_reads().then(|| Policy {
+            max_stale_ms: u64::from(consistency.max_stale_s) * 1000,
+            offline_limit_ms: (consistency.offline_s > 0).then(|| consistency.offline_limit_ms()),
+            is_permanent: (self.settings.content_addressing()).is_some_and(|addressing| !addressing.allow_delete),
         })
+    }
+
+    /// The modes in which a single replica may serve the read: that for the target, and that for a legacy version,
+    /// which has its own row and therefore its own tokens.
+    fn modes(self, connectivity: Connectivity) -> Option<(Mode, Mode)> {
+        let policy = self.policy()?;
+        let mode = |guarantee| policy.mode::<NodeRules>(guarantee, connectivity);
+        let guarantee = match self.guarantee {
+            Guarantee::Linearizable => local::Guarantee::Linearizable,
+            Guarantee::Bounded => local::Guarantee::Bounded,
+            Guarantee::ContentAddressed => {
+                (self.settings.content_addressing()).map(|_| local::Guarantee::ContentAddressed)?
+            }
+            Guarantee::Session(token) => {
+                let session = |row: &Address| mode(local::Guarantee::Session(row_token(row, token)));
+                return session(&self.target.address).zip(session(&self.reported_row(true)));
+            }
+        };
+        mode(guarantee).map(|mode| (mode, mode))
     }
 
     /// The row that a report is about.
@@ -82,22 +79,8 @@ impl ModalRead<'_> {
         }
     }
 
-    /// The mode for a report about a legacy version, which has its own row and therefore its own tokens.
-    fn legacy_mode(self, mode: Mode) -> Mode {
-        match (mode, self.guarantee) {
-            (Mode::Session { max_stale_ms, .. }, Guarantee::Session(token)) => Mode::Session {
-                max_stale_ms,
-                token: row_token(&self.reported_row(true), token),
-            },
-            _ => mode,
-        }
-    }
-
     fn to_observed(self, LocalRow { report, is_legacy }: LocalRow) -> Observed<FoundVersion> {
-        // An offline read may return a value that is never chosen, and whose ballot then implies nothing about later
-        // values.
-        let confirmed_row = report.accepted.as_ref().filter(|_| report.is_confirmed);
-        let token = client_token(&self.reported_row(is_legacy), Token::of::<_, NodeRules>(confirmed_row));
+        let token = client_token(&self.reported_row(is_legacy), report.token::<NodeRules>());
         let result = match report.agrees {
             Some(_) => {
                 let version = report.accepted.and_then(|row| match row.content {
@@ -197,22 +180,23 @@ impl Objects {
     }
 
     async fn read_local(&self, read: ModalRead<'_>, connectivity: Connectivity) -> Option<Observed<FoundVersion>> {
-        let mode = read.mode(connectivity)?;
+        let modes = read.modes(connectivity)?;
         let replicas = match connectivity {
             Connectivity::Online => Replicas::Nearest,
             Connectivity::Offline => Replicas::Connected,
         };
-        let modes = (mode, read.legacy_mode(mode));
         let row = self.coordinator.read_local(read.target, read.fetch, modes, replicas);
         Some(read.to_observed(row.await?))
     }
 
     /// Whether the object may have been replaced so long ago that a node with a full disk has collected its blocks.
     fn may_have_lost_blocks(&self, read: ModalRead<'_>, local: &Observed<FoundVersion>) -> bool {
-        let grace = Duration::from_millis(self.coordinator.limits.collect_grace_full_ms);
+        let periods = self.coordinator.limits.grace_periods();
+        let is_too_stale = |staleness: Duration| !periods.covers_staleness::<NodeRules>(staleness.as_millis() as u64);
         let has_blocks = |version: &FoundVersion| !matches!(version.object.body, Body::Inline(_));
-        let is_permanent = (read.settings.content_addressing()).is_some_and(|addressing| !addressing.allow_delete);
-        local.staleness > Some(grace) && local.result.as_ref().is_ok_and(has_blocks) && !is_permanent
+        local.staleness.is_some_and(is_too_stale)
+            && local.result.as_ref().is_ok_and(has_blocks)
+            && read.policy().is_none_or(|policy| !policy.is_permanent)
     }
 
     /// Reads linearizably, and confirms the row so that the next read can be local.

@@ -5,7 +5,7 @@
 //! 1. The *claim* moves the upload's row from open to completing, which fixes the parts, the operation ID and the
 //!    version.
 //! 2. The object's row is written under that operation ID. The request's condition is evaluated on this row; if it
-//!    fails, the upload is reopened.
+//!    fails, the upload is reopened, unless the claim was taken over from another request.
 //! 3. The upload's row moves to completed.
 //!
 //! To save round trips, the Paxos promises for each change of the upload's row are collected while its new value is
@@ -19,6 +19,7 @@ use futures_util::future::{try_join, try_join_all};
 use tokio::sync::oneshot;
 use trellis_cluster::{ClusterError, Swapped, Target, object_row};
 use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
@@ -29,12 +30,13 @@ use trellis_spec::row::{
     Address, Body, Completion, Manifest, NeededBy, Object, Swap, Upload, UploadId as RowUploadId, UploadState,
 };
 use trellis_spec::stamp::Stamp;
+use trellis_spec::upload::{CompletionStep, FenceOutcome};
 use trellis_spec::version::VersionId;
 use trellis_spec::version::lock::Lock;
 
 use super::assembly::Request;
 use super::versioned::EarlierAttempts;
-use super::{FenceOutcome, StoredUpload, Uploads};
+use super::{StoredUpload, Uploads};
 use crate::body::download::PageReads;
 use crate::body::ingest::write_pages;
 use crate::body::parts::{StoredPart, stored_parts};
@@ -59,6 +61,8 @@ struct Plan {
     completion: Completion,
     /// The pages of the manifest; empty if they are already stored.
     pages: Vec<Manifest>,
+    /// Whether the upload is opened again if the condition fails.
+    reopens: bool,
     /// The reservation within the bucket's quota.
     #[expect(dead_code, reason = "held only to be released on drop")]
     quota_permit: QuotaPermit,
@@ -201,8 +205,8 @@ impl Uploads {
         let (mut upload, (parts, _)) = try_join(upload, stored_parts(&self.coordinator, id, 0, usize::MAX)).await?;
         self.mark_if_versioned(bucket, &mut upload).await?;
         let fingerprint = self.request_digest(&upload, request.completion);
-        match upload.row.state.clone() {
-            UploadState::Open => match self.plan_new((bucket, key), upload, &parts, request).await {
+        match upload.row.completion_step::<NodeRules>(fingerprint) {
+            CompletionStep::Start => match self.plan_new((bucket, key), upload, &parts, request).await {
                 // The upload may have been aborted, and its parts collected, after its row was read.
                 Err(error @ StoreError::InvalidPart { .. }) => {
                     match self.stored_upload(bucket, key, id).await?.row.state {
@@ -219,14 +223,10 @@ impl Uploads {
                 }
                 Err(error) => Err(error.into()),
             },
-            UploadState::Completing(earlier) if earlier.asked == fingerprint => {
-                Ok(self.plan_takeover(bucket, key, upload, earlier).await?)
-            }
-            UploadState::Completed(completion) if completion.asked == fingerprint => {
-                Err(ClaimError::Completed(completion))
-            }
-            UploadState::Completing(_) => Err(ClaimError::Failed(StoreError::SlowDown)),
-            UploadState::Completed(_) | UploadState::Aborted => Err(ClaimError::Failed(StoreError::NoSuchUpload)),
+            CompletionStep::TakeOver(earlier) => Ok(self.plan_takeover(bucket, key, upload, earlier).await?),
+            CompletionStep::Repeat(completion) => Err(ClaimError::Completed(completion)),
+            CompletionStep::Busy => Err(ClaimError::Failed(StoreError::SlowDown)),
+            CompletionStep::Finished => Err(ClaimError::Failed(StoreError::NoSuchUpload)),
         }
     }
 
@@ -249,7 +249,7 @@ impl Uploads {
     ) -> Result<Plan, StoreError> {
         let row = BucketIndex::of(bucket).object(key).address.key;
         let (object, pages) = self.assemble((key, &row), &upload, parts, request).await?;
-        let (stamp, until) = self.claim_stamp((bucket, key), &mut upload, Stamp::ZERO).await;
+        let (stamp, until) = self.claim_stamp((bucket, key), &mut upload).await;
         let completion = Completion {
             op: self.coordinator.fresh_op(),
             asked: self.request_digest(&upload, request.completion),
@@ -258,6 +258,7 @@ impl Uploads {
             until,
         };
         Ok(Plan {
+            reopens: upload.row.reopens_after_rejection::<NodeRules>(),
             upload,
             completion,
             pages,
@@ -275,13 +276,13 @@ impl Uploads {
         earlier: Completion,
     ) -> Result<Plan, StoreError> {
         if !self.has_pages(&earlier.object).await? {
-            if self.fence_completion(bucket, key, &upload, &earlier).await? == FenceOutcome::Void {
+            if self.fence_completion(&upload).await? == FenceOutcome::Void {
                 self.change_state(&upload, self.coordinator.fresh_op(), UploadState::Open)
                     .await?;
             }
             return Err(StoreError::SlowDown);
         }
-        let (stamp, until) = self.claim_stamp((bucket, key), &mut upload, earlier.stamp).await;
+        let (stamp, until) = self.claim_stamp((bucket, key), &mut upload).await;
         let completion = Completion {
             stamp,
             until,
@@ -289,6 +290,7 @@ impl Uploads {
         };
         let pages = Vec::new();
         Ok(Plan {
+            reopens: upload.row.reopens_after_rejection::<NodeRules>(),
             upload,
             completion,
             pages,
@@ -310,16 +312,8 @@ impl Uploads {
 
     /// Returns a unique [stamp](trellis_spec::stamp) (the ballot under which the object will be written) for a claim,
     /// and the claim's deadline.
-    ///
-    /// The stamp exceeds those of all earlier attempts by any node, so a value that they left on a minority cannot
-    /// supersede this attempt's write. The upload's row keeps the latest deadline of all attempts, because clocks
-    /// differ and an earlier attempt may only be stalled.
-    async fn claim_stamp(
-        &self,
-        (bucket, key): (&BucketInfo, &ObjectKey),
-        upload: &mut StoredUpload,
-        above: Stamp,
-    ) -> (Stamp, u64) {
+    async fn claim_stamp(&self, (bucket, key): (&BucketInfo, &ObjectKey), upload: &mut StoredUpload) -> (Stamp, u64) {
+        let above = upload.row.last_claim::<NodeRules>();
         let row = BucketIndex::of(bucket).object(key).address;
         let above = match self.coordinator.deadline_extension_us(&row).await {
             0 => above,
@@ -327,8 +321,7 @@ impl Uploads {
         };
         let valid_us = self.coordinator.limits.completion_valid_ms.saturating_mul(1000);
         let stamp = self.coordinator.stamp(above);
-        upload.row.until = upload.row.until.max(stamp.time.saturating_add(valid_us));
-        (stamp, upload.row.until)
+        (stamp, upload.row.extend_deadline::<NodeRules>(stamp, valid_us))
     }
 
     /// Writes the object, and records that in the upload's row before the client gets a response. Each claim has a
@@ -358,8 +351,10 @@ impl Uploads {
                 }
                 Err(CompletionError::Failed(_)) => return Err(StoreError::OutcomeUnknown),
                 Err(CompletionError::Rejected(current)) => {
-                    self.change_state(&plan.upload, self.coordinator.fresh_op(), UploadState::Open)
-                        .await?;
+                    if plan.reopens {
+                        self.change_state(&plan.upload, self.coordinator.fresh_op(), UploadState::Open)
+                            .await?;
+                    }
                     condition.holds(current.as_ref())?;
                     return Err(StoreError::PreconditionFailed);
                 }
@@ -410,9 +405,7 @@ impl Uploads {
     /// Renews the claim with a later stamp, if this request still holds it.
     async fn renew_claim(&self, bucket: &BucketInfo, key: &ObjectKey, mut plan: Plan) -> Result<Plan, StoreError> {
         self.mark_if_versioned(bucket, &mut plan.upload).await?;
-        (plan.completion.stamp, plan.completion.until) = self
-            .claim_stamp((bucket, key), &mut plan.upload, plan.completion.stamp)
-            .await;
+        (plan.completion.stamp, plan.completion.until) = self.claim_stamp((bucket, key), &mut plan.upload).await;
         let (op, state) = (
             self.coordinator.fresh_op(),
             UploadState::Completing(plan.completion.clone()),

@@ -1,26 +1,23 @@
 //! Aborts idle multipart uploads, and counts the unfinished ones for the status.
 //!
-//! Every node periodically scans the uploads whose rows it stores, at a limited rate. An upload is idle if neither its
-//! row nor any part has been written for `upload_idle_s`. It is aborted in the same way as by a client, with a
-//! compare-and-swap on its row.
-//!
-//! Parts are separate rows, so a part in flight is invisible for up to `upload_valid_s`. A part that starts when the
-//! upload's row is older than half of `upload_idle_s` therefore rewrites that row unchanged (`Uploads::renew`). An
-//! upload is aborted only after every part that started before the row reached that age has finished or timed out.
+//! Every node periodically scans the uploads whose rows it stores, at a limited rate. An upload that
+//! [has expired](trellis_spec::upload::IdlePeriods) is aborted in the same way as by a client, with a compare-and-swap on
+//! its row.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use trellis_cluster::{Amount, Coordinator, Limits, Swapped, Worker};
+use trellis_cluster::{Amount, Coordinator, Swapped, Worker};
 use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
 use trellis_spec::layout::Partition;
 use trellis_spec::register::{Accepted, Cell};
-use trellis_spec::row::{BucketId, BucketState, Row, RowKey, Upload, UploadId, UploadState, bucket_of, successor};
+use trellis_spec::row::{BucketId, BucketState, Row, RowKey, Upload, UploadId, bucket_of, successor};
 
-use super::{StoredUpload, Uploads, is_unfinished};
+use super::{StoredUpload, Uploads};
 use crate::body::parts::stored_parts;
 use crate::buckets::{Buckets, info};
 use crate::common::index::BucketIndex;
@@ -51,40 +48,6 @@ struct Candidate {
     bucket: BucketId,
     key: ObjectKey,
     upload: UploadId,
-}
-
-/// The periods that determine when an idle upload is aborted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct IdlePeriods {
-    /// An upload is idle after this time without a write.
-    idle_us: u64,
-    /// A part that starts when the upload's row is older than this rewrites the row.
-    renew_after_us: u64,
-    /// Once the row is older than this, no invisible part can still be in flight.
-    parts_finished_after_us: u64,
-}
-
-impl IdlePeriods {
-    /// Returns `None` if idle uploads are never aborted.
-    pub fn of(limits: &Limits) -> Option<Self> {
-        /// Clock skew applies three times: to the node that writes the part, to its stamp, and to the node that scans.
-        const SKEWS: u64 = 3;
-        let idle_us = limits.upload_idle_s.saturating_mul(1_000_000);
-        let renew_after_us = idle_us / 2;
-        let part_us = limits.upload_valid_s.saturating_mul(1_000_000);
-        let skew_us = limits.clock_skew_max_ms.saturating_mul(1000 * SKEWS);
-        (idle_us > 0).then_some(IdlePeriods {
-            idle_us,
-            renew_after_us,
-            parts_finished_after_us: renew_after_us.saturating_add(part_us).saturating_add(skew_us),
-        })
-    }
-
-    /// Whether an upload has expired, given the times at which its row and its newest part were written.
-    pub fn has_expired(&self, now_us: u64, row_us: u64, part_us: u64) -> bool {
-        let age_us = |since_us: u64| now_us.saturating_sub(since_us);
-        age_us(row_us.max(part_us)) > self.idle_us && age_us(row_us) > self.parts_finished_after_us
-    }
 }
 
 /// The worker that counts unfinished uploads and aborts idle ones.
@@ -178,8 +141,12 @@ impl UploadExpiry {
         let range = replica.cells().scan(epoch, from, end.as_deref(), STEP_ROWS, max_bytes);
         let range = range.map_err(|error| StoreError::Internal(error.to_string()))?.value;
         let rows = range.cells.into_iter();
-        let is_unfinished_upload =
-            |cell: &Cell<Row>| cell.accepted.as_ref().and_then(upload_in).is_some_and(is_unfinished);
+        let is_unfinished_upload = |cell: &Cell<Row>| {
+            cell.accepted
+                .as_ref()
+                .and_then(upload_in)
+                .is_some_and(Upload::is_unfinished)
+        };
         let unfinished = rows.filter(|(_, cell)| is_unfinished_upload(cell));
         let keys = unfinished.map(|(key, _)| self.coordinator.logical_key(partition, &key));
         let candidates = keys.filter_map(|key| candidate(&key)).collect();
@@ -208,7 +175,7 @@ impl UploadExpiry {
             .stored_upload(bucket, &candidate.key, candidate.upload)
             .await
         {
-            Ok(upload) if is_unfinished(&upload.row) => upload,
+            Ok(upload) if upload.row.is_unfinished() => upload,
             Ok(_) | Err(StoreError::NoSuchUpload | StoreError::NoSuchBucket) => return Ok(()),
             Err(error) => return Err(error),
         };
@@ -216,9 +183,10 @@ impl UploadExpiry {
         let (parts, _) = stored_parts(&self.coordinator, candidate.upload, 0, usize::MAX).await?;
         let parts = || parts.values().flatten().map(|part| &part.info);
         let newest_ms = parts().map(|part| part.modified.ms()).max().unwrap_or_default();
-        let periods = IdlePeriods::of(&self.coordinator.limits);
+        let periods = self.coordinator.limits.idle_periods();
         let part_us = newest_ms.saturating_mul(1000);
-        let is_idle = periods.is_some_and(|periods| periods.has_expired(now_us, upload.written_us, part_us));
+        let is_idle =
+            periods.is_some_and(|periods| periods.has_expired::<NodeRules>(now_us, upload.written_us, part_us));
         if is_idle && self.coordinator.allows_deletion() && self.abort_idle(bucket, &candidate.key, &upload).await {
             return Ok(());
         }
@@ -232,7 +200,7 @@ impl UploadExpiry {
     /// Aborts an idle upload, and returns whether it no longer exists. The abort fails if the row has changed since it
     /// was read.
     async fn abort_idle(&self, bucket: &BucketInfo, key: &ObjectKey, upload: &StoredUpload) -> bool {
-        match self.uploads.abort_stored(bucket, key, upload).await {
+        match self.uploads.abort_stored(upload).await {
             Ok(()) => {
                 let (bucket, key) = (bucket.name.as_str(), key.as_str());
                 tracing::info!(
@@ -262,9 +230,9 @@ impl Uploads {
     /// Rewrites an old upload row before a part is stored, so that the upload does not appear idle while the part is in
     /// flight. If the rewrite fails, the part is still stored.
     pub(crate) async fn renew(&self, upload: &StoredUpload) -> Result<(), StoreError> {
-        let age_us = self.coordinator.creation_us().saturating_sub(upload.written_us);
-        let periods = IdlePeriods::of(&self.coordinator.limits);
-        if periods.is_none_or(|periods| age_us <= periods.renew_after_us) {
+        let now_us = self.coordinator.creation_us();
+        let periods = self.coordinator.limits.idle_periods();
+        if periods.is_none_or(|periods| !periods.needs_renewal::<NodeRules>(now_us, upload.written_us)) {
             return Ok(());
         }
         let (op, swap) = (
@@ -276,7 +244,7 @@ impl Uploads {
         match rewrite.await {
             // Either another part has renewed the row, or the upload no longer accepts parts.
             Ok(Swapped::Refused(current)) => match current.as_ref().and_then(upload_in) {
-                Some(current) if current.state == UploadState::Open => Ok(()),
+                Some(current) if current.accepts_parts() => Ok(()),
                 Some(_) | None => Err(StoreError::NoSuchUpload),
             },
             Ok(Swapped::Written(_)) | Err(_) => Ok(()),

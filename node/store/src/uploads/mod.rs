@@ -1,8 +1,8 @@
 //! Multipart uploads: creating and aborting them, and storing and listing their parts.
 //!
 //! An upload's row is stored with the object rows of its bucket, and changes state only by compare-and-swap. Each write
-//! of a part is a separate immutable row in the upload's own partition. To *fence* an interrupted completion is to
-//! ensure that it has either taken effect or never will.
+//! of a part is a separate immutable row in the upload's own partition. [`trellis_spec::upload`] makes the decisions, and
+//! defines what it means to *fence* an interrupted completion.
 
 pub mod assembly;
 pub(crate) mod complete;
@@ -15,6 +15,7 @@ use std::sync::Arc;
 use futures_util::future::try_join;
 use trellis_cluster::{ClusterError, Coordinator, Swapped, Target, extended_row};
 use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
 use trellis_s3api::access::owner_of;
 use trellis_s3api::body::Body as Incoming;
 use trellis_s3api::bucket::{AccessKey, BucketInfo};
@@ -27,9 +28,10 @@ use trellis_s3api::store::{NewUpload, Origin, PartPage, PartTarget, Rest};
 use trellis_spec::block::Finding;
 use trellis_spec::register::{Content, Fetch, OpId};
 use trellis_spec::row::{
-    Address, Base, Completion, Guard, Part, Row, Swap, Upload, UploadId as RowUploadId, UploadState, VersionId,
+    Address, Base, Guard, Part, Row, Swap, Upload, UploadId as RowUploadId, UploadState, VersionId, VersionedKey,
 };
 use trellis_spec::stamp::Stamp;
+use trellis_spec::upload::{AbortStep, FenceOutcome, next_sequence, state_after_fence};
 
 use crate::body::ingest::{BlockOwner, StoredBody};
 use crate::body::parts::{StoredPart, newest_part, parts_between, stored_parts};
@@ -68,15 +70,6 @@ impl StoredUpload {
             content: Content::Value(upload_row(row)),
         }
     }
-}
-
-/// The final outcome of an interrupted completion.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FenceOutcome {
-    /// The completion can no longer take effect, and any object that it wrote no longer exists.
-    Void,
-    /// The completion's object exists.
-    Written,
 }
 
 /// Multipart uploads and their parts.
@@ -184,7 +177,7 @@ impl Uploads {
         );
         let earlier_parts = parts_between(&self.coordinator, id, from, to, usize::MAX);
         let (upload, (earlier_parts, _)) = try_join(self.stored_upload(bucket, &part.key, id), earlier_parts).await?;
-        if upload.row.state != UploadState::Open {
+        if !upload.row.accepts_parts() {
             return Err(StoreError::NoSuchUpload);
         }
         let replaced_part = earlier_parts.get(&part.number).and_then(|writes| newest_part(writes));
@@ -215,12 +208,7 @@ impl Uploads {
             upload: upload.target.address.clone(),
             number: part.number,
             version: owner.version,
-            turn: earlier_parts
-                .values()
-                .filter_map(|writes| newest_part(writes))
-                .map(|part| part.sequence.saturating_add(1))
-                .max()
-                .unwrap_or_default(),
+            turn: next_sequence(earlier_parts.values().flatten().map(|part| part.sequence)),
             modified_ms: info.modified.ms(),
             size: digests.size,
             etag: info.etag.as_str().to_owned(),
@@ -271,7 +259,7 @@ impl Uploads {
         let (parts, rest) = stored_parts(&self.coordinator, id, after, limit).await?;
         // The row is read after the parts, because some of them may already have been collected with their upload.
         let stored = self.stored_upload(bucket, key, id).await?;
-        if !is_unfinished(&stored.row) {
+        if !stored.row.is_unfinished() {
             return Err(StoreError::NoSuchUpload);
         }
         let rest = if parts.len() > limit { Rest::More } else { rest };
@@ -323,35 +311,21 @@ impl Uploads {
     ) -> Result<(), StoreError> {
         let id = parse_upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
         let stored = self.stored_upload(bucket, key, id).await?;
-        self.abort_stored(bucket, key, &stored).await
+        self.abort_stored(&stored).await
     }
 
     /// Aborts an upload if its row has not changed since it was read.
-    pub(crate) async fn abort_stored(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        stored: &StoredUpload,
-    ) -> Result<(), StoreError> {
-        match &stored.row.state {
-            UploadState::Open => {}
-            UploadState::Completing(completion) => {
-                match self.fence_completion(bucket, key, stored, completion).await? {
-                    FenceOutcome::Void => {}
-                    // No other request may ever record this, and the upload would then block its bucket permanently.
-                    FenceOutcome::Written => {
-                        let state = UploadState::Completed(completion.clone());
-                        self.change_state(stored, self.coordinator.fresh_op(), state).await?;
-                        return Err(StoreError::NoSuchUpload);
-                    }
-                }
+    pub(crate) async fn abort_stored(&self, stored: &StoredUpload) -> Result<(), StoreError> {
+        let state = match stored.row.abort_step::<NodeRules>() {
+            AbortStep::Abort => UploadState::Aborted,
+            AbortStep::Fence(completion) => {
+                state_after_fence::<NodeRules>(completion, self.fence_completion(stored).await?)
             }
-            UploadState::Completed(_) | UploadState::Aborted => return Err(StoreError::NoSuchUpload),
-        }
-        match self
-            .change_state(stored, self.coordinator.fresh_op(), UploadState::Aborted)
-            .await?
-        {
+            AbortStep::Finished => return Err(StoreError::NoSuchUpload),
+        };
+        let is_abort = state == UploadState::Aborted;
+        match self.change_state(stored, self.coordinator.fresh_op(), state).await? {
+            _ if !is_abort => Err(StoreError::NoSuchUpload),
             Some(_) => Ok(()),
             None => Err(StoreError::SlowDown),
         }
@@ -359,36 +333,27 @@ impl Uploads {
 
     /// Ensures that an interrupted completion has either taken effect or never will. Fails with
     /// [`StoreError::SlowDown`] before its deadline, because it may still be in progress.
-    pub(crate) async fn fence_completion(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        upload: &StoredUpload,
-        completion: &Completion,
-    ) -> Result<FenceOutcome, StoreError> {
+    pub(crate) async fn fence_completion(&self, upload: &StoredUpload) -> Result<FenceOutcome, StoreError> {
+        let (version, until) = (VersionId(upload.id.0), upload.row.deadline());
         let skew_us = self.coordinator.limits.clock_skew_max_ms.saturating_mul(1000);
-        let object = BucketIndex::of(bucket).object(key).address;
-        // Nothing can wait for a deadline that is far in the future. The inquiry below is safe at any time.
-        let is_far_ahead = self.coordinator.is_far_ahead(completion.until);
-        if self.coordinator.due_us() <= completion.until.saturating_add(skew_us) && !is_far_ahead {
+        // Nothing can wait for a deadline that is far in the future. The inquiries below are safe at any time.
+        if self.coordinator.due_us() <= until.saturating_add(skew_us) && !self.coordinator.is_far_ahead(until) {
             return Err(StoreError::SlowDown);
         }
-        // A promise from a majority is not enough: a later read could find and adopt a value that a minority accepted
-        // earlier. The row's newest value is therefore accepted again, under a ballot above all those under which the
-        // upload's object was ever proposed.
-        let until = completion.until.max(upload.row.until);
-        let version = VersionId(upload.id.0);
-        if upload.row.is_versioned() {
-            let log = BucketIndex::of(bucket).versioned(key).attempt_log(version);
-            if self.fence_attempt_log(&log, version, until).await? == FenceOutcome::Written {
-                return Ok(FenceOutcome::Written);
+        for row in upload.row.written_rows::<NodeRules>(&upload.target.address) {
+            let outcome = match VersionedKey::of_attempt_log(&row.key, 0) {
+                Some(_) => self.fence_attempt_log(&row, version, until).await?,
+                None => match self.coordinator.inquire(&row, version, until).await {
+                    Finding::Dead(_) => FenceOutcome::Void,
+                    Finding::Alive(_) => FenceOutcome::Written,
+                    Finding::Unreached => return Err(StoreError::SlowDown),
+                },
+            };
+            if outcome == FenceOutcome::Written {
+                return Ok(outcome);
             }
         }
-        match self.coordinator.inquire(&object, version, until).await {
-            Finding::Dead(_) => Ok(FenceOutcome::Void),
-            Finding::Alive(_) => Ok(FenceOutcome::Written),
-            Finding::Unreached => Err(StoreError::SlowDown),
-        }
+        Ok(FenceOutcome::Void)
     }
 
     /// Changes an upload's state if its row has not changed since it was read. Returns `op` on success.
@@ -412,14 +377,6 @@ fn upload_row(upload: Upload) -> Row {
     match is_encrypted(&upload.headers) {
         true => extended_row(Base::Upload(upload)),
         false => Row::Upload(upload),
-    }
-}
-
-/// Whether the upload is neither completed nor aborted.
-pub(crate) fn is_unfinished(upload: &Upload) -> bool {
-    match upload.state {
-        UploadState::Open | UploadState::Completing(_) => true,
-        UploadState::Completed(_) | UploadState::Aborted => false,
     }
 }
 

@@ -13,9 +13,10 @@ use trellis_s3api::object::condition::WriteCondition;
 use trellis_spec::block::Finding;
 use trellis_spec::register::{Accepted, Content, Fetch};
 use trellis_spec::row::{self, Address, Completion, Row};
+use trellis_spec::upload::FenceOutcome;
 use trellis_spec::version::VersionId;
 
-use super::{FenceOutcome, Uploads};
+use super::Uploads;
 use crate::commit::{Commit, CommitMode, CommitResult, VersionMode};
 use crate::common::cause::ChangeCause;
 use crate::common::index::BucketIndex;

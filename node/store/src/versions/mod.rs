@@ -9,6 +9,7 @@
 pub mod convert;
 mod listing;
 pub(crate) mod locked;
+mod pins;
 pub(crate) mod reservation;
 
 use std::collections::BTreeMap;

@@ -11,8 +11,9 @@ mod window;
 use alloc::vec;
 use alloc::vec::Vec;
 
+use super::pin::Clause;
 use super::{
-    Body, Command, Condition, Input, KeyRows, NewVersion, Operation, Outcome, Request, Response, Step, Version,
+    Body, Command, Condition, Input, KeyRows, NewVersion, Operation, Outcome, Request, Response, RowId, Step, Version,
 };
 use crate::flaw::Sound;
 use crate::machine::Machine;
@@ -57,6 +58,10 @@ struct Cluster {
     rounds: u32,
     /// The rejected attempts of the last operation.
     rejected: Vec<Stamp>,
+    /// The clause of all commands.
+    clause: Clause,
+    /// The row and the ballot that the last operation established.
+    chosen: Option<(RowId, Stamp)>,
 }
 
 impl Value for Object {
@@ -112,6 +117,8 @@ impl Cluster {
             creation_stamps: Vec::new(),
             rounds: 0,
             rejected: Vec::new(),
+            clause: Clause::None,
+            chosen: None,
         }
     }
 
@@ -130,7 +137,7 @@ impl Cluster {
         self.clock_us += 100;
         let sets = ReplicaSets::new(vec![(0..3).map(NodeId).collect()]);
         let op = self.op.unwrap_or(OpId(u128::from(self.operations).to_le_bytes()));
-        let mut operation = Operation::<_, _, Sound>::new(command, sets, op, u64::MAX);
+        let mut operation = Operation::<_, _, Sound>::new(command, sets, op, u64::MAX).with_clause(self.clause);
         if self.delegates {
             operation = operation.delegating();
         }
@@ -189,6 +196,7 @@ impl Cluster {
                     step @ (Step::Send { .. } | Step::NeedStamp { .. } | Step::Done(_)) => step,
                 },
                 Step::Done(outcome) => {
+                    self.chosen = operation.chosen();
                     self.rejected = operation.rejected_attempts().to_vec();
                     return outcome;
                 }

@@ -3,7 +3,8 @@
 use super::{Cluster, ExpectName, name, new_version};
 use crate::register::Fetch;
 use crate::version::lock::{Bypass, LockChange};
-use crate::version::{Body, Command, NewVersion, Outcome, VersionId};
+use crate::version::pin::Clause;
+use crate::version::{Body, Command, NewVersion, Outcome, RowId, VersionId};
 
 #[test]
 fn get_returns_the_amended_payload_and_the_changed_lock() {
@@ -53,4 +54,47 @@ fn conditional_deletion_checks_the_addressed_version_and_its_lock() {
     cluster.run(Command::ChangeLock(object, LockChange::LegalHold(true)));
     assert!(matches!(cluster.run(delete(object, Some("a"))), Outcome::Denied(_)));
     assert_eq!(cluster.list(), ["a"]);
+}
+
+#[test]
+fn pinned_marker_is_deleted_only_in_the_revision_that_was_found() {
+    let mut cluster = Cluster::new();
+    let id = cluster.write(Command::Put(NewVersion::unlocked(Body::DeleteMarker)));
+    let mut run = |clause, command| {
+        cluster.clause = clause;
+        cluster.run(command)
+    };
+    let (pin, delete) = (
+        Command::Amend(id, ExpectName(None)),
+        Command::DeleteVersion(id, Bypass::None),
+    );
+    let (Outcome::Amended(first), Outcome::Amended(second)) = (run(Clause::Pin, pin.clone()), run(Clause::Pin, pin))
+    else {
+        panic!("the marker was not pinned");
+    };
+    for clause in [Clause::IfUnpinned, Clause::if_unchanged(&first)] {
+        assert_eq!(
+            run(clause, delete.clone()),
+            Outcome::PreconditionFailed(Some(second.clone()))
+        );
+    }
+    assert_eq!(
+        run(Clause::if_unchanged(&second), delete),
+        Outcome::Deleted(Some(second))
+    );
+}
+
+#[test]
+fn only_gets_and_unconditional_puts_report_a_chosen_ballot() {
+    let mut cluster = Cluster::with_legacy_object();
+    assert_eq!(cluster.get(), Some("legacy"));
+    assert!(matches!(cluster.chosen, Some((RowId::Version(VersionId::Null), _))));
+    let id = cluster.write(Command::Put(new_version("a")));
+    let chosen = id.stamp().map(|stamp| (RowId::Current, stamp));
+    assert_eq!(cluster.chosen, chosen);
+    assert_eq!((cluster.get(), cluster.chosen), (Some("a"), chosen));
+    cluster.run(Command::GetVersion(id, Fetch::Head));
+    assert_eq!(cluster.chosen, None);
+    cluster.write(Command::PutIf(new_version("b"), ExpectName(Some("a"))));
+    assert_eq!(cluster.chosen, None);
 }

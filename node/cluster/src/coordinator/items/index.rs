@@ -105,13 +105,7 @@ impl ItemClient<'_> {
             .into_iter()
             .map(|result| result.outcome)
             .collect();
-        if outcomes.contains(&Some(Emptiness::Live)) {
-            return Ok(Emptiness::Live);
-        }
-        match outcomes.contains(&None) {
-            true => Err(ClusterError::Unreached),
-            false => Ok(Emptiness::Empty),
-        }
+        Emptiness::of_all::<NodeRules>(&outcomes).ok_or(ClusterError::Unreached)
     }
 }
 

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_spec::gate::Gate;
 use trellis_spec::register::{Accepted, Change, Conditional, ConditionalOutcome, Decision, OpId};
 use trellis_spec::row::{Placement, Row, Swap};
 use trellis_spec::stamp::Stamp;
@@ -115,15 +114,7 @@ impl Coordinator {
             return Err(error);
         }
         let is_object = target.address.versioned_key().is_some() && target.gate.is_some();
-        // A closed gate rejects promises, and so does a versioned gate for an object's row.
-        let rejects_promises = result.gate == Gate::Closed || (is_object && result.gate.is_versioned());
-        match result.outcome {
-            ConditionalOutcome::Written(_) if is_object && result.gate.invalidates_unversioned_swap::<NodeRules>() => {
-                Err(ClusterError::Unknown.into())
-            }
-            ConditionalOutcome::Refused(_) if is_object && result.gate.invalidates_unversioned_read::<NodeRules>() => {
-                Err(ClusterError::Gated.into())
-            }
+        match result.outcome.behind_gate::<NodeRules>(result.gate, is_object) {
             ConditionalOutcome::Written(accepted) => {
                 // A site that loses its quorum authorises requests only by confirmed rows.
                 if target.address.placement == Placement::System {
@@ -134,7 +125,6 @@ impl Coordinator {
             ConditionalOutcome::Refused(accepted) => Ok(Swapped::Refused(accepted)),
             ConditionalOutcome::Gated => Err(ClusterError::Gated.into()),
             ConditionalOutcome::Unknown => Err(result.rejections.or_unknown().into()),
-            ConditionalOutcome::Unreached if rejects_promises => Err(ClusterError::Gated.into()),
             ConditionalOutcome::Unreached => Err(result.rejections.or_unreached().into()),
         }
     }

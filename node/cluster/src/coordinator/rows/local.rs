@@ -10,9 +10,9 @@ use futures_util::future::join_all;
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::{Lane, SINCE_LOCAL_READS};
-use trellis_spec::local::{Mode, Report, Request, Response};
+use trellis_spec::local::{Connectivity, Mode, Report, Request, Response};
 use trellis_spec::peer::{Call, CallReply};
-use trellis_spec::quorum::{NodeId, Verdict, Vote};
+use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, Row};
 use trellis_spec::stamp::Stamp;
@@ -176,14 +176,11 @@ impl Coordinator {
                 self.replica.repairs().contact.unreachable(|_| true),
             );
             let has_waited = self.env.clock.monotonic().saturating_sub(started) >= CONNECT_TIMEOUT;
-            let vote = |member| {
+            let is_unreachable = |member| {
                 let node = place.node_of(member);
-                match !self.is_connected(node) && (has_waited || unreachable.contains(&node)) {
-                    true => Vote::No,
-                    false => Vote::Open,
-                }
+                !self.is_connected(node) && (has_waited || unreachable.contains(&node))
             };
-            if place.sets.verdict(vote) == Verdict::Impossible {
+            if Connectivity::of::<NodeRules>(&place.sets, is_unreachable) == Connectivity::Offline {
                 return;
             }
             self.env.clock.sleep(CHECK_INTERVAL).await;

@@ -23,7 +23,6 @@ mod future;
 mod quiet;
 pub mod rate_limit;
 mod rows;
-pub mod unreadable;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -33,7 +32,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_spec::block::{Dead, DropOutcome, Finding, RefersToBlocks};
+use trellis_spec::block::{Dead, DropOutcome, Finding, RefersToBlocks, UnreadableSince};
 use trellis_spec::layout::Partition;
 use trellis_spec::register::{Cell, Fetch, OpId};
 use trellis_spec::row::{Address, BlockReference, Row, VersionId, bucket_of};
@@ -50,12 +49,13 @@ use crate::inventory::workers::Worker;
 use future::FutureGarbage;
 use quiet::Quiet;
 use rate_limit::Speed;
-use unreadable::UnreadableSince;
 
 /// The number of rows in one page of a scan.
 const STEP_ROWS: usize = 256;
 /// The maximum number of cached inquiry results. All blocks of an object share one result.
 const VERDICTS_MAX: usize = 4096;
+/// The maximum number of shared blocks whose grace period is tracked. It limits the memory to a few megabytes.
+const SHARED_BLOCKS_MAX: usize = 1 << 16;
 /// The number of concurrent inquiries, and of concurrent block deletions.
 const CONCURRENCY: usize = 16;
 /// One in this many versions that the local row refers to is checked anyway.
@@ -110,7 +110,7 @@ impl Collector {
             coordinator,
             verdicts: BTreeMap::new(),
             dead_since: BTreeMap::new(),
-            unreadable: UnreadableSince::default(),
+            unreadable: UnreadableSince::new(SHARED_BLOCKS_MAX),
             future: FutureGarbage::default(),
             quiet: Quiet::default(),
             reclaimable: reclaimable::ReclaimableBlocks::default(),
@@ -242,9 +242,9 @@ impl Collector {
             self.reclaimable.refer(block, due_us);
             return Ok(());
         };
-        let since_us = self
-            .unreadable
-            .block_since_us(&version, block, self.coordinator.env.clock.wall_us());
+        let since_us =
+            self.unreadable
+                .block_since_us::<NodeRules>(&version, block, self.coordinator.env.clock.wall_us());
         let outcome = self
             .block_store()
             .drop_reference(partition, reference, proof, since_us)
@@ -294,17 +294,16 @@ impl Collector {
             {
                 finding = Finding::Unreached;
             }
-            let is_record_valid = match (&finding, replaced_by) {
-                (Finding::Dead(_), Some(op)) => read_replacement(coordinator, &version).await.is_by(op),
-                (Finding::Dead(_) | Finding::Alive(_) | Finding::Unreached, _) => true,
+            let last_op = match matches!(finding, Finding::Dead(_)) && replaced_by.is_some() {
+                true => read_replacement(coordinator, &version).await.op(),
+                false => None,
             };
-            (version, finding, is_record_valid)
+            (version, finding, last_op)
         });
         let mut inquiries = pin!(inquiries.buffer_unordered(CONCURRENCY));
-        while let Some((version, finding, is_record_valid)) = inquiries.next().await {
-            if !is_record_valid {
-                // The row has changed since the replacement was seen, so the version may have been readable again.
-                self.unreadable.remove(&version);
+        while let Some((version, finding, last_op)) = inquiries.next().await {
+            if matches!(finding, Finding::Dead(_)) {
+                self.unreadable.on_dead::<NodeRules>(&version, last_op);
             }
             if !matches!(finding, Finding::Alive(_)) {
                 self.quiet.require_full_round();
@@ -413,12 +412,8 @@ impl Collector {
 
     /// The grace period: how long data is kept for downloads in progress after no new download can start.
     fn grace(&self) -> Duration {
-        let limits = &self.coordinator.limits;
-        let configured = Duration::from_millis(limits.collect_grace_ms);
-        match self.block_store().is_low_on_space() {
-            true => configured.min(Duration::from_millis(limits.collect_grace_full_ms)),
-            false => configured,
-        }
+        let periods = self.coordinator.limits.grace_periods();
+        Duration::from_millis(periods.period_ms(self.block_store().is_low_on_space()))
     }
 
     fn grace_us(&self) -> u64 {
@@ -439,8 +434,11 @@ enum Replacement {
 }
 
 impl Replacement {
-    fn is_by(&self, op: OpId) -> bool {
-        matches!(self, Replacement::By(replacing_op) if *replacing_op == op)
+    fn op(self) -> Option<OpId> {
+        match self {
+            Replacement::By(op) => Some(op),
+            Replacement::NotSeen(_) => None,
+        }
     }
 }
 

@@ -1,8 +1,7 @@
 //! Collects the rows that depend on an object version: upload parts, manifest pages and annotations.
 //!
-//! They are deleted `collect_grace_ms` after this node found their version dead, because a download may still be
-//! reading them. Annotations are deleted immediately, because they are read in one step and their blocks have their own
-//! grace period. The time at which a version was found dead is kept only in memory, so a restart delays the deletion.
+//! They are deleted a [grace period](trellis_spec::block::is_dependent_due) after this node found their version dead. That
+//! time is kept only in memory, so a restart delays the deletion.
 //!
 //! A version is *dead* if no row refers to it and none ever can. Its *owners* are the rows that could.
 
@@ -10,7 +9,7 @@ use std::time::Duration;
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_spec::block::{UploadVerdict, upload_verdict};
+use trellis_spec::block::{UploadVerdict, is_dependent_due, upload_verdict};
 use trellis_spec::layout::Partition;
 use trellis_spec::register::{Content, Fetch, OpId};
 use trellis_spec::row::{Address, NeededBy, Row, RowKey, VersionId, successor};
@@ -20,10 +19,9 @@ use super::{Collector, STEP_ROWS, Version};
 use crate::blocks::block_store::BlockStoreError;
 use crate::coordinator::routing::place::Target;
 
-const ANNOTATIONS: &[u8] = b"a";
 const ATTEMPT_LOGS: &[u8] = b"l";
 /// The tables of attempt logs, parts, pages and annotations. The logs come first, because they can own the others.
-const TABLES: [&[u8]; 4] = [ATTEMPT_LOGS, b"p", b"m", ANNOTATIONS];
+const TABLES: [&[u8]; 4] = [ATTEMPT_LOGS, b"p", b"m", b"a"];
 /// The maximum number of dead versions in their grace period; further ones wait for a free slot. It limits the memory
 /// to a few megabytes.
 const WAITING_MAX: usize = 1 << 18;
@@ -34,25 +32,26 @@ impl Collector {
         let (me, Some(layout)) = (peer.me, peer.knowledge.newest()) else {
             return Ok(());
         };
-        let now = self.coordinator.env.clock.monotonic();
-        let dead_cutoff = now.checked_sub(self.grace());
+        let (started, grace) = (self.coordinator.env.clock.monotonic(), self.grace());
         for partition in layout.row_partitions().filter(|partition| layout.holds(me, *partition)) {
             for table in TABLES {
-                self.walk_table(partition, table, dead_cutoff).await?;
+                self.walk_table(partition, table, started, grace).await?;
             }
         }
         // The rows that were due have been deleted. Where that failed, the grace period starts again.
-        self.dead_since.retain(|_, since| Some(*since) > dead_cutoff);
+        self.dead_since
+            .retain(|_, since| Some(*since) > started.checked_sub(grace));
         Ok(())
     }
 
-    /// Deletes the rows of a table whose version was found dead at or before `dead_cutoff`.
+    /// Deletes the rows of a table that were due when the round `started`.
     #[boxed]
     async fn walk_table(
         &mut self,
         partition: Partition,
         table: &[u8],
-        dead_cutoff: Option<Duration>,
+        started: Duration,
+        grace: Duration,
     ) -> Result<(), BlockStoreError> {
         let replica = self.coordinator.replica.clone();
         let Some(epoch) = replica.epoch(partition) else {
@@ -84,7 +83,8 @@ impl Collector {
                     let since_us = self.coordinator.env.clock.wall_us().saturating_sub(elapsed_us);
                     self.unreadable.record((address, part.version), None, since_us);
                 }
-                if Some(since) <= dead_cutoff || table == ANNOTATIONS {
+                let [dead_ms, grace_ms] = [started.saturating_sub(since), grace].map(|time| time.as_millis() as u64);
+                if row.is_some_and(|row| is_dependent_due::<NodeRules>(row, dead_ms, grace_ms)) {
                     self.throttle_removals(1).await;
                     self.delete_row(key).await;
                 }
@@ -177,7 +177,7 @@ impl Collector {
             }));
         }
         match verdict {
-            UploadVerdict::UpToObject(until) => Some((row.owners(upload), until)),
+            UploadVerdict::UpToObject(until) => Some((row.written_rows::<NodeRules>(upload), until)),
             UploadVerdict::Kept => None,
         }
     }

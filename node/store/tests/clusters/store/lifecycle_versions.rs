@@ -6,6 +6,7 @@ use std::time::Duration;
 use trellis_cluster::Limits;
 use trellis_cluster::events::{WebhookConfig, open};
 use trellis_env::simulation::Simulation;
+use trellis_link::PeerId;
 use trellis_link::simulated::{Faults, SimulatedNetwork};
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
@@ -256,6 +257,42 @@ fn a_version_that_becomes_current_after_the_listing_is_kept() {
         simulation.sleep(SHORT_DAY).await;
         assert_eq!(sizes(store, &bucket).await, [Some(39)]);
     });
+}
+
+#[test]
+fn recovered_object_is_not_expired_by_a_slow_worker() {
+    const STEP: Duration = Duration::from_millis(250);
+    const DELAYS: u32 = 200;
+    // The client is delayed further in each run, until the worker wins.
+    let recoveries = (0..DELAYS).take_while(|&delay| {
+        Simulation::run(7, |simulation| async move {
+            let (network, stores, bucket) = three_nodes_with_versioning(&simulation).await;
+            let (client, origin, name) = (&stores[1], origin(), key("a"));
+            put(client, &bucket, "a", 1).await;
+            let marker = client.delete(&origin, &bucket, &name, DeleteObject::default()).await;
+            set_rule(client, &bucket, EXPIRE_NONCURRENT).await;
+            simulation.sleep(3 * SHORT_DAY).await;
+            for peer in [2, 3] {
+                network.lag(PeerId([1; 32]), PeerId([peer; 32]), 2 * STEP);
+            }
+            spawn_worker(&stores[0]);
+            // The client removes the delete marker at some point during the worker's first round.
+            simulation.sleep(SHORT_DAY / 24 + STEP * delay).await;
+            let request = DeleteObject {
+                version: marker.unwrap().version,
+                ..DeleteObject::default()
+            };
+            client.delete(&origin, &bucket, &name, request).await.unwrap();
+            let is_recovered = get(client, &bucket, "a").await.is_ok();
+            simulation.sleep(SHORT_DAY / 4).await;
+            let expected: &[_] = if is_recovered { &[Some(1)] } else { &[] };
+            assert_eq!(sizes(client, &bucket).await, expected, "delay {delay}");
+            is_recovered
+        })
+    });
+    let recoveries = recoveries.count();
+    assert!(recoveries > 0, "the worker won the first race");
+    assert!(recoveries < DELAYS as usize, "the worker won no race");
 }
 
 #[test]

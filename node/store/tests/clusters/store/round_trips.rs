@@ -256,7 +256,7 @@ fn only_the_first_request_waits_for_a_lookup() {
 fn upload_is_reopened_if_its_claim_has_no_manifest() {
     with_client(3, |client| async move {
         let (upload, request) = client.upload("film").await;
-        claim_without_a_manifest(&client, &upload, &request).await;
+        leave_claim(&client, &upload, &request, vec![10]).await;
 
         let complete = || client.complete("film", &upload, &request, WriteCondition::none());
         // The claim has not expired, so its coordinator may still be running.
@@ -270,9 +270,31 @@ fn upload_is_reopened_if_its_claim_has_no_manifest() {
     });
 }
 
-/// Creates the state that a coordinator leaves if it crashes after it has claimed an upload for completion, but before
-/// it has stored the manifest, which lists the parts.
-async fn claim_without_a_manifest(client: &Client, upload: &UploadId, request: &CompletionBody) {
+#[test]
+fn rejected_retry_of_a_completion_does_not_let_an_abort_overtake_the_first_request() {
+    with_latency(3, Duration::from_millis(10), |client| async move {
+        let (upload, request) = client.upload("film").await;
+        client.put("film", 1, WriteCondition::none()).await;
+        leave_claim(&client, &upload, &request, Vec::new()).await;
+        let retry = client.complete("film", &upload, &request, if_absent()).await;
+        assert_eq!(retry, Err(StoreError::PreconditionFailed));
+
+        let name = key("film");
+        let abort = || {
+            client
+                .store()
+                .abort_upload(&client.origin, &client.bucket, &name, &upload)
+        };
+        // The first request can still write the object.
+        assert_eq!(abort().await, Err(StoreError::SlowDown));
+        client.simulation.sleep(Duration::from_secs(120)).await;
+        assert_eq!(abort().await, Ok(()));
+    });
+}
+
+/// Creates the state that a coordinator leaves if it stops after it has claimed an upload for completion. The manifest,
+/// which lists the parts, has pages of these sizes, and none of them is stored.
+async fn leave_claim(client: &Client, upload: &UploadId, request: &CompletionBody, page_bytes: Vec<u64>) {
     let store = client.store();
     let id = parse_upload_id(upload).unwrap();
     let stored_upload = store
@@ -287,10 +309,7 @@ async fn claim_without_a_manifest(client: &Client, upload: &UploadId, request: &
         size: 10,
         etag: "never-2".to_owned(),
         headers: BTreeMap::new(),
-        body: RowBody::Paged(PageRef {
-            manifest,
-            page_bytes: vec![10],
-        }),
+        body: RowBody::Paged(PageRef { manifest, page_bytes }),
     };
     let completion = Completion {
         op: store.coordinator.fresh_op(),

@@ -16,7 +16,7 @@
 //! A closed gate also rejects the promises for a conditional write. Otherwise, a conditional delete could succeed in a
 //! deleted bucket, on a value that a failed write left on a replica that the deletion did not count.
 //!
-//! Only objects are listed; incomplete uploads are deleted with the bucket. A completion writes its object through the
+//! Only the bucket's [contents](Contents) are listed; incomplete uploads are deleted with the bucket. A completion writes its object through the
 //! gate like any other write, so either the deletion finds the object or a majority of gates rejects it. Once the
 //! bucket's row records the deletion, and no earlier, everything in the bucket [is dead](contents_are_dead), regardless
 //! of the state of its upload rows, which can no longer change.
@@ -42,6 +42,9 @@
 //! - A replica that joins later [stores the gates](crate::layout::Sync::entering) before it serves a request, and no
 //!   [read](crate::register::Read) carries a value from one quorum to another.
 
+mod contents;
+mod effect;
+
 use serde::{Deserialize, Serialize};
 
 use crate::flaw::{Flaw, Rules};
@@ -51,6 +54,8 @@ use crate::row::BucketState;
 use crate::stamp::Stamp;
 
 pub use crate::row::Gate;
+pub use contents::{Contents, Table, admits_change};
+pub use effect::ReadEffect;
 
 // Aliases for released names.
 #[doc(hidden)]

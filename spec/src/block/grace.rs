@@ -1,0 +1,40 @@
+//! The grace period, for which data outlives its version so that downloads in progress can finish (model-checked as claim
+//! `grace`).
+//!
+//! Blocks are deleted a grace period after their [mark](super::Mark), whose time
+//! [`UnreadableSince`](super::UnreadableSince) supplies. Parts and manifest pages are *dependent rows*, which are deleted
+//! a grace period after their version was found [dead](super::Dead).
+
+use crate::flaw::{Flaw, Rules};
+use crate::row::Row;
+
+/// The grace periods of a cluster, in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GracePeriods {
+    /// The normal period.
+    pub normal_ms: u64,
+    /// The period on a node that is low on space, if it is shorter.
+    pub low_space_ms: u64,
+}
+
+impl GracePeriods {
+    /// The period that a node applies.
+    pub fn period_ms(self, is_low_on_space: bool) -> u64 {
+        match is_low_on_space {
+            true => self.normal_ms.min(self.low_space_ms),
+            false => self.normal_ms,
+        }
+    }
+
+    /// Whether the blocks of an object still exist, if a [local read](crate::local) with this staleness found it. Any
+    /// node may be low on space.
+    pub fn covers_staleness<R: Rules>(self, staleness_ms: u64) -> bool {
+        staleness_ms < self.period_ms(!R::lacks(Flaw::StaleReadIgnoresShortGrace))
+    }
+}
+
+/// Whether a dependent row can be deleted, `dead_ms` after its version was found dead. An annotation need not wait,
+/// because it is read in one step, and its blocks have their own grace period.
+pub fn is_dependent_due<R: Rules>(row: &Row, dead_ms: u64, grace_ms: u64) -> bool {
+    dead_ms >= grace_ms || row.annotation().is_some() || R::lacks(Flaw::DependentRowWithoutGrace)
+}

@@ -1,0 +1,64 @@
+//! What a [deletion](super::Deletion) must find empty (model-checked as claim `emptiness`).
+//!
+//! Most buckets have neither versions nor K2V items, and their deletion does not look for them. The bucket's row records
+//! both before the first one is written, and cannot change while a deletion has claimed it. The row that the claim
+//! replaced therefore shows which tables can hold an acknowledged value.
+
+use super::{Emptiness, Gate};
+use crate::flaw::{Flaw, Rules};
+use crate::row::BucketState;
+
+/// A kind of data that prevents the deletion of its bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Table {
+    /// Objects, which in a versioned bucket are the null versions.
+    Objects,
+    /// All other versions and delete markers. Current rows hold only copies of these two tables.
+    Versions,
+    /// K2V items.
+    Items,
+}
+
+/// What a bucket can contain, according to the row that a deletion has claimed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Contents {
+    /// The gate of the bucket while it is active.
+    pub open_gate: Gate,
+    /// Whether the row is marked as having K2V items. Only then does the bucket have gates for items.
+    pub has_items: bool,
+}
+
+impl Contents {
+    /// The tables that must all be empty.
+    pub fn tables<R: Rules>(self) -> impl Iterator<Item = Table> {
+        let has_versions = self.open_gate.is_versioned() && !R::lacks(Flaw::DeletionSkipsVersions);
+        let has_items = self.has_items && !R::lacks(Flaw::DeletionSkipsItems);
+        let tables = [
+            (Table::Objects, true),
+            (Table::Versions, has_versions),
+            (Table::Items, has_items),
+        ];
+        tables
+            .into_iter()
+            .filter_map(|(table, is_used)| is_used.then_some(table))
+    }
+}
+
+impl Emptiness {
+    /// Combines the results for all partitions of a table. `None` means that a check was inconclusive.
+    pub fn of_all<R: Rules>(results: &[Option<Emptiness>]) -> Option<Emptiness> {
+        if results.contains(&Some(Emptiness::Live)) {
+            return Some(Emptiness::Live);
+        }
+        (!results.contains(&None) || R::lacks(Flaw::UncheckedPartitionEmpty)).then_some(Emptiness::Empty)
+    }
+}
+
+/// Whether a bucket in this state can change its settings, or be marked as having K2V items.
+pub fn admits_change<R: Rules>(state: &BucketState) -> bool {
+    match state {
+        BucketState::Active => true,
+        BucketState::Deleting { .. } => R::lacks(Flaw::BucketChangedDuringDeletion),
+        BucketState::Deleted => false,
+    }
+}

@@ -1,0 +1,158 @@
+//! The decisions about a multipart upload: its parts, its completion and its abort (model-checked as claim `uploads`).
+//!
+//! An [upload's row](Upload) changes only by compare-and-swap. Each function here evaluates the row as a linearizable
+//! read returned it, and the caller's change is conditional on that value.
+//!
+//! - A completion *claims* the row, which fixes the parts and gives the request a stamp and a deadline. It then writes
+//!   the object, and records that in the row. A retry with the same parts *takes over* the claim.
+//! - An interrupted completion can still take effect. To *fence* it is to run an [inquiry](crate::block::Inquiry) on
+//!   every row that it could write, after which it has either taken effect or never will.
+//! - An upload is open only if no completion can take effect any more, so an open upload is aborted without a fence.
+
+mod idle;
+
+use alloc::vec::Vec;
+
+pub use idle::IdlePeriods;
+
+use crate::flaw::{Flaw, Rules};
+use crate::register::OpId;
+use crate::row::{Address, Completion, Upload, UploadState};
+use crate::stamp::Stamp;
+
+/// How a request to complete an upload proceeds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CompletionStep {
+    /// Claim the upload for a new completion.
+    Start,
+    /// Claim the upload again for this completion, which another request started with the same parts.
+    TakeOver(Completion),
+    /// Repeat the response of this completion.
+    Repeat(Completion),
+    /// A completion with other parts is in progress, so the client must retry.
+    Busy,
+    /// The upload was aborted, or completed with other parts.
+    Finished,
+}
+
+/// How a request to abort an upload proceeds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AbortStep {
+    /// Change the state to aborted.
+    Abort,
+    /// Fence this completion, and continue with [`state_after_fence`].
+    Fence(Completion),
+    /// The upload was already completed or aborted.
+    Finished,
+}
+
+/// The final outcome of an interrupted completion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FenceOutcome {
+    /// The completion can no longer take effect, and any object that it wrote no longer exists.
+    Void,
+    /// The completion's object exists.
+    Written,
+}
+
+impl Upload {
+    /// Whether the upload is neither completed nor aborted. Only then are all its parts certain to exist.
+    pub fn is_unfinished(&self) -> bool {
+        matches!(self.state, UploadState::Open | UploadState::Completing(_))
+    }
+
+    /// Whether the upload accepts parts.
+    pub fn accepts_parts(&self) -> bool {
+        self.state == UploadState::Open
+    }
+
+    /// Decides on a request to complete the upload. `digest` identifies the parts that the request lists.
+    pub fn completion_step<R: Rules>(&self, digest: [u8; 32]) -> CompletionStep {
+        let is_retry = |earlier: &Completion| earlier.asked == digest || R::lacks(Flaw::CompletionIgnoresParts);
+        match &self.state {
+            UploadState::Open => CompletionStep::Start,
+            UploadState::Completing(earlier) if is_retry(earlier) => CompletionStep::TakeOver(earlier.clone()),
+            UploadState::Completed(earlier) if is_retry(earlier) => CompletionStep::Repeat(earlier.clone()),
+            UploadState::Completing(_) => CompletionStep::Busy,
+            UploadState::Completed(_) | UploadState::Aborted => CompletionStep::Finished,
+        }
+    }
+
+    /// The stamp that the next claim must exceed, so that the write of an earlier claim cannot supersede its own.
+    pub fn last_claim<R: Rules>(&self) -> Stamp {
+        match &self.state {
+            UploadState::Completing(earlier) if !R::lacks(Flaw::TakeoverBelowClaim) => earlier.stamp,
+            UploadState::Completing(_) | UploadState::Open | UploadState::Completed(_) | UploadState::Aborted => {
+                Stamp::ZERO
+            }
+        }
+    }
+
+    /// Raises the upload's deadline for a claim under `stamp`, and returns it. It never falls, because clocks differ and
+    /// an earlier request may only be stalled.
+    pub fn extend_deadline<R: Rules>(&mut self, stamp: Stamp, valid_us: u64) -> u64 {
+        if !R::lacks(Flaw::ClaimKeepsDeadline) || self.until == 0 {
+            self.until = self.until.max(stamp.time.saturating_add(valid_us));
+        }
+        self.until
+    }
+
+    /// Whether a request that claims this row opens the upload again if its condition fails. After a takeover, the
+    /// earlier request can still write the object, so the upload stays claimed.
+    pub fn reopens_after_rejection<R: Rules>(&self) -> bool {
+        self.state == UploadState::Open || R::lacks(Flaw::RejectedTakeoverReopens)
+    }
+
+    /// Decides on a request to abort the upload.
+    pub fn abort_step<R: Rules>(&self) -> AbortStep {
+        match &self.state {
+            UploadState::Completing(completion) if !R::lacks(Flaw::AbortWithoutFence) => {
+                AbortStep::Fence(completion.clone())
+            }
+            UploadState::Open | UploadState::Completing(_) => AbortStep::Abort,
+            UploadState::Completed(_) | UploadState::Aborted => AbortStep::Finished,
+        }
+    }
+
+    /// The time of the last stamp under which any completion so far may write the object, in microseconds.
+    pub fn deadline(&self) -> u64 {
+        match &self.state {
+            UploadState::Completing(completion) | UploadState::Completed(completion) => {
+                self.until.max(completion.until)
+            }
+            UploadState::Open | UploadState::Aborted => self.until,
+        }
+    }
+
+    /// The rows that a completion of the upload at `address` can write. A fence, and the collector of the parts, must
+    /// find the object dead in all of them, with the upload's [deadline](Self::deadline).
+    pub fn written_rows<R: Rules>(&self, address: &Address) -> Vec<Address> {
+        let mut rows = self.owners(address);
+        if rows.len() > 1 && R::lacks(Flaw::UploadLogUnchecked) {
+            rows.remove(0);
+        }
+        if R::lacks(Flaw::UploadObjectRowUnchecked) {
+            rows.truncate(1);
+        }
+        rows
+    }
+}
+
+/// The state that an abort records after it has fenced a completion. A completion that has taken effect is recorded,
+/// because no other request may ever do so.
+pub fn state_after_fence<R: Rules>(completion: Completion, outcome: FenceOutcome) -> UploadState {
+    match outcome {
+        FenceOutcome::Written if !R::lacks(Flaw::WrittenUploadAborted) => UploadState::Completed(completion),
+        FenceOutcome::Written | FenceOutcome::Void => UploadState::Aborted,
+    }
+}
+
+/// The [sequence number](crate::row::Part::turn) of a new part, given those of the parts that have its part number.
+pub fn next_sequence(earlier: impl Iterator<Item = u32>) -> u32 {
+    earlier.max().map_or(0, |sequence| sequence.saturating_add(1))
+}
+
+/// Orders the parts that have one part number; the greatest takes precedence. Of two concurrent parts, either may.
+pub fn precedence<R: Rules>(sequence: u32, op: OpId) -> (u32, OpId) {
+    (if R::lacks(Flaw::PartsOrderedById) { 0 } else { sequence }, op)
+}
