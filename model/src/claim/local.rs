@@ -68,7 +68,7 @@ pub(super) fn l1() -> Claim {
             world("W;D0|IM0|R;R", Fixed, [3, 0], &[Versioned, Faults, Purges, Repairs]),
             WALK_COMPARISONS,
         ),
-        8_566,
+        8_493,
         116_744,
     ));
     sizes.extend(walks(
@@ -76,7 +76,7 @@ pub(super) fn l1() -> Claim {
             world("N:CM0|DN;R|AN;R", Fixed, [3, 0], &[Versioned, Faults, Purges, Repairs]),
             WALK_COMPARISONS,
         ),
-        10_451,
+        10_428,
         137_661,
     ));
     sizes.extend(walks(
@@ -151,7 +151,7 @@ pub(super) fn l2() -> Claim {
         exhaustive(
             with_local_reads(world("W:D0", Fixed, [3, 0], &[Versioned]), 1),
             4,
-            4_269,
+            4_061,
         ),
         exhaustive(with_local_reads(world("W:DEL|DROP", Fixed, [3, 0], &[]), 0), 1, 242),
         large(exhaustive(
@@ -175,7 +175,7 @@ pub(super) fn l2() -> Claim {
     ));
     sizes.extend(walks(
         with_local_reads(world("W;DEL|DROP;W", Split, [3, 3], &[Everything]), WALK_COMPARISONS),
-        10_816,
+        10_813,
         142_303,
     ));
     sizes.extend(walks(
@@ -183,7 +183,7 @@ pub(super) fn l2() -> Claim {
             world("W;D0|INM|R", Split, [3, 3], &[Versioned, Faults, Purges, Repairs]),
             WALK_COMPARISONS,
         ),
-        10_942,
+        10_918,
         148_044,
     ));
     let mutant = |flaw, world, seed| mutant(Guarantee::Fresh, flaw, world, seed);
@@ -306,7 +306,7 @@ pub(super) fn l4() -> Claim {
             world("W:A0;R|M|W;R", Fixed, [3, 0], &[Versioned, Everything]),
             WALK_COMPARISONS,
         ),
-        11_011,
+        11_014,
         146_647,
     ));
     let mutant = |flaw, world, seed| mutant(Guarantee::Session, flaw, world, seed);

@@ -17,6 +17,7 @@ mod c15_corruption;
 mod c9_tombstones;
 mod causal;
 mod date;
+mod decisions;
 mod derived_rows;
 mod durable;
 mod holds;
@@ -98,6 +99,13 @@ pub fn all() -> Vec<Claim> {
         derived_rows::claim(),
         replica_step::claim(),
         annotations::claim(),
+        decisions::lifecycle(),
+        decisions::emptiness(),
+        decisions::uploads(),
+        decisions::grace(),
+        decisions::read_modes(),
+        decisions::version_pages(),
+        decisions::cleanup(),
         layout::elect::claim(),
         durable::claim(),
         whole::claim(),

@@ -22,6 +22,7 @@ use crate::worlds::blocks::{self, BlockWorld, Plan};
 use crate::worlds::causal::index::IndexWorld;
 use crate::worlds::causal::{self, CausalWorld};
 use crate::worlds::date::DateWorld;
+use crate::worlds::decisions::{DecisionWorld, Topic};
 use crate::worlds::derived_rows::DerivedRowWorld;
 use crate::worlds::events::EventWorld;
 use crate::worlds::holds::HoldWorld;
@@ -123,6 +124,8 @@ pub enum WorldConfig {
     Holds,
     /// A listing that skips deleted versions.
     VersionSkips,
+    /// Decisions that are built on linearizable rows.
+    Decision(Topic),
 }
 
 #[doc(hidden)]
@@ -174,6 +177,8 @@ pub enum Subject {
     Holds(HoldWorld),
     /// A listing that skips deleted versions.
     VersionSkips(SkipWorld),
+    /// Decisions that are built on linearizable rows.
+    Decision(DecisionWorld),
 }
 
 /// The cost of searching a size.
@@ -245,6 +250,7 @@ impl Subject {
             | Subject::Lifecycle(_)
             | Subject::Holds(_)
             | Subject::VersionSkips(_)
+            | Subject::Decision(_)
             | Subject::Versions(_)
             | Subject::Attempts(_)
             | Subject::Causal(_)
@@ -286,6 +292,7 @@ impl Size {
             WorldConfig::Lifecycle => Subject::Lifecycle(LifecycleWorld::new(self.script, flaw)),
             WorldConfig::Holds => Subject::Holds(HoldWorld::new(self.script, flaw)),
             WorldConfig::VersionSkips => Subject::VersionSkips(SkipWorld::new(self.script, flaw)),
+            WorldConfig::Decision(topic) => Subject::Decision(DecisionWorld::new(topic, self.script, flaw)),
             WorldConfig::Attempts => Subject::Attempts(AttemptWorld::new(self.script, flaw)),
             WorldConfig::Versions(setup) => {
                 Subject::Versions(VersionWorld::new(self.script, setup, flaw).expecting(self.exception()))
@@ -325,6 +332,7 @@ impl Size {
             | WorldConfig::Lifecycle
             | WorldConfig::Holds
             | WorldConfig::VersionSkips
+            | WorldConfig::Decision(_)
             | WorldConfig::Attempts
             | WorldConfig::ItemIndex
             | WorldConfig::Shards(_)

@@ -64,6 +64,7 @@ fn trial(size: &Size) -> Option<Trial> {
         | WorldConfig::Lifecycle
         | WorldConfig::Holds
         | WorldConfig::VersionSkips
+        | WorldConfig::Decision(_)
         | WorldConfig::OlderPeer
         | WorldConfig::SoleReplica
         | WorldConfig::StaleCopy

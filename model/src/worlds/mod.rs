@@ -8,6 +8,7 @@ pub mod annotations;
 pub mod blocks;
 pub mod causal;
 pub mod date;
+pub mod decisions;
 pub mod derived_rows;
 pub mod events;
 pub mod exception;

@@ -12,7 +12,7 @@ use trellis_spec::stamp::{Incarnation, Issuer, Stamp};
 use trellis_spec::version::{Request, Response};
 
 use super::client::Operation;
-use super::local::{Comparer, Vote as RowVote};
+use super::local::Comparer;
 use super::mover::Mover;
 use super::purge::Purge;
 use super::repair::Repair;
@@ -57,8 +57,6 @@ pub(super) struct Endpoint {
     /// The shards that the round addresses.
     pub(super) addressed: [bool; SHARDS],
     pub(super) pending: Vec<Message>,
-    /// What the replies of the round contribute to a session token, sorted.
-    pub(super) votes: Vec<RowVote>,
 }
 
 /// An input to a job.
@@ -122,7 +120,6 @@ impl Actor {
             round: 0,
             addressed: Default::default(),
             pending: Vec::new(),
-            votes: Vec::new(),
         };
         Actor {
             job: Job::Idle,
@@ -171,7 +168,6 @@ impl StepContext<'_> {
 
     pub(super) fn end_round(&mut self) {
         self.endpoint.addressed = Default::default();
-        self.endpoint.votes.clear();
         for message in self.endpoint.pending.drain(..) {
             if self.world.setup.delays
                 && message.writes()

@@ -317,7 +317,7 @@ fn drive_versioned(task: &mut Task, context: &mut StepContext<'_>, event: Event)
             }
             Step::Wait => return false,
             Step::Done(outcome) => {
-                context.complete_versioned(versions, &outcome);
+                context.complete_versioned(task, &outcome);
                 return true;
             }
         };

@@ -346,10 +346,6 @@ impl ShardWorld {
         if let (Some(reply), Fate::Received) = (self.serve(state, &message, fate), fate) {
             let endpoint = &mut Arc::make_mut(&mut state.actors[actor]).endpoint;
             endpoint.pending.remove(index);
-            if matches!(reply, Reply::Key(..)) && self.roles[actor] == Role::Client {
-                endpoint.votes.extend(self.vote(&state.replicas[message.to], &message));
-                endpoint.votes.sort_unstable();
-            }
             let event = if let Reply::StaleView(view) = reply {
                 endpoint.views[state.replicas[message.to].shard] = view;
                 Event::NewView

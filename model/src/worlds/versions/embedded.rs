@@ -42,13 +42,6 @@ impl VersionWorld {
         self.setup.has_gates
     }
 
-    pub(crate) fn is_get(&self, op: usize) -> bool {
-        matches!(
-            self.script.lines[op].kind,
-            Kind::Get | Kind::Unversioned(Unversioned::Get)
-        )
-    }
-
     pub(crate) fn is_unconditional_put(&self, op: usize) -> bool {
         matches!(
             self.script.lines[op].kind,

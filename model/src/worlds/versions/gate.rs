@@ -109,27 +109,39 @@ impl StaleOperation {
     }
 
     /// `gate` combines the gates in all replies so far. A request that has to be repeated as a versioned one ends here.
-    pub(super) fn on(&mut self, input: register::Input<Legacy>, gate: Gate) -> register::Step<Legacy, Outcome<Object>> {
-        let is_valid_read = !gate.invalidates_unversioned_read::<MutantRules>();
+    /// `ballot` receives the ballot of the row that was written or read.
+    pub(super) fn on(
+        &mut self,
+        input: register::Input<Legacy>,
+        gate: Gate,
+        ballot: &mut Option<Stamp>,
+    ) -> register::Step<Legacy, Outcome<Object>> {
         let version = |row: Option<Accepted<Legacy>>| row?.content.live().cloned();
         match self {
             StaleOperation::Put(write) => map_outcome(write.on(input), |outcome| match outcome {
-                WriteOutcome::Written(_) => Outcome::Completed,
-                WriteOutcome::Gated | WriteOutcome::Unknown => Outcome::Unknown,
-            }),
-            StaleOperation::PutIf(swap) => map_outcome(swap.on(input), |outcome| match outcome {
-                ConditionalOutcome::Written(_) if !gate.invalidates_unversioned_swap::<MutantRules>() => {
+                WriteOutcome::Written(stamp) => {
+                    *ballot = Some(stamp);
                     Outcome::Completed
                 }
-                ConditionalOutcome::Refused(row) if is_valid_read => Outcome::PreconditionFailed(version(row)),
-                ConditionalOutcome::Written(_)
-                | ConditionalOutcome::Refused(_)
-                | ConditionalOutcome::Gated
-                | ConditionalOutcome::Unknown
-                | ConditionalOutcome::Unreached => Outcome::Unknown,
+                WriteOutcome::Gated | WriteOutcome::Unknown => Outcome::Unknown,
+            }),
+            StaleOperation::PutIf(swap) => map_outcome(swap.on(input), |outcome| {
+                match outcome.behind_gate::<MutantRules>(gate, true) {
+                    ConditionalOutcome::Written(row) => {
+                        *ballot = Some(row.ballot);
+                        Outcome::Completed
+                    }
+                    ConditionalOutcome::Refused(row) => Outcome::PreconditionFailed(version(row)),
+                    ConditionalOutcome::Gated | ConditionalOutcome::Unknown | ConditionalOutcome::Unreached => {
+                        Outcome::Unknown
+                    }
+                }
             }),
             StaleOperation::Get(read) => map_outcome(read.on(input), |outcome| match outcome {
-                ReadOutcome::Found(row) if is_valid_read => Outcome::Found(version(row)),
+                ReadOutcome::Found(row) if !gate.effect_on_read::<MutantRules>().needs_versioning => {
+                    *ballot = row.as_ref().map(|row| row.ballot);
+                    Outcome::Found(version(row))
+                }
                 ReadOutcome::Found(_) | ReadOutcome::Gated | ReadOutcome::Unreached => Outcome::Unavailable,
             }),
         }

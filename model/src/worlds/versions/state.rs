@@ -342,7 +342,7 @@ impl VersionWorld {
         let machine = match (self.script.lines[op].kind, command.clone(), self.settled_row(state, op)) {
             (Kind::Unversioned(kind), ..) => {
                 let stale = StaleOperation::new(kind, Object(op as u8), sets, id);
-                Task::Unversioned(Box::new(stale), Default::default())
+                Task::Unversioned(Box::new(stale), Default::default(), None)
             }
             (_, Some(command), _) => Task::command(command, sets, id, self.script.lines[op].name.ends_with('*')),
             (_, None, Some(row)) => Task::settle(row, sets),

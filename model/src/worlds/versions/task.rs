@@ -14,13 +14,14 @@ use super::gate::{StaleOperation, map_outcome};
 use super::script::{Expect, Object};
 use crate::worlds::rules::MutantRules;
 
-/// A client's command, the maintenance of one row, or an unversioned operation with the gates that it has encountered.
+/// A client's command, the maintenance of one row, or an unversioned operation with the gates that it has encountered
+/// and the ballot of its result.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Task {
     Command(Box<Operation<Object, Expect, MutantRules>>),
     Delegating(Box<Delegator>),
     Settle(RowId, Box<Settle<Version<Object>, MutantRules>>),
-    Unversioned(Box<StaleOperation>, Gate),
+    Unversioned(Box<StaleOperation>, Gate, Option<Stamp>),
 }
 
 impl Task {
@@ -46,9 +47,19 @@ impl Task {
         }
     }
 
+    /// The row and the ballot that a finished task has established on a quorum, if any.
+    pub(crate) fn chosen(&self) -> Option<(RowId, Stamp)> {
+        match self {
+            Task::Command(operation) => operation.chosen(),
+            Task::Delegating(delegator) => delegator.operation().chosen(),
+            Task::Settle(..) => None,
+            Task::Unversioned(.., ballot) => ballot.map(|ballot| (RowId::Version(VersionId::Null), ballot)),
+        }
+    }
+
     /// Reports the gate that accompanies a response.
     pub(crate) fn on_gate(&mut self, reported: Gate) {
-        if let Task::Unversioned(_, gate) = self {
+        if let Task::Unversioned(_, gate, _) = self {
             *gate = gate.combined(reported);
         }
     }
@@ -60,9 +71,9 @@ impl Task {
             Task::Settle(row, settle) => on_row(*row, input, |input| {
                 map_outcome(settle.on(input), |_| Outcome::Completed)
             }),
-            Task::Unversioned(stale, gate) => {
-                on_row(RowId::Version(VersionId::Null), input, |input| stale.on(input, *gate))
-            }
+            Task::Unversioned(stale, gate, ballot) => on_row(RowId::Version(VersionId::Null), input, |input| {
+                stale.on(input, *gate, ballot)
+            }),
         }
     }
 }

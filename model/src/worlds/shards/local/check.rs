@@ -198,8 +198,8 @@ impl Reads<'_> {
     fn sessions<'a>(&'a self, candidate: &'a ReplicaReport) -> impl Iterator<Item = Vec<Read<'a>>> {
         let session =
             |candidate, token| self.read(candidate, move |max_stale_ms| Mode::Session { max_stale_ms, token });
-        // Ballots of different rows are not comparable.
-        let read = move |row: Row, token| session(candidate, if row == candidate.row { token } else { Token::Quorum });
+        let read =
+            move |row: Row, token: Token| session(candidate, token.for_row::<_, MutantRules>(row, candidate.row));
         let after_operations = self.state.completions.iter().filter_map(move |completion| {
             let (row, token) = completion.token.filter(|(row, _)| row.key == self.key)?;
             let read = read(row, token)?;
@@ -208,7 +208,7 @@ impl Reads<'_> {
         });
         let after_local_reads = self.candidates.iter().filter_map(move |other| {
             let first = session(other, Token::None)?;
-            Some(vec![first, read(other.row, Token::of::<_, MutantRules>(first.found))?])
+            Some(vec![first, read(other.row, other.report.token::<MutantRules>())?])
         });
         after_operations.chain(after_local_reads)
     }

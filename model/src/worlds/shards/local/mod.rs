@@ -16,7 +16,6 @@ mod report;
 use std::sync::Arc;
 
 use trellis_spec::local::{Fences, Ledger, Token};
-use trellis_spec::quorum::NodeId;
 use trellis_spec::row::RowKey;
 use trellis_spec::shard::row_bound;
 use trellis_spec::stamp::Stamp;
@@ -25,12 +24,12 @@ use trellis_spec::version::{Outcome, RowId, VersionId};
 pub use self::check::Guarantee;
 pub(super) use self::comparison::Comparer;
 use super::ShardWorld;
-use super::actor::{StepContext, is_quorum, shard_id};
-use super::replica::{Call, KEYS, Message, Replica, Row, View};
+use super::actor::{StepContext, shard_id};
+use super::replica::{Replica, Row, View};
 use super::state::State;
 use crate::worlds::rules::MutantRules;
+use crate::worlds::versions::Task;
 use crate::worlds::versions::script::Object;
-use crate::worlds::versions::{Sender, VersionWorld};
 
 /// The part of a world's configuration that concerns local reads.
 #[derive(Clone, Copy, Debug)]
@@ -50,14 +49,6 @@ pub(super) struct Completion {
     op: usize,
     /// The client's token and its row. A ballot in the token is also confirmed to the replicas.
     token: Option<(Row, Token)>,
-}
-
-/// What a response showed about the row that determines the current version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Vote {
-    member: NodeId,
-    row: Row,
-    ballot: Stamp,
 }
 
 impl Row {
@@ -84,14 +75,6 @@ impl Replica {
     fn fences(&self) -> Fences {
         self.fence.iter().map(|fence| (fence.shard, fence.version)).collect()
     }
-
-    /// The row that a read of a versioned key returns.
-    fn current_row(&self) -> Row {
-        match self.keys[0].current.accepted {
-            Some(_) => Row::CURRENT,
-            None => Row::object(0),
-        }
-    }
 }
 
 impl StepContext<'_> {
@@ -103,28 +86,14 @@ impl StepContext<'_> {
     }
 
     /// Records that an operation on a versioned key has returned, if its result is definite.
-    pub(super) fn complete_versioned(&mut self, versions: &VersionWorld, outcome: &Outcome<Object>) {
+    pub(super) fn complete_versioned(&mut self, task: &Task, outcome: &Outcome<Object>) {
         if matches!(outcome, Outcome::Gated | Outcome::Unknown | Outcome::Unavailable) {
             return;
         }
-        let op = self.actor;
-        let is_unversioned_put = *outcome == Outcome::Completed && versions.sender(op) == Sender::Unversioned;
-        let token = if let Outcome::Written(stamp) = outcome {
-            (versions.is_unconditional_put(op)).then_some((Row::CURRENT, Token::Ballot(*stamp)))
-        } else if versions.is_get(op) || is_unversioned_put {
-            self.agreed_token()
-        } else {
-            None
-        };
+        let token = task
+            .chosen()
+            .map(|(id, ballot)| (Row { key: 0, id }, Token::Ballot(ballot)));
         self.complete(token.or(Some((Row::CURRENT, Token::Quorum))));
-    }
-
-    /// The ballot that a quorum held in the last round.
-    fn agreed_token(&self) -> Option<(Row, Token)> {
-        let (votes, quorum) = (&self.endpoint.votes, self.quorum(KEYS[0]));
-        let is_agreed = |vote: &&Vote| is_quorum(&quorum, |member| votes.contains(&Vote { member, ..**vote }));
-        let vote = votes.iter().find(is_agreed)?;
-        Some((vote.row, Token::Ballot(vote.ballot)))
     }
 }
 
@@ -154,19 +123,6 @@ impl ShardWorld {
 
     fn comparisons(&self) -> u8 {
         self.setup.local.map_or(0, |local| local.comparisons)
-    }
-
-    /// The vote in the response that a replica has just sent to a client of a versioned key.
-    pub(super) fn vote(&self, replica: &Replica, message: &Message) -> Option<Vote> {
-        let (Call::Key(_, sender, _), Some(_), Some(_)) = (&*message.call, self.setup.local, self.versions()) else {
-            return None;
-        };
-        let row = match *sender == Sender::Unversioned {
-            true => Row::object(0),
-            false => replica.keys[0].agrees::<MutantRules>().then(|| replica.current_row())?,
-        };
-        let (member, ballot) = (message.member, replica.cell(row)?.accepted.as_ref()?.ballot);
-        Some(Vote { member, row, ballot })
     }
 }
 

@@ -1,0 +1,233 @@
+//! The claims about decisions that are built on linearizable rows. The modules of [`crate::worlds::decisions`] explain the
+//! scripts.
+
+use trellis_spec::flaw::Flaw;
+
+use super::{Claim, Effort, Mutant, Size, WorldConfig};
+use crate::search::check::Search;
+use crate::worlds::decisions::Topic;
+
+pub(super) fn lifecycle() -> Claim {
+    let size = |script, states| size(Topic::Lifecycle, script, states);
+    let mutant = |flaw, script| mutant(flaw, Topic::Lifecycle, script);
+    Claim {
+        name: "lifecycle",
+        sentence: "A lifecycle rule never deletes a version while it is current, even if clients delete all newer \
+                   versions concurrently, unless it is a delete marker that hides nothing. It adds a delete marker only \
+                   above the object that has expired, and keeps the noncurrent versions that it retains.",
+        source: "own",
+        sizes: vec![
+            size("om:EEDW", 3_027),
+            size("ooo:EDD", 468),
+            size("loo:eDD", 442),
+            size("on:ENDD", 7_475),
+            size("oo:CCEW", 681),
+            size("ooomoo:K", 6),
+            size("oomm:K", 4),
+            large(size("ooo:EeDD", 150_571)),
+            large(size("onm:ENWDD", 78_532)),
+        ],
+        mutants: vec![
+            mutant(Flaw::ExpiryWithoutPin, "om:ED"),
+            mutant(Flaw::ExpiryIgnoresRevision, "om:ED"),
+            mutant(Flaw::PinNotPassedOn, "om:ED"),
+            mutant(Flaw::PinPrecedesListing, "ooo:eD"),
+            mutant(Flaw::MissingVersionTakesPin, "ooo:EDD"),
+            mutant(Flaw::RepinnedVersionDeleted, "oo:EED"),
+            mutant(Flaw::ReplacedNullLosesPin, "on:END"),
+            mutant(Flaw::ExpiryIgnoresObject, "o:CW"),
+            mutant(Flaw::NoncurrentAgeFromCreation, "ooomoo:K"),
+            mutant(Flaw::MarkersDisplaceVersions, "oomm:K"),
+            mutant(Flaw::MarkerRemovedAboveVersions, "om:K"),
+        ],
+    }
+}
+
+pub(super) fn emptiness() -> Claim {
+    let mutant = |flaw, script| mutant(flaw, Topic::Emptiness, script);
+    Claim {
+        name: "emptiness",
+        sentence: "A deleted bucket has no acknowledged object, version or K2V item, even if it got its first version or \
+                   item during the deletion, and no read succeeds in it.",
+        source: "own",
+        sizes: vec![size(Topic::Emptiness, "XOVIR", 252)],
+        mutants: vec![
+            mutant(Flaw::DeletionSkipsVersions, "XV"),
+            mutant(Flaw::DeletionSkipsItems, "XI"),
+            mutant(Flaw::UncheckedPartitionEmpty, "XI"),
+            mutant(Flaw::BucketChangedDuringDeletion, "XVI"),
+            mutant(Flaw::ClosedGateReadTrusted, "XR"),
+        ],
+    }
+}
+
+pub(super) fn uploads() -> Claim {
+    let completion = |flaw, script| mutant(flaw, Topic::Completion, script);
+    let idle = |flaw| mutant(flaw, Topic::IdleUpload, "TPX");
+    Claim {
+        name: "uploads",
+        sentence: "An aborted upload has no object, and the parts of an existing object are not collected. An \
+                   acknowledged completion has the parts that it listed, and no unconditional completion writes the \
+                   object after it. A part replaces those that were acknowledged before it started. An upload expires \
+                   only after the idle period, and while no part is in flight.",
+        source: "own",
+        sizes: vec![
+            size(Topic::Completion, "AaXGP", 649),
+            size(Topic::Completion, "ACXGPD", 3_370),
+            size(Topic::Completion, "aBCXGP", 836),
+            size(Topic::Completion, "AaEXGP", 2_116),
+            size(Topic::IdleUpload, "TPX", 9_815),
+            size(Topic::Parts, "PPP", 99),
+            large(size(Topic::Completion, "AaBCEXGPD", 113_942)),
+            large(size(Topic::IdleUpload, "TPPX", 339_573)),
+        ],
+        mutants: vec![
+            completion(Flaw::CompletionIgnoresParts, "AB"),
+            completion(Flaw::TakeoverBelowClaim, "AaP"),
+            completion(Flaw::ClaimKeepsDeadline, "AaX"),
+            completion(Flaw::RejectedTakeoverReopens, "ACXP"),
+            completion(Flaw::AbortWithoutFence, "AX"),
+            completion(Flaw::WrittenUploadAborted, "AX"),
+            completion(Flaw::UploadLogUnchecked, "AEG"),
+            completion(Flaw::UploadObjectRowUnchecked, "AaEX"),
+            mutant(Flaw::PartsOrderedById, Topic::Parts, "PP"),
+            idle(Flaw::PartDoesNotRenewUpload),
+            idle(Flaw::IdleExpiryIgnoresParts),
+            idle(Flaw::IdleExpiryIgnoresPartsInFlight),
+            idle(Flaw::IdleExpiryIgnoresSkew),
+        ],
+    }
+}
+
+pub(super) fn grace() -> Claim {
+    let mutant = |flaw, script| mutant(flaw, Topic::Grace, script);
+    Claim {
+        name: "grace",
+        sentence: "Blocks and manifest pages outlive the last version that uses them by the grace period, and a local \
+                   read returns no object whose blocks can have been deleted.",
+        source: "own",
+        sizes: vec![
+            size(Topic::Grace, "1:VSTR", 15_605),
+            size(Topic::Grace, "2:SSTR", 4_285),
+        ],
+        mutants: vec![
+            mutant(Flaw::DependentRowWithoutGrace, "1:VST"),
+            mutant(Flaw::ReadableAgainIgnored, "1:VST"),
+            mutant(Flaw::SharedBlockGraceIgnored, "1:SST"),
+            mutant(Flaw::EvictedGraceIgnored, "2:SST"),
+            mutant(Flaw::StaleReadIgnoresShortGrace, "1:SST"),
+        ],
+    }
+}
+
+pub(super) fn read_modes() -> Claim {
+    let flaws = [
+        Flaw::OfflineWithQuorum,
+        Flaw::OfflineLimitOnline,
+        Flaw::SessionUsesOfflineLimit,
+        Flaw::DeletableObjectUnbounded,
+        Flaw::ForeignTokenCompared,
+    ];
+    Claim {
+        name: "read-modes",
+        sentence: "A local read exceeds the staleness bound of its bucket only without a quorum, up to the offline limit, \
+                   and never in a session. A session read is no older than its token, even if that is of another row.",
+        source: "own",
+        sizes: vec![size(Topic::ReadModes, "TWSUR", 614)],
+        mutants: flaws.map(|flaw| mutant(flaw, Topic::ReadModes, "TWSUR")).into(),
+    }
+}
+
+pub(super) fn version_pages() -> Claim {
+    let mutant = |name, guard, flaw| Mutant::named(name, guard, flaw, nearest(Topic::Pages, "WwDL"));
+    Claim {
+        name: "version-pages",
+        sentence: "A page across the keys of a versioned bucket reflects every acknowledged write and deletion of each \
+                   key that it resolves without reading the key.",
+        source: "own",
+        sizes: vec![size(Topic::Pages, "WWwDL", 352)],
+        mutants: vec![
+            mutant(
+                "page-ignores-disagreement",
+                "a key whose current row disagrees with its versions on any replica is read again",
+                Flaw::DeletedVersionUnreported,
+            ),
+            mutant(
+                "version-page-beyond-bound",
+                "a page of a versioned bucket ends where the shortest page of the quorum ends",
+                Flaw::MergeBeyondBound,
+            ),
+        ],
+    }
+}
+
+pub(super) fn cleanup() -> Claim {
+    Claim {
+        name: "cleanup",
+        sentence: "No sequence of layouts makes a node delete or abandon the rows that an active layout needs. A row \
+                   without an object is settled or purged without losing a promise, and a corrupt body is restored only \
+                   from the same value.",
+        source: "own",
+        sizes: vec![
+            size(Topic::Tenures, "PSDF", 860),
+            size(Topic::Upkeep, "WWDPCOG", 545),
+        ],
+        mutants: vec![
+            Mutant::named(
+                "candidate-readmits-early",
+                "a layout is not elected if a node rejoins while a layout from before it left is active",
+                Flaw::ReadmitsAfterGap,
+                nearest(Topic::Tenures, "PSD"),
+            ),
+            Mutant::named(
+                "obsolete-before-retirement",
+                "the rows of a former owner are obsolete only when its layout is retired",
+                Flaw::DropsUnretired,
+                nearest(Topic::Tenures, "PSD"),
+            ),
+            Mutant::named(
+                "purge-loses-promise",
+                "a tombstone below a promise is settled before it is purged",
+                Flaw::PromiseForgotten,
+                nearest(Topic::Upkeep, "DPG"),
+            ),
+        ],
+    }
+}
+
+fn size(topic: Topic, script: &'static str, states: usize) -> Size {
+    let description = match topic {
+        Topic::Lifecycle => "lifecycle rules",
+        Topic::Emptiness => "versions and items",
+        Topic::Completion => "completion",
+        Topic::IdleUpload => "idle upload",
+        Topic::Parts => "one part number",
+        Topic::Grace => "shared blocks",
+        Topic::ReadModes => "one site",
+        Topic::Pages => "two keys",
+        Topic::Tenures => "four layouts",
+        Topic::Upkeep => "one row",
+    };
+    Size {
+        particulars: WorldConfig::Decision(topic),
+        ..Size::events(script, description, states)
+    }
+}
+
+fn large(size: Size) -> Size {
+    let effort = Effort::Large;
+    Size { effort, ..size }
+}
+
+/// A breadth-first search, which finds the shortest counterexample.
+fn nearest(topic: Topic, script: &'static str) -> Size {
+    Size {
+        search: Search::Nearest(1_000_000),
+        unique: None,
+        ..size(topic, script, 0)
+    }
+}
+
+fn mutant(flaw: Flaw, topic: Topic, script: &'static str) -> Mutant {
+    Mutant::rule(flaw, nearest(topic, script))
+}

@@ -1,0 +1,310 @@
+//! Completions and aborts of one multipart upload, and the collector of its parts ([`trellis_spec::upload`]).
+//!
+//! A completion writes either the object's row or, with versioning, a version that its attempt log records. Each is one
+//! row with a ballot here; claims C10 and V6 check the inquiries on them. A request can stall between any two steps.
+//!
+//! | Letter | Actor |
+//! |---|---|
+//! | `A`, `a` | Completes the upload, through a node whose clock is ahead or behind. |
+//! | `B` | Completes it with other parts. |
+//! | `C` | Completes it with `If-None-Match: *`. |
+//! | `X` | Aborts it. |
+//! | `G` | Collects its parts. |
+//! | `P`, `D` | Overwrites or deletes the object, without versioning. |
+//! | `E` | Enables versioning. |
+
+use std::collections::BTreeMap;
+
+use trellis_spec::block::{UploadVerdict, upload_verdict};
+use trellis_spec::register::OpId;
+use trellis_spec::row::{Address, BucketId, Completion, Upload, UploadId, UploadState, VersionedKey};
+use trellis_spec::stamp::Stamp;
+use trellis_spec::upload::{AbortStep, CompletionStep, FenceOutcome, state_after_fence};
+
+use super::key::object;
+use super::{Action, Findings, System};
+use crate::worlds::rules::MutantRules;
+
+const ABORT_IS_FINAL: &str = "an aborted upload has no object";
+const KEEPS_PARTS: &str = "the parts of an existing object are not collected";
+const HAS_OWN_PARTS: &str = "an acknowledged completion has the parts that it listed";
+const IS_NOT_REPEATED: &str = "no unconditional completion writes the object after one was acknowledged";
+const COMPLETED: &str = "a completion is acknowledged";
+const ABORTED: &str = "a completion is fenced and aborted";
+const COLLECTED: &str = "the parts are collected";
+
+/// The time between the stamp of a claim and its deadline.
+const VALID_US: u64 = 5;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Rows {
+    upload: Upload,
+    /// The actor that wrote the upload's row last, which stands in for the operation ID.
+    writer: Option<usize>,
+    object: Row,
+    log: Row,
+    is_versioned: bool,
+    is_acknowledged: bool,
+    is_collected: bool,
+    actors: Vec<Progress>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Row {
+    ballot: Stamp,
+    value: Value,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+enum Value {
+    #[default]
+    Absent,
+    OtherObject,
+    UploadedObject,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Progress {
+    Waiting,
+    /// The row that the claim wrote, and whether a failed condition reopens the upload.
+    Claimed(Upload, bool),
+    /// The row that the request stores next, if it still holds the claim.
+    Recording(Upload),
+    /// The row that was read, its writer, and the number of rows in which the object was found dead.
+    Inquiring(Upload, Option<usize>, usize),
+    Done,
+}
+
+impl Rows {
+    fn has_object(&self) -> bool {
+        [self.object.value, self.log.value].contains(&Value::UploadedObject)
+    }
+
+    fn claim(&mut self, letter: char, actor: usize, findings: &mut Findings) -> Option<&'static str> {
+        let asked = [u8::from(letter == 'B'); 32];
+        let asked = match self.upload.completion_step::<MutantRules>(asked) {
+            CompletionStep::Start => asked,
+            CompletionStep::TakeOver(earlier) => earlier.asked,
+            CompletionStep::Repeat(earlier) => {
+                findings.require(HAS_OWN_PARTS, earlier.asked == asked);
+                return Some("repeat the response");
+            }
+            CompletionStep::Busy | CompletionStep::Finished => return None,
+        };
+        if self.is_versioned {
+            self.upload.headers.insert(Upload::VERSIONED.to_owned(), String::new());
+        }
+        let clock_us = if letter == 'A' { 20 } else { 10 };
+        let stamp = Stamp::new(
+            (self.upload.last_claim::<MutantRules>().time + 1).max(clock_us),
+            actor as u64,
+        );
+        let reopens = self.upload.reopens_after_rejection::<MutantRules>();
+        self.upload.state = UploadState::Completing(Completion {
+            op: OpId::default(),
+            asked,
+            object: object(0),
+            stamp,
+            until: self.upload.extend_deadline::<MutantRules>(stamp, VALID_US),
+        });
+        (self.writer, self.actors[actor]) = (Some(actor), Progress::Claimed(self.upload.clone(), reopens));
+        Some("claim the upload")
+    }
+
+    /// Writes the object, and returns the state to record; `None` if there is none.
+    fn write(
+        &mut self,
+        letter: char,
+        (upload, reopens): (&Upload, bool),
+        findings: &mut Findings,
+    ) -> Option<UploadState> {
+        let UploadState::Completing(completion) = &upload.state else {
+            return None;
+        };
+        if self.is_versioned != upload.is_versioned() {
+            return None;
+        }
+        if letter == 'C' && self.object.value == Value::OtherObject && !self.has_object() {
+            return reopens.then_some(UploadState::Open);
+        }
+        let row = if self.is_versioned {
+            &mut self.log
+        } else {
+            &mut self.object
+        };
+        let is_unconditional = letter != 'C' && !self.is_versioned;
+        let ballot = match is_unconditional {
+            true => completion.stamp,
+            false => Stamp::new(row.ballot.max(completion.stamp).time + 1, 0),
+        };
+        if ballot <= row.ballot || (ballot.time > completion.until && !is_unconditional) {
+            return None;
+        }
+        findings.require(IS_NOT_REPEATED, !(is_unconditional && self.is_acknowledged));
+        let value = Value::UploadedObject;
+        *row = Row { ballot, value };
+        Some(UploadState::Completed(completion.clone()))
+    }
+
+    /// Runs the inquiry on the row with this index. Returns `None` if there is no further row.
+    fn inquire(&mut self, upload: &Upload, index: usize, until: u64) -> Option<FenceOutcome> {
+        let address = Address::upload(BucketId::default(), 1, b"key", UploadId([1; 16]));
+        let rows = upload.written_rows::<MutantRules>(&address);
+        let row = match VersionedKey::of_attempt_log(&rows.get(index)?.key, 0) {
+            Some(_) => &mut self.log,
+            None => &mut self.object,
+        };
+        if row.value == Value::UploadedObject {
+            return Some(FenceOutcome::Written);
+        }
+        row.ballot = row.ballot.max(Stamp::new(until + 1, 0));
+        Some(FenceOutcome::Void)
+    }
+
+    fn abort(
+        &mut self,
+        actor: usize,
+        (upload, writer, index): (Upload, Option<usize>, usize),
+        findings: &mut Findings,
+    ) -> Option<&'static str> {
+        let state = match upload.abort_step::<MutantRules>() {
+            AbortStep::Abort => UploadState::Aborted,
+            AbortStep::Fence(completion) => match self.inquire(&upload, index, upload.deadline()) {
+                Some(FenceOutcome::Void) => {
+                    self.actors[actor] = Progress::Inquiring(upload, writer, index + 1);
+                    return Some("fence the completion in one row");
+                }
+                outcome => state_after_fence::<MutantRules>(completion, outcome.unwrap_or(FenceOutcome::Void)),
+            },
+            AbortStep::Finished => return None,
+        };
+        if self.writer == writer && self.upload == upload {
+            findings.witness(ABORTED, index > 0 && state == UploadState::Aborted);
+            (self.upload.state, self.writer) = (state, Some(actor));
+        }
+        Some("finish the upload, if its row is unchanged")
+    }
+
+    fn collect(
+        &mut self,
+        actor: usize,
+        (upload, index): (Upload, usize),
+        findings: &mut Findings,
+    ) -> Option<&'static str> {
+        let UploadVerdict::UpToObject(until) = upload_verdict::<MutantRules>(&upload) else {
+            return None;
+        };
+        match self.inquire(&upload, index, until) {
+            Some(FenceOutcome::Written) => return None,
+            Some(FenceOutcome::Void) => self.actors[actor] = Progress::Inquiring(upload, None, index + 1),
+            None => self.is_collected = true,
+        }
+        findings.witness(COLLECTED, self.is_collected);
+        Some(if self.is_collected {
+            "delete the parts"
+        } else {
+            "find the object dead in one row"
+        })
+    }
+}
+
+impl System for Rows {
+    const INVARIANTS: &[&str] = &[ABORT_IS_FINAL, KEEPS_PARTS, HAS_OWN_PARTS, IS_NOT_REPEATED];
+    const WITNESSES: &[&str] = &[COMPLETED, ABORTED, COLLECTED];
+
+    fn new(_: &str, actors: usize) -> Self {
+        Rows {
+            upload: Upload {
+                initiated_ms: 0,
+                initiator: String::new(),
+                headers: BTreeMap::new(),
+                state: UploadState::Open,
+                until: 0,
+            },
+            writer: None,
+            object: Row::default(),
+            log: Row::default(),
+            is_versioned: false,
+            is_acknowledged: false,
+            is_collected: false,
+            actors: vec![Progress::Waiting; actors],
+        }
+    }
+
+    fn role(letter: char) -> (&'static str, usize) {
+        let name = match letter {
+            'X' => "abort",
+            'G' => "collector",
+            'P' | 'D' | 'E' => "client",
+            _ => "completion",
+        };
+        (name, 1)
+    }
+
+    fn step(&mut self, letter: char, Action { actor, .. }: Action, findings: &mut Findings) -> Option<&'static str> {
+        let description = match (std::mem::replace(&mut self.actors[actor], Progress::Done), letter) {
+            (Progress::Done, _) => return None,
+            (Progress::Waiting, 'E') => {
+                self.is_versioned = true;
+                "enable versioning"
+            }
+            (Progress::Waiting, 'P' | 'D') if self.is_versioned => return None,
+            (Progress::Waiting, 'P' | 'D') => {
+                self.object = Row {
+                    ballot: Stamp::new(self.object.ballot.time + 1, 0),
+                    value: if letter == 'P' {
+                        Value::OtherObject
+                    } else {
+                        Value::Absent
+                    },
+                };
+                "replace the object"
+            }
+            (Progress::Waiting, 'X') => self.abort(actor, (self.upload.clone(), self.writer, 0), findings)?,
+            (Progress::Waiting, 'G') => self.collect(actor, (self.upload.clone(), 0), findings)?,
+            (Progress::Waiting, _) => self.claim(letter, actor, findings)?,
+            (Progress::Inquiring(upload, writer, index), 'X') => {
+                self.abort(actor, (upload, writer, index), findings)?
+            }
+            (Progress::Inquiring(upload, _, index), _) => self.collect(actor, (upload, index), findings)?,
+            (Progress::Claimed(upload, reopens), _) => {
+                if let Some(state) = self.write(letter, (&upload, reopens), findings) {
+                    self.actors[actor] = Progress::Recording(Upload { state, ..upload });
+                }
+                "write the object"
+            }
+            (Progress::Recording(upload), _) => {
+                if self.writer == Some(actor) {
+                    if let UploadState::Completed(completion) = &upload.state {
+                        findings.require(HAS_OWN_PARTS, completion.asked == [u8::from(letter == 'B'); 32]);
+                        findings.witness(COMPLETED, true);
+                        self.is_acknowledged = true;
+                    }
+                    self.upload = upload;
+                }
+                "record the result, if the claim still holds"
+            }
+        };
+        findings.require(
+            ABORT_IS_FINAL,
+            self.upload.state != UploadState::Aborted || !self.has_object(),
+        );
+        findings.require(KEEPS_PARTS, !self.is_collected || !self.has_object());
+        Some(description)
+    }
+
+    fn facts(&self) -> Vec<String> {
+        let state = match &self.upload.state {
+            UploadState::Open => "open".to_owned(),
+            UploadState::Completing(completion) => format!("claimed at {}", completion.stamp.time),
+            UploadState::Completed(_) => "completed".to_owned(),
+            UploadState::Aborted => "aborted".to_owned(),
+        };
+        let row = |name: &str, row: Row| format!("{name}: {:?} at {}", row.value, row.ballot.time);
+        vec![
+            format!("the upload is {state}, with deadline {}", self.upload.until),
+            row("object's row", self.object),
+            row("attempt log", self.log),
+        ]
+    }
+}
