@@ -47,7 +47,7 @@ pub use common::limits::{LimitError, Limits};
 pub use comparison::{compare_now, recheck_blocks};
 pub use coordinator::blocks::{BlockError, BlockFailure};
 pub use coordinator::fetching::{Download, Verifier};
-pub use coordinator::items::{ItemClient, ItemError, ItemPage};
+pub use coordinator::items::{ChangeCursor, ChangedItems, ChangesEnd, ItemClient, ItemError, ItemPage, PendingWrite};
 pub use coordinator::placing::{Admission, Route, Uplink};
 pub use coordinator::quorum::hold::Hold;
 pub use coordinator::quorum::recorded;

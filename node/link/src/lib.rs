@@ -92,6 +92,8 @@ pub const SINCE_REVERSED_CONNECTIONS: u16 = 16;
 pub const SINCE_FRAGMENTS: u16 = 16;
 /// The first link version in which a replica can be requested to fetch a new block from another replica.
 pub const SINCE_RELAYS: u16 = 16;
+/// The first link version in which a replica repeats its rejection of a K2V write, so that the write can be cancelled.
+pub const SINCE_CANCELLED_WRITES: u16 = 16;
 /// The first link version in which a read can ask replicas to delay the writes of its key.
 pub const SINCE_HOLDS: u16 = 16;
 

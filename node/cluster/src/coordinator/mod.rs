@@ -84,6 +84,8 @@ pub struct Coordinator {
     /// When a replica last reported a ballot from the future.
     last_future_ballot: EventTime,
     dots: Dots,
+    /// Held while a write reads a full K2V item to replace its equal values. Partitions share the locks.
+    full_item_locks: [tokio::sync::Mutex<()>; 4],
     listeners: Listeners,
     /// Limits the rate of background work.
     pub throttle: Throttle,
@@ -107,6 +109,7 @@ impl Coordinator {
             uplink: Uplink::default(),
             accounts: background::Accounts::default(),
             dots: Dots::default(),
+            full_item_locks: Default::default(),
             listeners: Listeners::new(calls.clone(), limits.request_deadline_ms),
             env,
             limits,

@@ -10,8 +10,10 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::Boxed;
+use trellis_env::seeded::NodeRules;
 use trellis_link::{Lane, SINCE_ITEM_CALLS};
-use trellis_spec::causal::{Input, Request, Step};
+use trellis_s3api::budget;
+use trellis_spec::causal::{Input, Rejection, Request, Response, Step, is_rejected_by_all};
 use trellis_spec::machine::Machine;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
@@ -28,7 +30,7 @@ use crate::replica::Payload;
 use crate::replica::fencing::RequestContext;
 use crate::replica::items::message::{ItemCall, ItemMessage, ItemReply, ItemResponse};
 use crate::replica::items::watches::WatchId;
-use crate::wire::{decode, encode};
+use crate::wire::{decode, encode, encoded_bytes};
 
 /// Larger requests use the bulk lane, so that they do not delay small ones.
 const CONTROL_REQUEST_MAX_BYTES: usize = 128 << 10;
@@ -77,7 +79,7 @@ struct Round {
     number: u32,
     call: Arc<ItemCall>,
     events: FuturesUnordered<Boxed<'static, Event>>,
-    /// The number of replicas that have rejected the request.
+    /// The number of replicas that have rejected the request because its item is full.
     rejections: usize,
 }
 
@@ -103,6 +105,11 @@ impl Coordinator {
                 (Step::Send { round, request }, current) => {
                     let call = Arc::new(call_for(request));
                     quorum.retries_rejections = call.is_watch();
+                    if let ItemCall::Item(_, Request::Write(value)) = &*call {
+                        // An outstanding call holds the value and its encoded message.
+                        let bytes = 2 * value.bytes.as_ref().map_or(0, |bytes| bytes.len());
+                        quorum.proposal_bytes = quorum.proposal_bytes.max(bytes);
+                    }
                     quorum
                         .tracker
                         .next_round(round, matches!(*call, ItemCall::Item(_, Request::Write(_))));
@@ -113,7 +120,10 @@ impl Coordinator {
             let has_timers = !machine.is_waiting();
             match has_timers {
                 true => quorum.start_deadline(),
-                false => quorum.stop_timers(),
+                false => {
+                    quorum.stop_timers();
+                    budget::record_waiting();
+                }
             }
             let input = tokio::select! {
                 biased;
@@ -128,7 +138,7 @@ impl Coordinator {
         };
         let mut is_rejected_by_all = false;
         if let Some(round) = current.as_mut().filter(|_| M::is_item_full(&outcome)) {
-            is_rejected_by_all = Box::pin(self.is_rejected_by_all(round, &quorum.place)).await;
+            is_rejected_by_all = Box::pin(self.await_rejections(round, &quorum.place)).await;
         }
         if let Some(round) = current.filter(|_| quorum.tracker.has_proposed()) {
             round.hand_over(&mut quorum);
@@ -138,14 +148,14 @@ impl Coordinator {
         result
     }
 
-    /// Waits briefly for the remaining replicas. Unless all of them reject a write, it can still appear. That includes
-    /// the replicas of an earlier round.
-    async fn is_rejected_by_all(&self, round: &mut Round, place: &Place) -> bool {
+    /// Waits briefly for the remaining replicas, and returns whether all have rejected a write. Otherwise it can still
+    /// appear.
+    async fn await_rejections(&self, round: &mut Round, place: &Place) -> bool {
         let mut remaining = (&mut round.events).take_until(self.straggler_timer(place));
         while let Some(Event::Reply(_, response, _)) = remaining.next().await {
-            round.rejections += usize::from(is_rejection(&response.call_reply));
+            round.rejections += usize::from(is_item_full(response.reply.as_ref()));
         }
-        round.number == 1 && round.rejections == place.sets.members().len()
+        is_rejected_by_all::<NodeRules>(round.number, &place.sets, round.rejections)
     }
 
     fn start_round(&self, place: &Place, number: u32, call: Arc<ItemCall>) -> Round {
@@ -189,7 +199,7 @@ impl Coordinator {
         {
             return Some(Input::View(sets));
         }
-        round.rejections += usize::from(is_rejection(&call_reply));
+        round.rejections += usize::from(is_item_full(reply.as_ref()));
         quorum
             .tracker
             .record(&RoundReply::new(round.number, node, call_reply, fault));
@@ -263,7 +273,9 @@ impl Calls {
     ) -> ItemResponse {
         if node == self.me {
             let context = RequestContext::of(&place.envelope(Call::Items));
-            return self.replica.items().serve_items_here(context, call, watch).await;
+            let response = self.replica.items().serve_items_here(context, call, watch).await;
+            budget::record_received(|| encoded_bytes(&response.reply));
+            return response;
         }
         if !self.supports(node, SINCE_ITEM_CALLS) {
             return ItemResponse::failed();
@@ -292,8 +304,8 @@ impl Calls {
     }
 }
 
-fn is_rejection(call_reply: &CallReply) -> bool {
-    matches!(call_reply, CallReply::Items { is_rejected: true, .. })
+fn is_item_full(reply: Option<&ItemReply>) -> bool {
+    matches!(reply, Some(ItemReply::Item(Response::Rejected(Rejection::ItemFull))))
 }
 
 /// Waits for a timer, or forever if it is not set.

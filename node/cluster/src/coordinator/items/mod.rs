@@ -4,26 +4,24 @@
 //! (`docs/design/k2v.md`). A *gate* is the row that rejects writes while a bucket is being deleted, and records whether
 //! it has versioning. A *place* is a partition with its replicas in the active layouts.
 
+mod dots;
 mod driver;
 mod index;
 pub(super) mod listeners;
 mod range;
 mod traced;
+mod write;
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_env::{Env, boxed};
-use trellis_spec::causal::{Command, Dot, DotIssuer, Operation, Outcome, Rejection, Response, Siblings, Token, Value};
+use trellis_spec::causal::{Command, Operation, Outcome, Rejection, Response, Siblings, Token, Value};
 use trellis_spec::gate::Gate;
-use trellis_spec::layout::Partition;
 use trellis_spec::quorum::ReplicaSets;
 use trellis_spec::register::Audience;
 use trellis_spec::row::{Blob, RowKey};
-use trellis_spec::stamp::Incarnation;
 use trellis_spec::trace::items::ItemRecord;
 
 use super::routing::place::Place;
@@ -31,9 +29,11 @@ use super::rows::operations::ClusterError;
 use super::{AttemptResult, Coordinator};
 use crate::common::item_keys::placement_of;
 use crate::replica::items::message::{ItemCall, ItemReply};
+pub(super) use dots::Dots;
 use driver::Exchange;
-pub use range::ItemPage;
+pub use range::{ChangeCursor, ChangedItems, ChangesEnd, ItemPage};
 use traced::RunOf;
+pub use write::PendingWrite;
 
 /// Why an operation on items failed.
 #[derive(Debug, thiserror::Error)]
@@ -46,21 +46,6 @@ pub enum ItemError {
     /// A value of the item is lost. A write with this token replaces the item's values.
     #[error("a value of an item is corrupt on every replica")]
     Unreadable(RowKey, Token),
-    #[error("the changes of the range are too large for one response")]
-    TooManyChanges,
-}
-
-/// The sources of this process's dots.
-#[derive(Default)]
-pub(super) struct Dots(Mutex<BTreeMap<Partition, DotIssuer>>);
-
-impl Dots {
-    /// Each partition has its own incarnation, so that a token from another partition can never name one of its dots.
-    fn issue(&self, partition: Partition, env: &Env) -> Dot {
-        let mut issuers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let issuer = issuers.entry(partition);
-        (issuer.or_insert_with(|| DotIssuer::new(Incarnation(env.random_u64())))).issue::<NodeRules>()
-    }
 }
 
 /// The operations of one request on items. It records whether they encountered a closed gate.
@@ -84,20 +69,6 @@ impl<'a> ItemClient<'a> {
             true => Gate::Closed,
             false => Gate::Open,
         }
-    }
-
-    /// Creates the value of an insert, or the tombstone of a delete. It takes effect once, however often it is written.
-    pub fn new_value(&self, key: &[u8], token: &Token, bytes: Option<Blob>) -> Value<Blob> {
-        let Coordinator { env, dots, .. } = self.coordinator;
-        let dot = dots.issue(self.place(key).partition, env);
-        Value::new(dot, token, bytes, self.coordinator.creation_us() / 1000)
-    }
-
-    /// Writes a value to a quorum.
-    pub async fn write(&self, key: &RowKey, value: Value<Blob>) -> Result<(), ItemError> {
-        self.run(key, self.place(key), Command::Write(value), None)
-            .await
-            .map(drop)
     }
 
     /// Reads an item.

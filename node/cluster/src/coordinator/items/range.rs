@@ -24,10 +24,8 @@ use crate::replica::items::message::{ItemCall, ItemReply, ScanRequest};
 
 /// The number of items of one page that are resolved concurrently.
 const CONCURRENT_RESOLUTIONS: usize = 128;
-/// The maximum size of the keys and values in the result of a range poll, which is held in memory.
-const CHANGES_MAX_BYTES: usize = 64 << 20;
-/// The bytes that a value counts against [`CHANGES_MAX_BYTES`] in addition to its content.
-const VALUE_OVERHEAD_BYTES: usize = 64;
+/// The number of returned writes that a range poll remembers individually.
+const RETURNED_DOTS_MAX: usize = 2_000;
 /// The delay before a poll watches again after a report that brought nothing new.
 const WATCH_AGAIN_DELAY: Duration = Duration::from_millis(10);
 
@@ -46,8 +44,34 @@ impl<T> Default for ItemPage<T> {
     }
 }
 
-/// The items that a range poll returns, and its next marker.
-type RangeChanges = (Vec<(RowKey, Siblings<Blob>)>, Marker);
+/// Consecutive items of the result of a range poll. Only the last page can be empty.
+pub struct ChangedItems {
+    pub items: Vec<(RowKey, Siblings<Blob>)>,
+    pub end: ChangesEnd,
+}
+
+/// The end of a page of [`ChangedItems`].
+pub enum ChangesEnd {
+    Next(ChangeCursor),
+    /// The result is complete, and this is the marker for the next poll.
+    Marker(Marker),
+}
+
+/// The progress of a range poll that is reading its result.
+#[derive(Clone)]
+pub struct ChangeCursor {
+    /// The part of the range that has not been read.
+    range: ItemRange,
+    since: Marker,
+    changes: Changes,
+}
+
+impl ChangeCursor {
+    fn new(range: &ItemRange, since: Marker) -> Self {
+        let (range, changes) = (range.clone(), Changes::since(since.clone()));
+        ChangeCursor { range, since, changes }
+    }
+}
 
 impl ItemClient<'_> {
     /// Reads the first page of a range, with at most `limit` items.
@@ -59,16 +83,19 @@ impl ItemClient<'_> {
         Ok(page)
     }
 
-    /// Waits until the range has items that outdate the marker, or returns `None` at the timeout. Without a marker, it
-    /// returns the whole range.
+    /// Waits until the range has items that outdate the marker, and returns their first page, or `None` at the timeout.
+    /// Without a marker, it returns the first page of the whole range.
     pub async fn poll_range(
         &self,
         range: &ItemRange,
         marker: Option<Marker>,
         timeout: Duration,
-    ) -> Result<Option<RangeChanges>, ItemError> {
+    ) -> Result<Option<ChangedItems>, ItemError> {
         let Some(mut marker) = marker else {
-            return self.changes(range, Marker::default()).await.map(Some);
+            return self
+                .read_changes(ChangeCursor::new(range, Marker::default()))
+                .await
+                .map(Some);
         };
         let clock = &self.coordinator.env.clock;
         let (end, mut has_read) = (clock.monotonic() + timeout, false);
@@ -85,36 +112,36 @@ impl ItemClient<'_> {
                 RangeOutcome::Unavailable if has_read && clock.monotonic() >= end => return Ok(None),
                 RangeOutcome::Unavailable => return Err(ClusterError::Unreached.into()),
             }
-            let (items, next) = self.changes(range, marker).await?;
-            if !items.is_empty() {
-                return Ok(Some((items, next)));
-            }
-            (marker, has_read) = (next, true);
+            let page = self.read_changes(ChangeCursor::new(range, marker)).await?;
+            marker = match page.end {
+                ChangesEnd::Marker(next) if page.items.is_empty() => next,
+                ChangesEnd::Marker(_) | ChangesEnd::Next(_) => return Ok(Some(page)),
+            };
+            has_read = true;
             clock.sleep(WATCH_AGAIN_DELAY).await;
         }
     }
 
-    /// Reads the items of the whole range that outdate the marker.
+    /// Reads the next items that outdate the marker of a poll.
     #[boxed]
-    async fn changes(&self, range: &ItemRange, since: Marker) -> Result<RangeChanges, ItemError> {
-        let (mut range, mut changes) = (range.clone(), Changes::since(since.clone()));
-        let (mut items, mut bytes) = (Vec::new(), 0);
+    pub async fn read_changes(&self, mut cursor: ChangeCursor) -> Result<ChangedItems, ItemError> {
         loop {
-            let page = self.scan(&range, usize::MAX, Some(&since)).await?;
-            changes.add_page::<_, _, NodeRules>(&page);
-            let ItemPage { entries, next } = self.resolve_suspects(page).await?;
-            for (key, siblings) in entries.into_iter().filter(|(_, siblings)| changes.add_item(siblings)) {
-                let lengths = siblings
-                    .values()
-                    .iter()
-                    .map(|value| value.entry.length.unwrap_or(0) as usize);
-                bytes += key.len() + lengths.map(|length| length + VALUE_OVERHEAD_BYTES).sum::<usize>();
-                items.push((key, siblings));
-            }
-            match next {
-                _ if bytes > CHANGES_MAX_BYTES => return Err(ItemError::TooManyChanges),
-                Some(next) => range.advance_to(next),
-                None => return Ok((items, changes.finish())),
+            let page = self.scan(&cursor.range, usize::MAX, Some(&cursor.since)).await?;
+            cursor.changes.add_page::<_, _, NodeRules>(&page);
+            let ItemPage {
+                entries: mut items,
+                next,
+            } = self.resolve_suspects(page).await?;
+            items.retain(|(_, siblings)| cursor.changes.add_item(siblings));
+            let Some(next) = next else {
+                let end = ChangesEnd::Marker(cursor.changes.finish());
+                return Ok(ChangedItems { items, end });
+            };
+            cursor.range.advance_to(next);
+            cursor.changes.compact(RETURNED_DOTS_MAX);
+            if !items.is_empty() {
+                let end = ChangesEnd::Next(cursor);
+                return Ok(ChangedItems { items, end });
             }
         }
     }

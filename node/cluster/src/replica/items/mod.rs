@@ -8,8 +8,10 @@
 //! became its replica.
 
 mod audit;
+mod change_logs;
 pub(crate) mod message;
 mod pull;
+mod rejections;
 mod scan;
 pub mod sums;
 mod sweep;
@@ -27,7 +29,7 @@ use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::BUCKET_ITEM_SUMS;
 use trellis_link::Lane;
 use trellis_spec::causal::index::Occupancy;
-use trellis_spec::causal::{ItemRows, Request, Response};
+use trellis_spec::causal::{ContentDigests, ItemRows, Rejection, Request, Response, needs_digests};
 use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::CallReply;
@@ -41,7 +43,8 @@ use crate::common::amount::Amount;
 use crate::common::item_keys::bucket_in;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::common::running_total::PartitionLocks;
-use crate::wire::{decode, encode};
+use crate::wire::{decode, encode, encoded_bytes};
+use change_logs::ChangeLogs;
 use message::{ItemCall, ItemMessage, ItemReply, ItemResponse};
 use sums::Sums;
 use tables::Tables;
@@ -50,12 +53,15 @@ use writer::{ItemWriter, PartitionItems};
 
 /// The maximum size of a response on the control lane, which leaves room for the head of its message.
 const CONTROL_REPLY_MAX_BYTES: usize = Lane::Control.message_max_bytes() - 1024;
+/// A larger reply to a client's read needs a [slot](super::page_slots) while it waits for the disk.
+const SMALL_REPLY_MAX_BYTES: usize = 64 << 10;
 
 /// The state of a node's items that is not in the row store.
 #[derive(Debug)]
 pub(super) struct Items {
     partitions: PartitionLocks<BTreeMap<Partition, PartitionItems>>,
     watches: Watches,
+    change_logs: ChangeLogs,
 }
 
 impl Items {
@@ -63,6 +69,7 @@ impl Items {
         Items {
             partitions: PartitionLocks::new(),
             watches: Watches::default(),
+            change_logs: ChangeLogs::default(),
         }
     }
 }
@@ -141,7 +148,43 @@ impl ItemReplica<'_> {
         call: &ItemCall,
         watch: Option<WatchId>,
     ) -> Result<(CallReply, ItemReply), ReplicaError> {
-        let served = match call {
+        let slots = &self.replica.page_slots;
+        let mut slot = match matches!(call, ItemCall::Scan(_)) {
+            true => Some(slots.acquire().await),
+            false => None,
+        };
+        // The size of other replies is known only afterwards. Every request can be repeated.
+        let served = loop {
+            let served = self.execute(context, call, watch).await?;
+            let has_values = matches!(served.reply, ItemReply::Item(Response::Values(_)) | ItemReply::Range(_));
+            if slot.is_some() || !has_values || encoded_bytes(&served.reply) <= SMALL_REPLY_MAX_BYTES {
+                break served;
+            }
+            slot = slots.try_acquire();
+            if slot.is_some() {
+                break served;
+            }
+            drop(served);
+            slot = Some(slots.acquire().await);
+        };
+        self.replica.durable(served.written_at).await?;
+        if let Some(recorder) = self.replica.recorder() {
+            recorder.record_durable(served.written_at);
+        }
+        let call_reply = CallReply::Items {
+            gate: served.gate,
+            is_rejected: matches!(served.reply, ItemReply::Item(Response::Rejected(_))),
+        };
+        Ok((call_reply, served.reply))
+    }
+
+    async fn execute(
+        &self,
+        context: RequestContext,
+        call: &ItemCall,
+        watch: Option<WatchId>,
+    ) -> Result<Served, ReplicaError> {
+        Ok(match call {
             ItemCall::Item(key, request @ Request::Read(_)) => self.read_item(context, key, request)?,
             ItemCall::Item(key, request) => {
                 self.replica.cells.ready().await?;
@@ -153,16 +196,7 @@ impl ItemReplica<'_> {
             ItemCall::Occupancy(bucket) => self.occupancy(context, *bucket)?,
             ItemCall::Summary => self.summarize_items(context)?,
             ItemCall::Pull(request) => self.export_items(context, request)?,
-        };
-        self.replica.durable(served.written_at).await?;
-        if let Some(recorder) = self.replica.recorder() {
-            recorder.record_durable(served.written_at);
-        }
-        let call_reply = CallReply::Items {
-            gate: served.gate,
-            is_rejected: matches!(served.reply, ItemReply::Item(Response::Rejected(_))),
-        };
-        Ok((call_reply, served.reply))
+        })
     }
 
     /// The sums of a bucket's items in one partition.
@@ -210,13 +244,28 @@ impl ItemReplica<'_> {
             );
             let mut rows = writer.tables.rows_of(key)?;
             (writer.tables).load_values(key, &mut rows, |dot| request.needs_bytes(me, dot))?;
-            let (response, batch) = (writer.state.replica).serve::<_, NodeRules>(key, &rows, gate.value.gate, request);
+            let mut digests = ContentDigests::new();
+            if let Request::Write(value) = request {
+                if writer.state.rejected_writes.rejects(value) && !writer.state.replica.vector().contains(value.dot) {
+                    let reply = ItemReply::Item(Response::Rejected(Rejection::ItemFull));
+                    return Ok(Served::new(reply, &gate, writer.state.written_at));
+                }
+                if needs_digests(&rows.item, value) {
+                    digests = writer.tables.content_digests(key, value)?;
+                }
+            }
+            let replica = &writer.state.replica;
+            let (response, batch) =
+                replica.serve_with_digests::<_, NodeRules>(key, &rows, gate.value.gate, request, &digests);
+            if let (Request::Write(value), Response::Rejected(Rejection::ItemFull)) = (request, &response) {
+                writer.state.rejected_writes.add(value.dot);
+            }
             writer.record_rule(&writer.state.replica, &batch, || Rule::Serve {
                 key: key.clone(),
                 rows: rows.redact(),
                 gate: gate.value.gate,
                 request: request.redact(),
-                digests: Default::default(),
+                digests,
                 response: response.redact(),
             });
             // Deletes and the offers that reads depend on may use the reserve of a disk that is nearly full.
@@ -284,6 +333,7 @@ impl ItemReplica<'_> {
             tables,
             state,
             watches,
+            change_logs: &self.replica.items.change_logs,
             tracer,
         })?)
     }

@@ -10,12 +10,12 @@ use bytes::Bytes;
 use trellis_env::tags::table::{ITEMS, PARTITION_KEY_SUMS};
 use trellis_spec::causal::range::{RangeReport, Scanned};
 use trellis_spec::causal::{Marker, Value, VersionVector};
-use trellis_spec::row::Blob;
+use trellis_spec::row::{Blob, RowKey};
 use trellis_storage::{Position, Versioned};
 
 use super::message::{ItemReply, ScanRequest};
 use super::sums::Sums;
-use super::tables::StoredItem;
+use super::tables::{StoredItem, Tables};
 use super::watches::{WatchId, Watched};
 use super::{ItemReplica, Served};
 use crate::common::item_keys::{DirectedKey, ItemRange, bucket_in};
@@ -27,53 +27,80 @@ use crate::wire::decode;
 const PAGE_DELAY: Duration = Duration::from_millis(1);
 
 impl ItemReplica<'_> {
+    /// Reads a page of a range. For a range poll, it reads only the changed items if the partition's log has them all.
     pub(super) fn scan_items(&self, context: RequestContext, request: &ScanRequest) -> Result<Served, ReplicaError> {
-        let (mut vector, mut vector_at) = (VersionVector::default(), Position::default());
-        if request.since.is_some() {
-            (vector, vector_at) = self.writing_items(context, |writer| {
-                Ok((writer.state.replica.vector().clone(), writer.state.written_at))
-            })?;
-        }
         let (range, limit) = (&request.range, self.replica.pull_limit(request.limit));
-        let has_content = request.content_from.contains(&self.replica.layouts.now().peer.me);
+        let (mut vector, mut vector_at) = (VersionVector::default(), Position::default());
+        if let Some(since) = &request.since {
+            let from_log = self.writing_items(context, |writer| {
+                (vector, vector_at) = (writer.state.replica.vector().clone(), writer.state.written_at);
+                let keys = (writer.change_logs).keys_since((writer.tables.epoch, &vector), since, range, limit + 1);
+                let Some(mut keys) = keys else { return Ok(None) };
+                let next = keys.split_off(limit.min(keys.len())).pop();
+                let rows = Versioned {
+                    value: writer.tables.item_rows(&keys)?,
+                    written_at: vector_at,
+                };
+                self.page_of(writer.tables, request, vector.clone(), rows, next)
+                    .map(Some)
+            })?;
+            if let Some(served) = from_log {
+                return Ok(served);
+            }
+        }
         self.reading_items(context, |tables| {
-            let rows = tables.directed(ITEMS, range, limit + 1)?;
-            let (mut items, mut bound, mut bytes) = (Vec::<(Bytes, Vec<Value<Blob>>)>::new(), None, 0);
-            for (examined, (key, row)) in rows.value.into_iter().enumerate() {
-                let item = decode::<StoredItem>(&row)?.item;
-                let dots = item.entries.keys().copied();
-                let is_included =
-                    dots.len() > 0 && (request.since.as_ref()).is_none_or(|since| since.is_outdated_by(dots));
-                if is_included {
-                    // Replicas that omit the content count it too, so that they all end the page at the same key.
-                    let content_bytes: u64 = item.entries.values().filter_map(|entry| entry.length).sum();
-                    bytes += key.len() + row.len() + content_bytes as usize;
-                }
-                if examined == limit || (bytes > self.replica.limits.scan_max_bytes && !items.is_empty()) {
-                    bound = Some(range.directed(&key));
-                    break;
-                }
-                if is_included {
-                    let values = item.entries.into_iter().map(|(dot, entry)| Value {
-                        dot,
-                        entry,
-                        bytes: None,
-                    });
-                    items.push((key, values.collect()));
-                }
-            }
-            if has_content {
-                items.sort_by(|(a, _), (b, _)| a.cmp(b));
-                tables.load_contents(&mut items, request.since.is_none())?;
-            }
-            let items = items
-                .into_iter()
-                .map(|(key, values)| (range.directed(&key), values))
-                .collect();
-            let reply = ItemReply::Scanned(Scanned { vector, items, bound });
-            let gate = self.item_gate(tables, bucket_in(&range.parent))?;
-            Ok(Served::new(reply, &gate, rows.written_at.max(vector_at)))
+            let mut rows = tables.directed(ITEMS, range, limit + 1)?;
+            rows.written_at = rows.written_at.max(vector_at);
+            let next = rows.value.split_off(limit.min(rows.value.len())).pop();
+            self.page_of(tables, request, vector, rows, next.map(|(key, _)| key.to_vec()))
         })
+    }
+
+    /// Builds a page from item rows in the direction of the range. `next` is the first key that was not examined.
+    fn page_of(
+        &self,
+        tables: Tables<'_>,
+        request: &ScanRequest,
+        vector: VersionVector,
+        rows: Versioned<Vec<(Bytes, Bytes)>>,
+        next: Option<RowKey>,
+    ) -> Result<Served, CellsError> {
+        let (range, since) = (&request.range, request.since.as_ref());
+        let mut bound = next.map(|key| range.directed(&key));
+        let (mut items, mut bytes) = (Vec::<(Bytes, Vec<Value<Blob>>)>::new(), 0);
+        for (key, row) in rows.value {
+            let item = decode::<StoredItem>(&row)?.item;
+            let dots = item.entries.keys().copied();
+            let is_included = dots.len() > 0 && since.is_none_or(|since| since.is_outdated_by(dots));
+            if is_included {
+                // Replicas that omit the content count it too, so that they all end the page at the same key.
+                let content_bytes: u64 = item.entries.values().filter_map(|entry| entry.length).sum();
+                bytes += key.len() + row.len() + content_bytes as usize;
+            }
+            if bytes > self.replica.limits.scan_max_bytes && !items.is_empty() {
+                bound = Some(range.directed(&key));
+                break;
+            }
+            if is_included {
+                let values = item.entries.into_iter().map(|(dot, entry)| Value {
+                    dot,
+                    entry,
+                    bytes: None,
+                });
+                items.push((key, values.collect()));
+            }
+        }
+        if request.content_from.contains(&self.replica.layouts.now().peer.me) {
+            items.sort_by(|(a, _), (b, _)| a.cmp(b));
+            tables.load_contents(&mut items, since.is_none_or(|since| *since == Marker::default()))?;
+        }
+        let items = items
+            .into_iter()
+            .map(|(key, values)| (range.directed(&key), values))
+            .collect();
+        let reply = ItemReply::Scanned(Scanned { vector, items, bound });
+        let gate = self.item_gate(tables, bucket_in(&range.parent))?;
+        Ok(Served::new(reply, &gate, rows.written_at))
     }
 
     pub(super) fn scan_index(

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, Bytes};
 use serde::{Deserialize, Serialize};
 use trellis_env::tags::table::{BUCKET_ITEM_SUMS, ITEM_VALUES, ITEM_VECTORS, ITEMS, PARTITION_KEY_SUMS};
-use trellis_spec::causal::{self, Dot, Entry, Item, ItemRows, Run, Value, ValueRow};
+use trellis_spec::causal::{self, ContentDigests, Dot, Entry, Item, ItemRows, Run, Value, ValueRow};
 use trellis_spec::row::{Blob, RowKey};
 use trellis_spec::stamp::Incarnation;
 use trellis_storage::{Rows, RowsError, Versioned, start_of_last};
@@ -101,6 +101,23 @@ impl Tables<'_> {
         let Versioned { value, written_at } = self.rows.get(&self.key(ITEMS, key))?;
         let value = value.as_deref().map(decode).transpose()?.unwrap_or_default();
         Ok(Versioned { value, written_at })
+    }
+
+    /// The digests of the contents of an item's values, and of a value that is being written to it.
+    pub(super) fn content_digests(self, key: &[u8], new: &Value<Blob>) -> Result<ContentDigests, CellsError> {
+        let StoredItem { item, contents } = self.item(key)?.value;
+        let new_digest = new.bytes.as_ref().map_or(0, |bytes| digest(&[&bytes[..]]));
+        Ok((item.entries.into_keys().zip(contents).chain([(new.dot, new_digest)])).collect())
+    }
+
+    /// Reads the item rows of these keys, and omits those that are absent.
+    pub(super) fn item_rows(self, keys: &[RowKey]) -> Result<Vec<(Bytes, Bytes)>, CellsError> {
+        let mut rows = Vec::new();
+        for key in keys {
+            let row = self.rows.get(&self.key(ITEMS, key))?.value;
+            rows.extend(row.map(|row| (Bytes::copy_from_slice(key), row)));
+        }
+        Ok(rows)
     }
 
     /// Reads a value row. Returns `None` if it is missing or corrupt.

@@ -16,6 +16,8 @@ use trellis_spec::trace::items::{Redact, ReplicaEvent};
 use trellis_storage::{Batch, Change, Position, SpaceClass};
 
 use super::audit::Audit;
+use super::change_logs::ChangeLogs;
+use super::rejections::RejectedWrites;
 use super::sums::{Sums, digest};
 use super::tables::{StoredItem, Tables};
 use super::traced::Tracer;
@@ -38,6 +40,7 @@ pub(super) struct PartitionItems {
     pub(super) pulled_at: Option<Duration>,
     /// Whether the rows may differ from those of other replicas in a way that the vectors do not show.
     pub(super) needs_sync: bool,
+    pub(super) rejected_writes: RejectedWrites,
 }
 
 impl PartitionItems {
@@ -50,6 +53,7 @@ impl PartitionItems {
             audit: Audit::default(),
             pulled_at: None,
             needs_sync: false,
+            rejected_writes: RejectedWrites::default(),
         })
     }
 }
@@ -59,6 +63,7 @@ pub(super) struct ItemWriter<'a> {
     pub(super) tables: Tables<'a>,
     pub(super) state: &'a mut PartitionItems,
     pub(super) watches: &'a Watches,
+    pub(super) change_logs: &'a ChangeLogs,
     pub(super) tracer: Tracer<'a>,
 }
 
@@ -95,6 +100,7 @@ impl ItemWriter<'_> {
         changes.append(&mut absorbed);
         self.apply(changes, space_class)?;
         self.state.replica.commit::<_, NodeRules>(batch);
+        self.change_logs.record(self.tables.epoch, batch);
         for (key, delta) in deltas {
             self.state.audit.record(key, delta);
             self.watches.fire(key);
@@ -128,6 +134,7 @@ impl ItemWriter<'_> {
         }
         self.apply(changes.into_iter().collect(), SpaceClass::Upkeep)?;
         self.state.replica = causal::Replica::new(vector, generation);
+        self.change_logs.discard(self.tables.epoch.partition);
         Ok(())
     }
 

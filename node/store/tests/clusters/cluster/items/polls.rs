@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use trellis_s3api::store::items::{ItemStore, KeyRange, PolledItem};
+use trellis_link::simulated::Faults;
+use trellis_s3api::store::items::{EMPTY_TOKEN, ItemStore, KeyRange, PageEnd, PolledItem};
 
 use super::{Cluster, INBOX, SECOND, Simulation, item_key, texts, write_of};
 
@@ -152,5 +153,69 @@ fn a_loop_of_range_polls_sees_every_write_in_its_range() {
         cluster.replace_item(0, "in-1-7", None).await;
         let changes = poll(Some(&marker)).await.unwrap().items;
         assert!(matches!(&changes[..], [(key, item)] if key == "in-1-7" && !item.is_live()));
+    });
+}
+
+#[test]
+fn a_poll_with_the_empty_token_waits_for_the_first_value() {
+    Simulation::run(6, |simulation| async move {
+        let cluster = Cluster::three_nodes(&simulation).await;
+        let key = item_key(INBOX, "k");
+        let poll = |timeout| (cluster.nodes[0].store).poll_item(&cluster.bucket, &key, EMPTY_TOKEN, timeout);
+        assert_eq!(poll(SECOND).await, Ok(PolledItem::Unchanged));
+        let (result, ()) = tokio::join!(poll(LONG_TIMEOUT), async {
+            simulation.sleep(100 * SECOND).await;
+            cluster.write_item(1, "k", None, Some("first")).await;
+        });
+        assert_changed(&result.unwrap(), "first");
+    });
+}
+
+#[test]
+fn a_range_poll_is_paged_and_then_reads_only_the_changes() {
+    Simulation::run(7, |simulation| async move {
+        let mut cluster = Cluster::three_nodes(&simulation).await;
+        let writes = (0..3_500).map(|number| write_of(item_key(INBOX, &format!("{number:04}")), None, Some("x")));
+        cluster.write_items(0, writes.collect()).await.unwrap();
+        simulation.sleep(5 * SECOND).await;
+        let (store, bucket, range) = (
+            cluster.nodes[0].store.clone(),
+            cluster.bucket.clone(),
+            KeyRange::default(),
+        );
+        let first = store.poll_range_in_pages(&bucket, INBOX, &range, None, SECOND);
+        let (mut page, mut lengths) = (first.await.unwrap().unwrap(), Vec::new());
+        let marker = loop {
+            lengths.push(page.items.len());
+            match page.end {
+                PageEnd::Next(next) => page = next.read().await.unwrap(),
+                PageEnd::Marker(marker) => break marker,
+            }
+        };
+        assert_eq!((lengths.len(), lengths.iter().sum::<usize>()), (4, 3_500));
+
+        cluster.replace_item(1, "3499", Some("y")).await;
+        let round_trips_of_poll = async |cluster: &Cluster| {
+            simulation.sleep(15 * SECOND).await;
+            cluster.world.network.set_faults(Faults {
+                delay_min: SECOND / 2,
+                jitter_max: Duration::ZERO,
+                ..Faults::none()
+            });
+            let start = simulation.now();
+            let changes = store
+                .poll_range(&bucket, INBOX, &range, Some(&marker), LONG_TIMEOUT)
+                .await;
+            let changes = changes.unwrap().unwrap().items;
+            assert!(matches!(&changes[..], [(key, _)] if key == "3499"), "{changes:?}");
+            cluster.world.network.set_faults(Faults::none());
+            (simulation.now() - start).as_secs()
+        };
+        assert_eq!(round_trips_of_poll(&cluster).await, 2);
+        // A restarted replica has no log of this change, and reads the range instead.
+        for node in 1..3 {
+            cluster.restart(node, cluster.nodes[node].durable.rows.clone());
+        }
+        assert_eq!(round_trips_of_poll(&cluster).await, 5);
     });
 }

@@ -4,26 +4,26 @@
 //! *causality token* lists the dots of the values that its write replaces. A bucket's [gates](trellis_spec::gate)
 //! reject writes while it is being deleted.
 
+mod polls;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use tokio::sync::{Mutex, MutexGuard};
 use trellis_cluster::item_keys::{ItemRange, item_key, name_after, names_in, partition_prefix};
-use trellis_cluster::{ClusterError, Coordinator, ItemClient, ItemError, ItemPage};
+use trellis_cluster::{ClusterError, Coordinator, ItemClient, ItemError, ItemPage, PendingWrite};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::quota::Usage;
 use trellis_s3api::store::items::{
-    Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
+    ChangesPage, Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
 };
-use trellis_spec::causal::{
-    Counts, Dot, ITEM_BYTES_MAX, ITEM_VALUES_MAX, MARKER_CHARS_MAX, Marker, Siblings, Token, Value,
-};
+use trellis_spec::causal::{Counts, Dot, ITEM_BYTES_MAX, ITEM_VALUES_MAX, Siblings, Token, Value};
 use trellis_spec::row::{Blob, RowKey};
 
 use crate::buckets::Buckets;
@@ -78,8 +78,17 @@ impl Items {
             true => Some(self.admit(bucket, &writes).await?),
             false => None,
         };
-        let writes = stream::iter(writes).map(|write| self.write(client, bucket, write));
-        writes.buffer_unordered(CONCURRENT_WRITES).try_collect::<()>().await?;
+        // After a failure, the writes in flight still finish. Dropping one would leave a gap in its partition's vector.
+        let failure = &OnceLock::new();
+        let write = |write| async move {
+            if failure.get().is_none()
+                && let Err(error) = self.write(client, bucket, write).await
+            {
+                let _ = failure.set(error);
+            }
+        };
+        stream::iter(writes).for_each_concurrent(CONCURRENT_WRITES, write).await;
+        failure.get().cloned().map_or(Ok(()), Err)?;
         // A forced layout may meanwhile have rolled back the mark that shows that the bucket has items.
         self.buckets.allow_items(bucket).await?;
         // Closed gates accept tombstones.
@@ -87,12 +96,13 @@ impl Items {
     }
 
     async fn write(&self, client: &ItemClient<'_>, bucket: &BucketInfo, write: Write) -> Result<(), StoreError> {
-        let value = client.new_value(&write.key, &write.token, write.bytes);
+        let mut write = PendingWrite::new(write.key, write.token, write.bytes);
         for _ in 0..GATED_ATTEMPTS {
-            match client.write(&write.key, value.clone()).await {
+            match client.write(&mut write).await {
                 Ok(()) => return Ok(()),
                 Err(ItemError::Cluster(ClusterError::Gated)) => {
                     if let BucketStatus::Deleted = Box::pin(self.buckets.resolve_closed_gate(bucket)).await? {
+                        client.abandon(write).await;
                         return Err(self.buckets.closed_gate_error(bucket).await);
                     }
                 }
@@ -212,47 +222,6 @@ impl Items {
         }))
     }
 
-    #[boxed]
-    async fn poll(
-        &self,
-        bucket: &BucketInfo,
-        key: RowKey,
-        token: &str,
-        timeout: Duration,
-    ) -> Result<PolledItem, StoreError> {
-        let (client, token) = (self.client(), parse_token(token)?);
-        let result = client.poll(&key, token, timeout).await;
-        Ok(match self.check_read(bucket, &client, result).await? {
-            None => PolledItem::Unchanged,
-            Some(siblings) if siblings.values().is_empty() => PolledItem::Purged,
-            Some(siblings) => PolledItem::Changed(item_of(&siblings)),
-        })
-    }
-
-    #[boxed]
-    async fn poll_range(
-        &self,
-        bucket: &BucketInfo,
-        range: ItemRange,
-        marker: Option<&str>,
-        timeout: Duration,
-    ) -> Result<Option<RangeChanges>, StoreError> {
-        let invalid = |error| StoreError::InvalidRequest(format!("the seen marker is not valid: {error}"));
-        let (client, marker) = (self.client(), marker.map(Marker::decode).transpose().map_err(invalid)?);
-        let result = client.poll_range(&range, marker, timeout).await;
-        let Some((items, marker)) = self.check_read(bucket, &client, result).await? else {
-            return Ok(None);
-        };
-        let marker = marker.encode();
-        if marker.len() > MARKER_CHARS_MAX {
-            let reason = "a replica is still copying this partition key; retry later";
-            return Err(StoreError::Unavailable(reason.to_owned()));
-        }
-        let items = items.iter().map(|(key, siblings)| (names_in(key).1, item_of(siblings)));
-        let items = items.collect();
-        Ok(Some(RangeChanges { items, marker }))
-    }
-
     fn client(&self) -> ItemClient<'_> {
         self.coordinator.record_client_operation();
         ItemClient::new(&self.coordinator)
@@ -288,9 +257,6 @@ impl Items {
                     false => StoreError::Unavailable(format!("{reason}. Some replicas may have stored this value")),
                 }
             }
-            ItemError::TooManyChanges => StoreError::InvalidRequest(
-                "the changes of this range exceed 64 MiB; poll several smaller ranges instead".to_owned(),
-            ),
             ItemError::Unreadable(key, token) => StoreError::Unavailable(format!(
                 "a value of the item with sort key {:?} is corrupt on every replica; overwrite or delete the item with the \
                  causality token {}",
@@ -386,8 +352,20 @@ impl ItemStore for ClusterStore {
         marker: Option<&str>,
         timeout: Duration,
     ) -> Result<Option<RangeChanges>, StoreError> {
-        self.items
-            .poll_range(bucket, range_of(bucket, partition, range), marker, timeout)
-            .await
+        let first = self.poll_range_in_pages(bucket, partition, range, marker, timeout);
+        let Some(first) = first.await? else { return Ok(None) };
+        polls::collect(first).await.map(Some)
+    }
+
+    async fn poll_range_in_pages(
+        &self,
+        bucket: &BucketInfo,
+        partition: &str,
+        range: &KeyRange,
+        marker: Option<&str>,
+        timeout: Duration,
+    ) -> Result<Option<ChangesPage>, StoreError> {
+        let range = range_of(bucket, partition, range);
+        polls::poll_range(&self.items, bucket, range, marker, timeout).await
     }
 }
