@@ -23,7 +23,7 @@ const ITEM_VALUES: u8 = b'V';
 pub(crate) const PURGE_WATERMARKS: u8 = b'f';
 /// The tables of block references, and of the marks on blocks whose last reference was removed. Both are always stored
 /// under layout version 1, regardless of when the node entered the partition.
-const REFERENCES: u8 = b'r';
+pub(crate) const REFERENCES: u8 = b'r';
 const MARKS: u8 = b'm';
 const BLOCK_TABLES_VERSION: LayoutVersion = LayoutVersion(1);
 /// The position of the partition in a physical key, which starts with the table's tag, the partition, and the layout

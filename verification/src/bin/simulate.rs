@@ -1,6 +1,6 @@
 //! `simulate --seed S`: runs deterministic simulations of complete nodes, and reports their coverage and failures.
 //!
-//! docs/development/verification/simulation.md describes the phases of a run and the fault profiles, such as `storm`.
+//! docs/development/verification/simulation.md describes the phases of a run, its features and the profiles.
 
 use std::fs;
 use std::io::{self, Write};
@@ -9,19 +9,25 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::error::ErrorKind;
-use clap::{CommandFactory, Parser, ValueEnum};
+use clap::{CommandFactory, Parser};
 use trellis_model::claim::transcript::for_nodes;
 use trellis_verification::clock::Clock;
 use trellis_verification::defects;
 use trellis_verification::history::file;
 use trellis_verification::simulation::scenario::run_scenario;
 use trellis_verification::simulation::{
-    Counters, FaultClass, FaultProfile, ITEM_OPERATIONS, Run, Sabotage, Scale, Setup, VERSIONED_OPERATIONS, run, shrink,
+    Counters, FaultClass, FaultProfile, Feature, ITEM_OPERATIONS, Pairs, Run, Sabotage, Scale, Setup,
+    VERSIONED_OPERATIONS, run, shrink,
 };
 
 /// With glibc's allocator, a simulation spends 10% of its time allocating.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The number of consecutive seeds from which `--cover-pairs` selects.
+const COVER_CANDIDATES: u64 = 1_000;
+/// The most runs of `--cover-pairs`.
+const COVER_RUNS_MAX: u64 = 30;
 
 /// Simulate clusters: many clients and injected faults, followed by a fault-free phase in which the cluster must
 /// recover.
@@ -40,11 +46,20 @@ struct Arguments {
     /// Run as many seeds as fit into this many minutes.
     #[arg(long)]
     minutes: Option<u64>,
-    /// The fault profile. By default, every third seed uses `storm`, and some others use `plenty`, `decay` or
-    /// `uplinks`. No seed selects `versions`, `k2v`, `shards`, `reads`, `dates` or `snapshots`.
-    #[arg(long, alias = "weather", value_enum)]
-    profile: Option<FaultProfile>,
-    /// The number of nodes. 0 cycles through 3, 1 and 5, in storms through 5, 4 and 3, and with shards through 4 and 5.
+    /// Run seeds until all pairs of features are covered, and fail if they are not. Each run uses the seed that adds
+    /// the most pairs, among the thousand that start with --seed.
+    #[arg(long, conflicts_with_all = ["seeds", "minutes"])]
+    cover_pairs: bool,
+    /// A filter of the features that a seed can select.
+    #[arg(long, alias = "weather", value_enum, default_value_t)]
+    profile: FaultProfile,
+    /// Features that every run has, separated by commas.
+    #[arg(long = "with", value_enum, value_delimiter = ',')]
+    required: Vec<Feature>,
+    /// Features that no run has, separated by commas.
+    #[arg(long = "without", value_enum, value_delimiter = ',')]
+    excluded: Vec<Feature>,
+    /// The number of nodes. With 0, the seed selects between 1 and 5.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=7))]
     nodes: u16,
     /// Inject a bug, to verify that it is detected.
@@ -88,13 +103,16 @@ struct Totals {
     operations: u64,
     virtual_time: Duration,
     counters: Counters,
+    pairs: Pairs,
+    /// Whether the runs must cover all pairs of features.
+    needs_all_pairs: bool,
     /// Combines the digests of the runs, in order.
     digest: u64,
 }
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    if let Some(message) = excessive_bound(&arguments) {
+    if let Some(message) = excessive_bound(&arguments).or_else(|| impossible_feature(&arguments)) {
         Arguments::command().error(ErrorKind::ValueValidation, message).exit();
     }
     if let Err(error) = defects::select_from_environment() {
@@ -131,12 +149,19 @@ fn simulate(arguments: &Arguments) -> io::Result<Totals> {
         fs::create_dir_all(directory)?;
     }
     let limit = arguments.minutes.map(|minutes| Duration::from_secs(60 * minutes));
-    let seeds = if limit.is_some() { u64::MAX } else { arguments.seeds };
-    for number in 0..seeds {
-        if limit.is_some_and(|limit| clock.elapsed() > limit) {
-            break;
-        }
-        totals.add_run(arguments, &run(setup(arguments, number)), &mut out)?;
+    let candidates = if arguments.cover_pairs { COVER_CANDIDATES } else { 0 };
+    let mut candidates: Vec<Setup> = (0..candidates).map(|number| setup(arguments, number)).collect();
+    totals.needs_all_pairs = arguments.cover_pairs;
+    loop {
+        let next = match limit {
+            _ if arguments.cover_pairs => {
+                take_best(&mut candidates, &totals.pairs).filter(|_| totals.runs < COVER_RUNS_MAX)
+            }
+            Some(limit) => (clock.elapsed() <= limit).then(|| setup(arguments, totals.runs)),
+            None => (totals.runs < arguments.seeds).then(|| setup(arguments, totals.runs)),
+        };
+        let Some(next) = next else { break };
+        totals.add_run(arguments, &run(next), &mut out)?;
         totals.runs += 1;
         if !totals.failed.is_empty() && !arguments.keep_going {
             break;
@@ -146,31 +171,19 @@ fn simulate(arguments: &Arguments) -> io::Result<Totals> {
     Ok(totals)
 }
 
+/// Removes the first setup whose features have the most pairs that are not covered yet, if any has one.
+fn take_best(candidates: &mut Vec<Setup>, covered: &Pairs) -> Option<Setup> {
+    let gains = candidates
+        .iter()
+        .map(|setup| Pairs::of(&setup.features()).count_beyond(covered));
+    let (index, gain) = gains.enumerate().rev().max_by_key(|(_, gain)| *gain)?;
+    (gain > 0).then(|| candidates.remove(index))
+}
+
 fn setup(arguments: &Arguments, number: u64) -> Setup {
-    let seed = arguments.seed.wrapping_add(number);
-    let default_profile = if seed.is_multiple_of(3) {
-        FaultProfile::Storm
-    } else if seed.is_multiple_of(10) {
-        FaultProfile::Plenty
-    } else if seed.is_multiple_of(7) {
-        FaultProfile::Decay
-    } else if seed.is_multiple_of(11) {
-        FaultProfile::Uplinks
-    } else {
-        FaultProfile::Varied
-    };
-    let profile = arguments.profile.unwrap_or(default_profile);
-    let node_counts: [usize; 4] = match profile {
-        FaultProfile::Varied | FaultProfile::Plenty | FaultProfile::Dates => [3, 1, 3, 5],
-        FaultProfile::Decay | FaultProfile::Snapshots => [3, 3, 5, 4],
-        FaultProfile::Versions | FaultProfile::K2v | FaultProfile::Uplinks => [3, 4, 3, 5],
-        FaultProfile::Storm => [5, 4, 5, 3],
-        FaultProfile::Shards => [4, 4, 5, 4],
-        FaultProfile::Reads => [3, 4, 4, 5],
-    };
-    let index = usize::try_from(seed % 4).unwrap_or(0);
+    let (seed, profile) = (arguments.seed.wrapping_add(number), arguments.profile);
     let nodes = if arguments.nodes == 0 {
-        node_counts[index]
+        profile.nodes(seed)
     } else {
         usize::from(arguments.nodes)
     };
@@ -194,37 +207,45 @@ fn setup(arguments: &Arguments, number: u64) -> Setup {
                 .unwrap_or(full_scale.fault_time_max_s)
                 .min(full_scale.fault_time_max_s),
             disabled_faults: arguments.disabled_faults.iter().copied().collect(),
+            required: arguments.required.iter().copied().collect(),
+            excluded: arguments.excluded.iter().copied().collect(),
         },
     }
 }
 
 /// An error message if a requested upper bound exceeds what any seed chooses, and would therefore have no effect.
 fn excessive_bound(arguments: &Arguments) -> Option<String> {
-    let profiles = FaultProfile::value_variants().iter();
-    let scales = profiles.filter(|profile| arguments.profile.is_none_or(|requested| requested == **profile));
-    let maximum = |field: fn(&Scale) -> u64| scales.clone().map(|profile| field(&profile.scale())).max().unwrap_or(0);
+    let scale = arguments.profile.scale();
     let bounds = [
         (
             "clients",
             arguments.clients_max.map(u64::from),
-            maximum(|scale| scale.clients_max.into()),
+            scale.clients_max.into(),
         ),
         (
             "keys",
             arguments.keys_max.map(|keys| keys as u64),
-            maximum(|scale| scale.keys_max as u64),
+            scale.keys_max as u64,
         ),
-        (
-            "seconds of faults",
-            arguments.fault_time_max_s,
-            maximum(|scale| scale.fault_time_max_s),
-        ),
+        ("seconds of faults", arguments.fault_time_max_s, scale.fault_time_max_s),
     ];
     let (quantity, _, maximum) = bounds
         .into_iter()
         .find(|(_, requested, maximum)| requested.is_some_and(|requested| requested > *maximum))?;
     Some(format!(
         "no seed chooses more than {maximum} {quantity} with this fault profile"
+    ))
+}
+
+/// An error message if the other arguments rule out a feature that `--with` requires.
+fn impossible_feature(arguments: &Arguments) -> Option<String> {
+    let mut setup = setup(arguments, 0);
+    // The default number of nodes depends on the seed.
+    setup.nodes = if arguments.nodes == 0 { 5 } else { setup.nodes };
+    let features = setup.features();
+    let feature = arguments.required.iter().find(|feature| !features.contains(feature))?;
+    Some(format!(
+        "no run can have {feature} with these arguments; use more --nodes, or remove a --without or --spare"
     ))
 }
 
@@ -261,6 +282,7 @@ impl Totals {
         self.operations += operations(run);
         self.virtual_time += run.virtual_time;
         self.counters.add_all(&run.counters);
+        self.pairs.add_all(&run.pairs);
         self.digest = self.digest.rotate_left(1) ^ run.digest;
         if arguments.verbose {
             writeln!(out, "{}", run.params)?;
@@ -296,14 +318,18 @@ impl Totals {
         }
     }
 
-    /// Whether at least one run took place, and all passed.
+    fn lacks_pairs(&self) -> bool {
+        self.needs_all_pairs && !self.pairs.is_complete()
+    }
+
+    /// Whether at least one run took place, all passed, and they covered the required pairs.
     fn is_good(&self) -> bool {
-        self.runs > 0 && self.failed.is_empty()
+        self.runs > 0 && self.failed.is_empty() && !self.lacks_pairs()
     }
 
     fn report(&self, elapsed: Duration, out: &mut impl Write) -> io::Result<()> {
         let (wall_s, simulated_s) = (elapsed.as_secs_f64(), self.virtual_time.as_secs_f64());
-        write!(out, "{}", self.counters)?;
+        write!(out, "{}{}", self.counters, self.pairs)?;
         writeln!(
             out,
             "{} seeds in {wall_s:.0} s ({:.1} per minute), {} operations, {:.2} simulated hours ({:.1} per hour), \
@@ -317,6 +343,7 @@ impl Totals {
         )?;
         match self.failed.len() {
             0 if self.runs == 0 => writeln!(out, "NOTHING RAN"),
+            0 if self.lacks_pairs() => writeln!(out, "SOME PAIRS ARE NOT COVERED"),
             0 => writeln!(out, "all good"),
             failed => {
                 let seeds: Vec<String> = self.failed.iter().map(ToString::to_string).collect();

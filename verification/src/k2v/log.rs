@@ -69,6 +69,21 @@ impl Log {
         self.items.borrow().values().map(Vec::len).sum()
     }
 
+    /// Whether any write has been acknowledged.
+    pub(crate) fn has_acknowledged_write(&self) -> bool {
+        let items = self.items.borrow();
+        let mut operations = items.values().flatten();
+        operations.any(|(_, operation)| {
+            matches!(
+                operation,
+                Operation::Write {
+                    is_acknowledged: true,
+                    ..
+                }
+            )
+        })
+    }
+
     /// The items that any client has tried to write.
     pub(super) fn written(&self) -> BTreeSet<ItemKey> {
         let is_write = |(_, operation): &(_, Operation)| matches!(operation, Operation::Write { .. });

@@ -27,6 +27,12 @@ impl<B: Backend> Session<'_, B> {
         self.retry("the first write", async || self.insert(&key).await).await;
     }
 
+    /// Writes and reads an item, and returns whether both succeeded.
+    pub(crate) async fn write_once(&self) -> bool {
+        let key = item_key("progress", SORT_KEYS[0]);
+        self.insert(&key).await.is_ok() && self.read(&key).await.is_ok()
+    }
+
     /// Checks that all items are readable, that the index matches them, and that a write wakes the polls.
     pub(crate) async fn verify(&self) {
         // A write with an unknown outcome can appear between the reads of the items and of the index.

@@ -13,7 +13,7 @@ pub(super) const LAYOUTS: u8 = b'l';
 ///
 /// Compaction permanently replaces a value that it cannot recover with a marker, so repairing the disk does not bring
 /// the value back. Peers repair other rows, but a node with a corrupt layout record refuses to start. An operator would
-/// replace that node, which only the `decay` workload simulates.
+/// replace that node, which only runs with permanent damage simulate.
 pub(super) struct Backup(MemoryDisk);
 
 impl Backup {

@@ -1,18 +1,17 @@
 //! Deterministic simulation of complete nodes, with concurrent clients and injected faults.
 //!
-//! A run has two phases:
+//! The seed selects the [`Feature`]s of a run, each independently of the others, and a [`FaultProfile`] can filter
+//! them. A run has three phases:
 //!
-//! 1. In the *fault phase*, clients put, read, delete, copy, list and run multipart uploads through several nodes.
-//!    Meanwhile nodes crash at any await point and restart with their durable state, links are cut in one or both
-//!    directions, messages are lost, duplicated and delayed, disks fill up, slow down and fail, clocks are skewed, and
-//!    the layout changes.
-//! 2. In the *recovery phase*, all faults have ended. Every operation must succeed again, and every key must have the
+//! 1. In the *fault phase*, clients use the selected features through several nodes. Meanwhile nodes crash at any await
+//!    point and restart with their durable state, links are cut in one or both directions, messages are lost,
+//!    duplicated and delayed, disks fill up, slow down and fail, clocks are skewed, and the selected faults occur.
+//! 2. In the *progress phase*, only one node is still faulty. The others must complete writes, shard moves and layout
+//!    changes.
+//! 3. In the *recovery phase*, all faults have ended. Every operation must succeed again, and every key must have the
 //!    same value through every node, even while any one node is down.
 //!
-//! The checkers in [`crate::history`] validate the responses from both phases.
-//!
-//! The [`FaultProfile`] selects the workload and the faults. For example, a *storm* is a short run with rapid layout
-//! changes over delayed links, in which the disks are continuously compared with the acknowledged operations.
+//! The checkers in [`crate::history`] validate the responses from all phases.
 //!
 //! The nodes are those that the binary runs, from the object store down to the rules of `trellis-spec`. Only the
 //! network, disks, clocks and randomness are simulated. Every random choice is drawn from one seed, so the same seed
@@ -29,6 +28,7 @@ mod faults;
 mod inspection;
 mod interceptor;
 mod items;
+mod lifecycle;
 mod reads;
 mod records;
 mod sabotage;
@@ -38,6 +38,7 @@ mod slot;
 mod snapshots;
 mod uplinks;
 mod versions;
+mod workloads;
 
 use std::any::Any;
 use std::cell::Cell;
@@ -46,30 +47,34 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::FutureExt;
 use trellis_model::trace::TraceFile;
 use trellis_node::testing::simulation::Simulation;
-use trellis_s3api::bucket::BucketInfo;
 
+use crate::history::Operation;
 use crate::history::anomaly::Kind;
-use crate::history::{self, Operation};
-use checks::recovery;
-use clients::client::Client;
-use clients::preload;
+use crate::k2v::nanos;
+use checks::progress;
 use cluster::SimulatedCluster;
 use config::params::Params;
+use config::profile::Pace;
 use config::sim::SimHandle;
 use faults::{inject, relayout};
 use records::journal::Journal;
 use records::ledger::Ledger;
 use records::recording::Recording;
 use records::reporter::Reporter;
+use records::traffic::{OLDER_PEER_REQUEST, OLDER_PEER_SERVED};
+use workloads::{Workloads, if_any};
 
-pub use config::setup::{FaultClass, FaultProfile, Scale, Setup};
+pub use config::features::{Feature, Features};
+pub use config::profile::FaultProfile;
+pub use config::setup::{FaultClass, Scale, Setup};
 pub use config::shrink::shrink;
 pub use items::ITEM_OPERATIONS;
 pub use reads::SEEDED_READ_BUGS;
 pub use records::counters::Counters;
+pub use records::coverage::Pairs;
 pub use records::journal::InjectedFault;
 pub use sabotage::Sabotage;
 pub use uplinks::SEEDED_TRANSFER_BUG;
@@ -107,6 +112,8 @@ pub struct Run {
     pub kinds: BTreeSet<Kind>,
     /// How often each event occurred.
     pub counters: Counters,
+    /// The pairs of features that had an effect on the same data.
+    pub pairs: Pairs,
 }
 
 /// The state that all clients, fault injectors and checks of a run share.
@@ -164,117 +171,102 @@ pub fn run_recorded(setup: Setup) -> (Run, Vec<TraceFile>) {
 }
 
 async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run {
-    let is_versioned = match world.params.local_reads {
-        Some(reads) if !reads.is_versioned => {
-            return Box::pin(reads::run_workload(setup, simulation, world, reads)).await;
-        }
-        Some(_) => true,
-        None => world.params.sharding.is_some_and(|sharding| sharding.is_versioned),
-    };
-    match if is_versioned {
-        FaultProfile::Versions
-    } else {
-        setup.profile
-    } {
-        FaultProfile::Versions => return versions::run_workload(setup, simulation, world).await,
-        FaultProfile::K2v => return items::run_workload(setup, simulation, world).await,
-        FaultProfile::Dates => Box::pin(dates::run_workload(&world, &simulation)).await,
-        FaultProfile::Uplinks => Box::pin(uplinks::run_workload(&world, &simulation)).await,
-        FaultProfile::Snapshots => Box::pin(snapshots::run_workload(&world, &simulation)).await,
-        FaultProfile::Varied
-        | FaultProfile::Storm
-        | FaultProfile::Plenty
-        | FaultProfile::Decay
-        | FaultProfile::Shards
-        | FaultProfile::Reads => {
-            Box::pin(run_ordinary_workload(&world, &simulation)).await;
+    let workloads = Box::pin(Workloads::create(&world, &simulation)).await;
+    if world.params.pace == Pace::Uplinks {
+        Box::pin(uplinks::transfer_before_faults(&world)).await;
+    }
+    if world.journal.failures().is_empty() {
+        let faults_ended = Cell::new(false);
+        let faults = async {
+            let is_intact = Box::pin(fault_phase(&world, &workloads)).await;
+            if is_intact {
+                Box::pin(progress::verify(&world, &workloads)).await;
+                inject::end(&world).await;
+                relayout::await_transitions(&world).await;
+            }
+            faults_ended.set(true);
+            is_intact
+        };
+        let inspection = world.params.inspects_disks.then_some(async {
+            let disks = inspection::run(&world, &faults_ended);
+            tokio::join!(disks, inspection::poll_redundancy(&world, &faults_ended))
+        });
+        let (is_intact, _) = tokio::join!(
+            workloads.with_waiting_requests(faults.boxed_local()),
+            if_any(inspection)
+        );
+        if is_intact {
+            Box::pin(workloads.verify()).await;
         }
     }
-    conclude(setup, &simulation, world)
+    conclude(setup, &simulation, &world, &workloads)
 }
 
-async fn run_ordinary_workload(world: &World, simulation: &Simulation) {
-    recovery::set_up(world).await;
-    if world.params.profile == FaultProfile::Plenty {
-        preload::fill(world).await;
-    }
-    let faults_ended = Cell::new(false);
-    let faults_and_recovery = async {
-        fault_phase(world, simulation).await;
-        inject::end(world).await;
-        relayout::await_transitions(world).await;
-        faults_ended.set(true);
+/// Runs the clients while faults are injected. The outage of local reads and the restore of a snapshot control the
+/// links and processes themselves, so they precede and follow the random faults. Returns whether the data of the cluster
+/// can still be checked.
+async fn fault_phase(world: &World, workloads: &Workloads) -> bool {
+    let (sim, params) = (&world.sim, &world.params);
+    let head_start = dates::HEAD_START * u32::from(workloads.dates.is_some());
+    let outage = (workloads.reads.as_ref()).zip(params.local_reads.filter(|reads| reads.has_outage));
+    let outage_time = outage.map_or(Duration::ZERO, |(_, reads)| reads::outage::duration(reads));
+    let random_until = sim.now() + head_start + outage_time + params.fault_time;
+    let until = random_until + snapshots::DURATION * u32::from(params.has(Feature::Snapshots));
+
+    let clients_finished = Cell::new(false);
+    let clients = async {
+        let transfers = (params.pace == Pace::Uplinks).then(|| uplinks::transfer_during_faults(world, until));
+        tokio::join!(Box::pin(workloads.run(until)), if_any(transfers));
+        clients_finished.set(true);
     };
-    match world.params.profile {
-        FaultProfile::Varied
-        | FaultProfile::Plenty
-        | FaultProfile::Decay
-        | FaultProfile::Versions
-        | FaultProfile::K2v
-        | FaultProfile::Shards
-        | FaultProfile::Reads
-        | FaultProfile::Dates
-        | FaultProfile::Snapshots
-        | FaultProfile::Uplinks => faults_and_recovery.await,
-        FaultProfile::Storm => {
-            _ = tokio::join!(
-                faults_and_recovery,
-                inspection::run(world, &faults_ended),
-                inspection::poll_redundancy(world, &faults_ended),
-            )
+    let faults = async {
+        sim.sleep(head_start).await;
+        if_any(outage.map(|(workload, reads)| reads::outage::run(workload, reads))).await;
+        inject::run(world, random_until).await;
+        if !params.has(Feature::Snapshots) {
+            return true;
         }
-    }
-    recovery::verify(world).await;
+        let layouts = params.has(Feature::Layouts).then(|| relayout::run(world, until));
+        tokio::join!(Box::pin(snapshots::run(world, &clients_finished)), if_any(layouts)).0
+    };
+    tokio::join!(clients, faults).1
 }
 
-/// Checks the history, and collects the violations of the run.
-fn conclude(setup: Setup, simulation: &Simulation, world: World) -> Run {
-    let (failures, faults) = (world.journal.failures(), world.journal.faults());
-    let (history, _) = world.journal.take();
-    let verdict = history::check(&history);
+/// Checks the histories, and collects the violations of the run.
+fn conclude(setup: Setup, simulation: &Simulation, world: &World, workloads: &Workloads) -> Run {
+    let (journal, counters) = (&world.journal, world.counters.clone());
+    if counters.get(OLDER_PEER_REQUEST) > 0 {
+        journal.record_fault(Feature::OlderPeers);
+    }
+    if counters.get(OLDER_PEER_SERVED) > 0 {
+        journal.fail(OLDER_PEER_SERVED.to_owned());
+    }
+    let (failures, faults) = (journal.failures(), journal.faults());
+    let history = workloads.take_history();
+    let verdict = history.check();
     let reporter = Reporter {
-        history: &history,
+        history: &history.operations,
         faults: &faults,
     };
-    let mut violations = reporter.failures(&failures);
-    violations.extend(reporter.anomalies(&verdict));
-    world
-        .counters
-        .add("keys whose history was decided", verdict.keys - verdict.undecided.len());
-    world
-        .counters
-        .add("keys whose history was undecided", verdict.undecided.len());
+    let mut violations = reporter.anomalies(&history, &verdict);
+    violations.extend(workloads.violations(&reporter));
+    violations.extend(reporter.failures(&failures));
+    counters.add("keys whose history was decided", verdict.keys - verdict.undecided.len());
+    counters.add("keys whose history was undecided", verdict.undecided.len());
+    let kinds = verdict.violations.iter().map(|violation| violation.finding.kind);
     Run {
         setup,
         ending: Ending::Regular,
         digest: simulation.digest(),
         params: format!("{:?}", world.params),
         virtual_time: simulation.now(),
-        history,
+        history: history.with_horizons(),
         faults,
         violations,
-        kinds: verdict.findings.iter().map(|finding| finding.kind).collect(),
-        counters: world.counters,
+        kinds: kinds.collect(),
+        counters,
+        pairs: journal.pairs(),
     }
-}
-
-/// Runs the clients and the fault injectors until the fault phase ends.
-async fn fault_phase(world: &World, simulation: &Simulation) {
-    let client_host = simulation.node("clients");
-    let until = simulation.now() + world.params.fault_time;
-    let injection = client_host.run(inject::run(world.clone(), until));
-    let work = Box::pin(async { tokio::join!(run_clients(world, simulation, 1, until), injection) });
-    let active_key = |_: &BucketInfo| world.key(world.sim.below(world.params.keys));
-    _ = shards::with_operator(world, until, &active_key, work).await;
-}
-
-/// Runs the ordinary clients until `until`. Their numbers start at `first`, and must not have been used before.
-async fn run_clients(world: &World, simulation: &Simulation, first: u32, until: Duration) {
-    let client_host = simulation.node("clients");
-    let clients =
-        (first..first + world.params.clients).map(|number| client_host.run(Client::new(number, world).run(until)));
-    let results = join_all(clients).await;
-    assert!(results.iter().all(Result::is_ok), "clients do not crash");
 }
 
 impl World {
@@ -291,6 +283,19 @@ impl World {
             ledger: Ledger::default(),
             counters,
         }
+    }
+
+    /// Advances all clocks past every retention period, upload deadline, clock error and tombstone age so far.
+    fn advance_clocks(&self) {
+        const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+        let mut offset = self.journal.add_clock_offset(2 * DAY);
+        // Without peers that contradict it, a wrong clock dates writes in the future.
+        if self.params.has(Feature::WrongClocks) && self.params.nodes == 1 && offset == 2 * DAY {
+            offset = self.journal.add_clock_offset(41 * 365 * DAY);
+        }
+        self.cluster.advance_clocks((nanos(offset) / 1000).cast_signed());
+        self.journal
+            .log_fault(format!("all clocks advance to {offset:?} ahead"));
     }
 
     /// The number of the set of keys that is currently in use.
@@ -321,6 +326,7 @@ impl Run {
             violations: vec![format!("PANIC: {}", message.unwrap_or("see above"))],
             kinds: BTreeSet::new(),
             counters: Counters::default(),
+            pairs: Pairs::default(),
         };
         if let Some(PartialRun {
             params,

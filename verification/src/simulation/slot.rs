@@ -1,9 +1,10 @@
 //! One position in a simulated cluster: its current machine, and the process that runs on it.
 
+use std::sync::atomic::AtomicU16;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use trellis_node::cluster::{Limits, PeerLogs};
-use trellis_node::link::Service;
+use trellis_node::link::{Service, VERSION};
 use trellis_node::storage::{MemoryBlockDisk, MemoryBlocks, MemoryDisk, Rows};
 use trellis_node::store::assembly::AssembledNode;
 use trellis_node::testing::simulation::SimulatedNode;
@@ -14,6 +15,8 @@ use super::backup::Backup;
 /// A node, and the state that survives its restarts.
 pub(super) struct Slot {
     pub(super) limits: Limits,
+    /// The link version with which the node starts.
+    pub(super) link_version: AtomicU16,
     machine: Mutex<Machine>,
     process: Mutex<Process>,
     backup: Mutex<Option<Backup>>,
@@ -54,6 +57,7 @@ impl Slot {
         };
         Slot {
             limits,
+            link_version: AtomicU16::new(VERSION),
             machine: Mutex::new(Machine::new(member)),
             process: Mutex::new(process),
             backup: Mutex::new(None),

@@ -4,28 +4,26 @@
 //! *witnesses*, which have seen the node's newer state. The node restarts many times, while any of its peers are down.
 //!
 //! While no witness is reachable, the node and the unaware peers may form a majority with stale data. A run that
-//! includes this case checks only that the node is rejected once a witness returns. In all other runs, no client may
+//! includes this case lets its clients finish first, and checks only that the node is rejected once a witness returns. In all other runs, no client may
 //! notice anything.
 
+use std::cell::Cell;
 use std::time::Duration;
 
-use trellis_node::testing::simulation::Simulation;
+use trellis_node::link::VERSION;
+use trellis_spec::quorum::NodeId;
 
-use super::checks::recovery;
 use super::clients::session::{ObjectPath, Session, Size, WaitMode};
-use super::config::setup::FaultClass;
-use super::faults::decay::{self, VICTIM};
-use super::faults::{inject, relayout};
-use super::{World, run_clients};
+use super::faults::inject;
+use super::faults::replacement::VICTIM;
+use super::records::outages::Impairment;
+use super::{FaultClass, Feature, World};
 use crate::history::Condition;
 
+/// The approximate duration of [`run`].
+pub(super) const DURATION: Duration = Duration::from_secs(14);
 /// The number of the additional client.
-const OPERATOR: u32 = 100;
-/// The number of the first ordinary client in each later phase.
-const CLIENTS_AFTER_SNAPSHOT: u32 = 200;
-const CLIENTS_AFTER_REJECTION: u32 = 300;
-/// The minimum size of the cluster. Fewer nodes cannot replace one.
-const NODES_MIN: usize = 3;
+const OPERATOR: u32 = 120;
 /// The number of keys that have one value in the snapshot, and another one later.
 const KEYS: usize = 3;
 /// The minimum number of commits that are missing from the snapshot.
@@ -42,45 +40,49 @@ const RESTART_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 struct Restore<'a> {
     world: &'a World,
-    simulation: &'a Simulation,
     session: Session,
     witnesses: Vec<usize>,
     unaware: Vec<usize>,
+    /// The machine that has been restored.
+    restored: Cell<Option<NodeId>>,
 }
 
-pub(super) async fn run_workload(world: &World, simulation: &Simulation) {
-    let sim = &world.sim;
-    recovery::set_up(world).await;
-    run_clients(world, simulation, 1, sim.now() + sim.up_to(world.params.fault_time / 4)).await;
-    if world.cluster.len() >= NODES_MIN && !world.params.disabled_faults.contains(&FaultClass::Disks) {
-        let restore = Restore::new(world, simulation);
-        Box::pin(restore.restore_snapshot()).await;
-        let is_unnoticed = !restore.unaware.is_empty() && sim.percent(30);
-        if is_unnoticed || restore.has_crashes() && sim.percent(60) {
-            Box::pin(restore.run_without_witnesses(is_unnoticed)).await;
-        }
-        if !restore.connect_to_witness().await || is_unnoticed {
-            return;
-        }
-        Box::pin(restore.restart_after_rejection()).await;
-        world.journal.log_fault(format!("node {VICTIM} gets a new machine"));
-        world.cluster.replace_machine(VICTIM);
+/// Restores the victim from a snapshot, and replaces it once it has been rejected. Returns whether the data of the
+/// cluster can still be checked.
+pub(super) async fn run(world: &World, clients_finished: &Cell<bool>) -> bool {
+    let (sim, params) = (&world.sim, &world.params);
+    inject::heal(world);
+    let restore = Restore::new(world);
+    if !Box::pin(restore.restore_snapshot()).await {
+        return true;
     }
-    inject::end(world).await;
-    decay::finish(world).await;
-    relayout::await_transitions(world).await;
-    Box::pin(recovery::verify(world)).await;
+    // An older peer detects a snapshot only by the length of the log.
+    let may_grow = (0..params.nodes).all(|node| world.cluster.link_version(node) == VERSION);
+    let has_only_objects = params.features.iter().all(|feature| *feature > Feature::WrongClocks);
+    let is_unnoticed = may_grow && has_only_objects && !restore.unaware.is_empty() && sim.percent(30);
+    while is_unnoticed && !clients_finished.get() {
+        sim.sleep(RESTART_PAUSE_MAX).await;
+    }
+    if is_unnoticed || may_grow && restore.has_crashes() && sim.percent(60) {
+        Box::pin(restore.run_without_witnesses(is_unnoticed)).await;
+    }
+    if restore.connect_to_witness().await && !is_unnoticed {
+        Box::pin(restore.restart_after_rejection()).await;
+    }
+    world.journal.log_fault(format!("node {VICTIM} gets a new machine"));
+    world.cluster.replace_machine(VICTIM);
+    !is_unnoticed
 }
 
 impl<'a> Restore<'a> {
-    fn new(world: &'a World, simulation: &'a Simulation) -> Self {
+    fn new(world: &'a World) -> Self {
         let nodes = world.cluster.len();
         let mut restore = Restore {
             world,
-            simulation,
             session: Session::new(OPERATOR, world, WaitMode::Forever),
             witnesses: (0..nodes).filter(|node| *node != VICTIM).collect(),
             unaware: Vec::new(),
+            restored: Cell::default(),
         };
         if restore.has_crashes() && world.sim.percent(70) {
             for _ in 0..=world.sim.below((nodes - 1) / 2) {
@@ -92,7 +94,7 @@ impl<'a> Restore<'a> {
     }
 
     fn has_crashes(&self) -> bool {
-        !self.world.params.disabled_faults.contains(&FaultClass::Processes)
+        self.world.params.injects(FaultClass::Processes)
     }
 
     fn path(&self, prefix: &str, number: usize) -> ObjectPath {
@@ -121,40 +123,51 @@ impl<'a> Restore<'a> {
         }
     }
 
+    /// Whether the restored machine runs, and has not been rejected. One with corrupt files can be replaced at a start.
+    fn is_serving(&self) -> bool {
+        let cluster = &self.world.cluster;
+        self.restored.get() == Some(cluster.id(VICTIM)) && !cluster.is_rejected(VICTIM)
+    }
+
     fn commits(&self) -> u64 {
         let rows = self.world.cluster.row_store(VICTIM);
         rows.map_or(0, |rows| rows.durable_so_far().0)
     }
 
-    /// Takes a snapshot, lets the node move on until its witnesses know that, and restores the snapshot.
-    async fn restore_snapshot(&self) {
+    /// Takes a snapshot, lets the node move on until its witnesses know that, and restores the snapshot. Returns false
+    /// if earlier faults have left the node unable to move on.
+    async fn restore_snapshot(&self) -> bool {
         let (world, sim) = (self.world, &self.world.sim);
         for number in 0..KEYS {
             self.put("restored", number, Size::Small).await;
         }
         self.stop(&self.unaware);
-        sim.sleep_up_to(STATUS_EXCHANGE_TIME).await;
+        sim.sleep_up_to(STATUS_EXCHANGE_TIME / 2).await;
         let (snapshot, commits) = (world.cluster.snapshot(VICTIM), self.commits());
         world.journal.log_fault(format!("snapshot of node {VICTIM}"));
         if self.has_crashes() && sim.percent(30) {
             world.counters.count("snapshots: the node restarted after the snapshot");
             world.cluster.start(VICTIM);
         }
-        if sim.percent(30) {
-            let until = sim.now() + sim.up_to(world.params.fault_time / 4);
-            run_clients(world, self.simulation, CLIENTS_AFTER_SNAPSHOT, until).await;
-        }
-        for number in (0..WRITES_MAX).take_while(|number| *number == 0 || self.commits() < commits + LOST_COMMITS_MIN) {
+        let has_moved_on = || self.commits() >= commits + LOST_COMMITS_MIN;
+        for number in (0..WRITES_MAX).take_while(|number| *number == 0 || !has_moved_on()) {
             // Blocks reach the node even if it does not store the bucket.
             let size = if number < KEYS { Size::Small } else { Size::Large };
             self.put("restored", number, size).await;
         }
+        let is_outdated = has_moved_on();
         sim.sleep(STATUS_EXCHANGE_TIME).await;
+        if !is_outdated || world.cluster.id(VICTIM) != snapshot.member.id || world.cluster.is_rejected(VICTIM) {
+            return false;
+        }
+        self.restored.set(Some(snapshot.member.id));
+        world.cluster.outages().begin(Impairment::Disk(VICTIM));
         world.counters.count("snapshots: a node was restored");
         world
             .journal
             .log_fault(format!("node {VICTIM} is restored from the snapshot"));
         world.cluster.restore(VICTIM, snapshot);
+        true
     }
 
     /// Lets the restored node's log grow before any witness sees it: by restarts, and by writes if it has a majority.
@@ -190,44 +203,39 @@ impl<'a> Restore<'a> {
         let is_rejected = world.cluster.is_rejected(VICTIM);
         if is_rejected {
             world.counters.count("snapshots: the node was rejected");
-        } else {
+            world.journal.record_fault(Feature::Snapshots);
+        } else if self.is_serving() {
             let problem = "a restored node serves, although a peer has seen its newer state";
             world.journal.fail(problem.to_owned());
         }
         is_rejected
     }
 
-    /// Restarts the rejected node while clients run and any of its peers are down.
+    /// Restarts the rejected node while any of its peers are down.
     async fn restart_after_rejection(&self) {
         let (world, sim) = (self.world, &self.world.sim);
-        let until = sim.now() + world.params.fault_time / 2;
-        let restarts = async {
-            while sim.now() < until {
-                let peers = self.witnesses.iter().chain(&self.unaware).copied();
-                let (mut down, mut up): (Vec<usize>, Vec<usize>) =
-                    peers.partition(|_| self.has_crashes() && sim.percent(30));
-                if self.has_crashes() && sim.percent(40) {
-                    world
-                        .counters
-                        .count("snapshots: a rejected node restarted without a witness");
-                    (down, up) = (self.witnesses.clone(), self.unaware.clone());
-                }
-                self.stop(&down);
-                self.start(&up);
-                world.journal.log_fault(format!("node {VICTIM} restarts"));
-                world.cluster.start(VICTIM);
-                sim.sleep_up_to(STATUS_EXCHANGE_TIME / 4).await;
-                if !world.cluster.is_rejected(VICTIM) {
-                    let problem = "a restored node serves again after it was rejected";
-                    return world.journal.fail(problem.to_owned());
-                }
-                let path = self.path("restored", sim.below(KEYS));
-                self.session.get(sim.below(world.cluster.len()), &path).await;
+        let until = sim.now() + STATUS_EXCHANGE_TIME;
+        while sim.now() < until {
+            let peers = self.witnesses.iter().chain(&self.unaware).copied();
+            let (mut down, mut up): (Vec<usize>, Vec<usize>) =
+                peers.partition(|_| self.has_crashes() && sim.percent(30));
+            if self.has_crashes() && sim.percent(40) {
+                world
+                    .counters
+                    .count("snapshots: a rejected node restarted without a witness");
+                (down, up) = (self.witnesses.clone(), self.unaware.clone());
             }
-        };
-        tokio::join!(
-            restarts,
-            run_clients(world, self.simulation, CLIENTS_AFTER_REJECTION, until)
-        );
+            self.stop(&down);
+            self.start(&up);
+            world.journal.log_fault(format!("node {VICTIM} restarts"));
+            world.cluster.start(VICTIM);
+            sim.sleep_up_to(STATUS_EXCHANGE_TIME / 4).await;
+            if self.is_serving() {
+                let problem = "a restored node serves again after it was rejected";
+                return world.journal.fail(problem.to_owned());
+            }
+            let path = self.path("restored", sim.below(KEYS));
+            self.session.get(sim.below(world.cluster.len()), &path).await;
+        }
     }
 }

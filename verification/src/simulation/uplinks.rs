@@ -2,7 +2,7 @@
 //!
 //! The seed chooses the uplink of each node, and objects have several blocks that each take a large part of the block
 //! timeout to send. Transfers first run without faults, then with one node down, and then during a layout change. All
-//! of them must succeed, and the repair and the rebalance must finish. The faults of the `varied` profile follow.
+//! of them must succeed, and the repair and the rebalance must finish. Random faults follow.
 
 use std::time::Duration;
 
@@ -10,17 +10,15 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use md5::{Digest, Md5};
 use trellis_node::cluster::Limits;
-use trellis_node::testing::simulation::Simulation;
 use trellis_s3api::object::Etag;
 use trellis_spec::register::WriteMode;
 
-use super::checks::{recovery, redundancy};
+use super::checks::redundancy;
 use super::clients::session::{ObjectPath, Session, Size, WaitMode};
 use super::config::params::Params;
-use super::config::setup::{FaultClass, Setup};
 use super::config::sim::SimHandle;
-use super::faults::{inject, relayout};
-use super::{World, fault_phase};
+use super::faults::relayout;
+use super::{FaultClass, Feature, World};
 use crate::history::{Condition, Outcome};
 
 /// The seeded bug that this profile must detect.
@@ -41,9 +39,11 @@ const FIRST_CLIENT: u32 = 100;
 /// The longest pause after a failed transfer.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-pub(super) fn params(sim: &SimHandle, setup: &Setup) -> Params {
-    let (base, defaults) = (Params::for_custom_faults(sim, setup), Limits::default());
-    let limits = Limits {
+/// Draws the uplinks, and the limits that suit them.
+pub(super) fn adjust(sim: &SimHandle, params: &mut Params) {
+    let defaults = Limits::default();
+    params.uplinks = (0..params.nodes).map(|_| *sim.pick(&UPLINKS)).collect();
+    params.limits = Limits {
         // In strict mode, a write can have an unknown outcome without any fault.
         unconditional_writes: WriteMode::Available,
         request_deadline_ms: defaults.request_deadline_ms,
@@ -56,41 +56,33 @@ pub(super) fn params(sim: &SimHandle, setup: &Setup) -> Params {
         linger_bytes: *sim.pick(&[2, 32]) * BLOCK_BYTES,
         upload_least_s: defaults.upload_least_s,
         upload_valid_s: defaults.upload_valid_s,
-        ..base.limits.clone()
+        ..params.limits.clone()
     };
-    Params {
-        uplinks: (0..setup.nodes).map(|_| *sim.pick(&UPLINKS)).collect(),
-        limits,
-        ..base
+}
+
+fn clients(world: &World) -> Vec<Session> {
+    let numbers = (FIRST_CLIENT..).take(world.params.clients as usize);
+    numbers
+        .map(|number| Session::new(number, world, WaitMode::Forever))
+        .collect()
+}
+
+/// Limits the links, and runs the transfers that must all succeed.
+pub(super) async fn transfer_before_faults(world: &World) {
+    limit_links(world);
+    let (clients, params) = (clients(world), &world.params);
+    transfer_without_failure(&clients, "first").await;
+    if params.replicas >= 3 && params.injects(FaultClass::Processes) && world.sim.percent(60) {
+        Box::pin(repair(world, &clients)).await;
+    }
+    if params.has(Feature::Layouts) && world.sim.percent(60) {
+        Box::pin(rebalance(world, &clients)).await;
     }
 }
 
-pub(super) async fn run_workload(world: &World, simulation: &Simulation) {
-    limit_links(world);
-    recovery::set_up(world).await;
-    let clients = (FIRST_CLIENT..).take(world.params.clients as usize);
-    let clients: Vec<Session> = clients
-        .map(|number| Session::new(number, world, WaitMode::Forever))
-        .collect();
-    let should_inject = |class| !world.params.disabled_faults.contains(&class) && world.sim.percent(60);
-
-    transfer_without_failure(&clients, "first").await;
-    if world.params.replicas >= 3 && should_inject(FaultClass::Processes) {
-        Box::pin(repair(world, &clients)).await;
-    }
-    if world.cluster.len() > 1 && should_inject(FaultClass::Layouts) {
-        Box::pin(rebalance(world, &clients)).await;
-    }
-    if !world.journal.failures().is_empty() {
-        return;
-    }
-
-    let until = world.sim.now() + world.params.fault_time;
-    let transfers = join_all(clients.iter().map(|client| transfer_until(client, until)));
-    tokio::join!(Box::pin(fault_phase(world, simulation)), transfers);
-    inject::end(world).await;
-    relayout::await_transitions(world).await;
-    Box::pin(recovery::verify(world)).await;
+/// Repeats the transfers until `until`. They may fail, because faults are injected meanwhile.
+pub(super) async fn transfer_during_faults(world: &World, until: Duration) {
+    join_all(clients(world).iter().map(|client| transfer_until(client, until))).await;
 }
 
 fn limit_links(world: &World) {
@@ -120,7 +112,7 @@ async fn repair(world: &World, clients: &[Session]) {
 async fn rebalance(world: &World, clients: &[Session]) {
     let change = async {
         world.sim.sleep_up_to(world.params.layout_gap_max).await;
-        relayout::change(world, world.sim.below(world.cluster.len())).await;
+        relayout::change(world, world.sim.below(world.cluster.len()), 1).await;
     };
     tokio::join!(change, transfer_without_failure(clients, "moved"));
     relayout::await_transitions(world).await;

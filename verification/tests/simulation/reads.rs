@@ -29,9 +29,7 @@ const EVENTS: &[(&str, u64)] = &[
 fn local_reads_satisfy_their_claims_under_faults() {
     let counters = Counters::default();
     let missing = || EVENTS.iter().find(|(event, times)| counters.get(event) < *times);
-    // The versioned workload takes several times as long. `.ci/run` runs one of its seeds.
-    let seeds = SEEDS.filter(|seed| !seed.is_multiple_of(3));
-    for seed in seeds.take_while(|_| missing().is_some()) {
+    for seed in SEEDS.take_while(|_| missing().is_some()) {
         // A shard can be split only if there are more nodes than replicas.
         let mut setup = Setup::reads(seed, if seed.is_multiple_of(2) { 3 } else { 4 });
         (setup.scale.fault_time_max_s, setup.scale.clients_max) = (6, 4);
@@ -57,13 +55,13 @@ fn seeded_bugs_violate_their_claims() {
                     "--no-shrink",
                 ])
                 .args(["--nodes", "3", "--seed", &seed.to_string()])
+                // Runs without these features are the fastest.
+                .args(["--without", "versions,shards"])
                 .env(BUG_VARIABLE, bug)
                 .output()
                 .expect("the simulator can be started");
             String::from_utf8_lossy(&output.stdout).contains(&format!("FAULT {claim:?} is violated"))
         };
-        // These seeds use neither shards nor the versioned workload, and are the fastest.
-        let mut seeds = (2..100).filter(|seed| matches!(seed % 6, 2 | 4));
-        assert!(seeds.any(is_detected), "{bug}");
+        assert!(SEEDS.into_iter().any(is_detected), "{bug}");
     }
 }

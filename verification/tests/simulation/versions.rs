@@ -10,7 +10,7 @@ const EVENTS: &[&str] = &[
     "versions: a precondition failed",
     "versions: a multipart upload was completed",
     "versions: a delete marker was created",
-    "versions: a version expired after the faults",
+    "versions: a version expired",
     "versions: a write raced with a change of versioning",
     "versions: a write had an unknown outcome",
     "versions: a version was restored",

@@ -227,6 +227,9 @@ impl<'a> Evidence<'a> {
 
     /// The earliest time that a node's clock can show during `span`.
     pub(super) fn earliest_clock(&self, span: Span) -> Timestamp {
+        if self.history.has_wrong_clocks {
+            return Timestamp::from_ms(0);
+        }
         let now_ms = self.history.start_ms + span.start / NS_PER_MS;
         Timestamp::from_ms(now_ms.saturating_sub(self.history.clock_error / NS_PER_MS + 1))
     }

@@ -32,8 +32,11 @@ pub struct KeyHistory {
     pub noncurrent_expiry: Option<u64>,
     /// The Unix time at which the history starts, in milliseconds.
     pub start_ms: u64,
-    /// The maximum error of any node's clock, in nanoseconds.
+    /// The maximum error of a node's clock, in nanoseconds.
     pub clock_error: u64,
+    /// Whether a minority of the clocks can be arbitrarily wrong. A node with such a clock may then deny a request
+    /// because of a retention period that has ended, but must not permit one early.
+    pub has_wrong_clocks: bool,
 }
 
 /// One request and its result.

@@ -1,4 +1,5 @@
-//! The checks that run after the faults have ended.
+//! The checks that run once all faults, or all but one, have ended.
 
+pub(super) mod progress;
 pub(super) mod recovery;
 pub(super) mod redundancy;

@@ -8,14 +8,14 @@ use std::time::Duration;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::register::WriteMode;
 
-use super::redundancy;
 use crate::history::{Condition, Outcome};
+use crate::simulation::World;
 use crate::simulation::clients::session::{ObjectPath, Session, Size, WaitMode};
 use crate::simulation::clients::transient::{self, BucketLookup};
 use crate::simulation::config::params::ClockSkew;
 use crate::simulation::faults::relayout;
+use crate::simulation::lifecycle::EXPIRING;
 use crate::simulation::records::journal::{MAIN_BUCKET, scope};
-use crate::simulation::{World, shards};
 
 /// The number of the client that runs the setup and the checks. Other clients are numbered from one.
 const INSPECTOR: u32 = 0;
@@ -50,25 +50,36 @@ pub(crate) async fn set_up(world: &World) {
     assert!(world.journal.main_bucket().is_some(), "no fault has been injected yet");
 }
 
-/// Checks that every operation succeeds again, and that all nodes return the same data.
-pub(crate) async fn verify(world: &World) {
-    let inspector = Inspector {
-        session: Session::new(INSPECTOR, world, WaitMode::Forever),
-        world,
-    };
-    let Some(bucket) = world.journal.main_bucket() else {
+/// Checks that all nodes return the same data from the main bucket, if the run has one.
+pub(crate) async fn read_main_bucket(world: &World) {
+    let (inspector, Some(bucket)) = (Inspector::new(world), world.journal.main_bucket()) else {
         return;
     };
-    let paths = inspector.paths(&bucket);
-    inspector.read_everywhere(&paths).await;
+    inspector.read_everywhere(&inspector.paths(&bucket)).await;
     inspector.list_everywhere(&bucket).await;
-    redundancy::verify(world).await;
-    shards::verify(world).await;
+}
+
+/// Writes, reads and conditionally writes a key, and returns whether each request had a definite outcome.
+pub(crate) async fn write_once(world: &World, node: usize, bucket: BucketInfo) -> bool {
+    let (session, key) = (Session::new(INSPECTOR, world, WaitMode::Forever), "progress".to_owned());
+    let path = ObjectPath { bucket, key };
+    session.put(node, &path, Size::Large, Condition::Always).await == Outcome::Done
+        && matches!(session.get(node, &path).await, Outcome::Found { .. })
+        && session.put(node, &path, Size::Small, Condition::Present).await == Outcome::Done
+}
+
+/// Checks that every operation of the ordinary workload succeeds again, and that reads tolerate any one node's failure.
+pub(crate) async fn verify_writes(world: &World) {
+    let (inspector, Some(bucket)) = (Inspector::new(world), world.journal.main_bucket()) else {
+        return;
+    };
+    let mut paths = inspector.paths(&bucket);
     inspector.read_with_each_node_down(&paths).await;
     inspector.write_new_keys(&bucket).await;
     if world.params.clocks == ClockSkew::Large {
         world.sim.sleep(LARGE_SKEW_RECOVERY_TIME).await;
     }
+    paths.retain(|path| !path.key.starts_with(EXPIRING));
     inspector.overwrite_keys(&paths).await;
     inspector.delete_buckets().await;
 }
@@ -78,7 +89,12 @@ struct Inspector<'a> {
     world: &'a World,
 }
 
-impl Inspector<'_> {
+impl<'a> Inspector<'a> {
+    fn new(world: &'a World) -> Self {
+        let session = Session::new(INSPECTOR, world, WaitMode::Forever);
+        Inspector { session, world }
+    }
+
     fn nodes(&self) -> usize {
         self.world.cluster.len()
     }
@@ -245,7 +261,7 @@ impl Inspector<'_> {
             self.remove_bucket((node + 1) % self.nodes(), name).await;
         }
         for bucket in self.world.journal.buckets() {
-            if bucket.name.as_str() != MAIN_BUCKET {
+            if transient::NAMES.contains(&bucket.name.as_str()) {
                 self.session.record_empty_since(self.world.journal.now(), &bucket);
             }
         }

@@ -20,7 +20,7 @@ pub(crate) async fn verify(world: &World) {
     let (started, nodes) = (world.sim.now(), world.cluster.len());
     let wall_times_us: Vec<u64> = (0..nodes).map(|node| world.cluster.wall_us(node)).collect();
     let limit = match world.params.clocks {
-        ClockSkew::Small => TIMEOUT,
+        ClockSkew::None | ClockSkew::Small => TIMEOUT,
         ClockSkew::Large => TIMEOUT_AFTER_LARGE_SKEW,
     };
     let mut queried = 0;

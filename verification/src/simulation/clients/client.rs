@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::session::{ObjectPath, Session, Size, WaitMode};
 use crate::history::{Condition, Outcome};
 use crate::simulation::World;
-use crate::simulation::config::setup::FaultProfile;
+use crate::simulation::config::profile::Pace;
 
 /// The longest backoff after a request that failed or has an unknown outcome.
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
@@ -31,21 +31,13 @@ impl Client {
         let (sim, think_time) = (self.session.world.sim.clone(), self.session.world.params.think_time);
         while sim.now() < until {
             sim.sleep_up_to(think_time).await;
-            match self.session.world.params.profile {
-                FaultProfile::Varied | FaultProfile::Plenty | FaultProfile::Decay if sim.percent(25) => {
-                    self.session.use_transient_bucket(self.pick_node()).await
-                }
-                FaultProfile::Varied
-                | FaultProfile::Plenty
-                | FaultProfile::Decay
-                | FaultProfile::Versions
-                | FaultProfile::K2v
-                | FaultProfile::Shards
-                | FaultProfile::Reads
-                | FaultProfile::Dates
-                | FaultProfile::Snapshots
-                | FaultProfile::Uplinks => self.send_random_request(self.pick_node()).await,
-                FaultProfile::Storm => self.send_storm_request().await,
+            let params = &self.session.world.params;
+            if params.pace == Pace::Storm {
+                self.send_storm_request().await;
+            } else if params.deletes_buckets() && sim.percent(25) {
+                self.session.use_transient_bucket(self.pick_node()).await;
+            } else {
+                self.send_random_request(self.pick_node()).await;
             }
         }
     }
@@ -88,7 +80,7 @@ impl Client {
             81..85 => return self.session.copy(node, &object, &copy_target, Condition::Always).await,
             85..87 => self.get(node, &copy_target).await,
             87..92 => return self.session.upload(node, &object, self.random_create_condition()).await,
-            92..96 if self.session.world.params.profile == FaultProfile::Plenty => {
+            92..96 if self.session.world.params.pace == Pace::Plenty => {
                 let limit = self.session.world.sim.below(950) + 50;
                 self.session.list_all_pages(node, &bucket, limit).await
             }

@@ -5,6 +5,7 @@ use trellis_s3api::object::Metadata;
 use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::{CopyObject, ObjectReader, ObjectStore};
 
+use super::encryption::unlock;
 use super::session::{ObjectPath, Session, key, write_condition};
 use crate::history::{Action, Condition, Outcome};
 use crate::simulation::cluster::Response;
@@ -37,7 +38,9 @@ impl Session {
     pub(crate) async fn open(&self, node: usize, from: &ObjectPath) -> Option<OpenObject> {
         let (bucket, key) = (from.bucket.clone(), key(from));
         let opened = self
-            .send(node, |store| async move { store.get_object(&bucket, &key).await })
+            .send(node, |store| async move {
+                unlock(&store, store.get_object(&bucket, &key).await?).await
+            })
             .await;
         match opened {
             Response::Received(Ok(source)) => Some(source),

@@ -2,6 +2,7 @@
 
 pub(super) mod client;
 pub(super) mod copies;
+pub(super) mod encryption;
 pub(super) mod preload;
 pub(super) mod session;
 pub(super) mod storm;

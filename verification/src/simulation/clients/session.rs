@@ -2,7 +2,6 @@
 
 use std::future::Future;
 use std::ops::Bound;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +16,7 @@ use trellis_s3api::object::{Etag, Metadata, ObjectInfo, ObjectKey};
 use trellis_s3api::store::scan::Scan;
 use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject};
 
+use super::encryption::unlock;
 use crate::history::{Action, Condition, Entry, Outcome};
 use crate::simulation::cluster::Response;
 use crate::simulation::records::journal::scope;
@@ -34,7 +34,6 @@ pub(crate) struct Session {
     pub(crate) number: u32,
     pub(crate) world: World,
     wait_mode: WaitMode,
-    body_count: AtomicU64,
 }
 
 /// Whether a client waits for every response.
@@ -75,7 +74,6 @@ impl Session {
             number,
             world: world.clone(),
             wait_mode,
-            body_count: AtomicU64::new(0),
         }
     }
 
@@ -109,11 +107,12 @@ impl Session {
         let (bucket, key) = (path.bucket.clone(), key(path));
         let response = self
             .send(node, |store| async move {
-                let (info, bytes) = download(store.get_object(&bucket, &key).await?).await?;
-                Ok((info.etag.as_str().to_owned(), bytes))
+                download(&store, store.get_object(&bucket, &key).await?).await
             })
             .await;
-        let outcome = self.read_outcome(response.map(|(value, bytes)| {
+        let outcome = self.read_outcome(response.map(|(info, bytes)| {
+            self.record_download(&path.bucket, &info);
+            let value = info.etag.as_str().to_owned();
             if self.world.journal.body(&value).is_some_and(|written| written != bytes) {
                 self.world
                     .journal
@@ -191,12 +190,14 @@ impl Session {
         condition: &Condition,
     ) -> Response<ObjectInfo> {
         let (bucket, key, condition) = (path.bucket.clone(), key(path), write_condition(condition));
-        let put = PutObject {
+        let encryption = self.encryption();
+        let mut put = PutObject {
             metadata: Metadata::default(),
             condition,
         };
         self.send(node, |store| async move {
-            let body = Body::from_stream(stream_of(chunks), size as u64);
+            let body_key = encryption.seal(&store, &mut put.metadata).await?;
+            let body = Body::from_stream(stream_of(chunks), size as u64).encrypted(body_key.as_ref());
             store.put_object(&origin, &bucket, &key, put, body).await
         })
         .await
@@ -302,7 +303,7 @@ impl Session {
 
     /// Generates a body that is unique within the run, and returns it with its ETag.
     pub(crate) fn body(&self, size: Size) -> (Bytes, String) {
-        let number = self.body_count.fetch_add(1, Ordering::Relaxed);
+        let number = self.world.journal.next_body_number();
         let limits = &self.world.params.limits;
         let length = match size {
             Size::Small => self.world.sim.below(200),
@@ -418,7 +419,8 @@ impl<T> Response<T> {
     }
 }
 
-pub(crate) async fn download(reader: OpenObject) -> Result<(ObjectInfo, Vec<u8>), StoreError> {
+pub(crate) async fn download(store: &ClusterStore, reader: OpenObject) -> Result<(ObjectInfo, Vec<u8>), StoreError> {
+    let reader = unlock(store, reader).await?;
     let (info, mut bytes) = (reader.info().clone(), Vec::new());
     let mut stream = reader.read(0..info.size);
     while let Some(chunk) = stream.next().await {

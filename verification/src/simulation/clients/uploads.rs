@@ -98,9 +98,11 @@ impl Session {
 
     async fn create_upload(&self, node: usize, path: &ObjectPath) -> Option<UploadId> {
         let (bucket, key, origin) = (path.bucket.clone(), key(path), self.origin(None));
+        let (encryption, mut upload) = (self.encryption(), NewUpload::default());
         let created = self
             .send(node, |store| async move {
-                store.create_upload(&origin, &bucket, &key, NewUpload::default()).await
+                encryption.seal(&store, &mut upload.metadata).await?;
+                store.create_upload(&origin, &bucket, &key, upload).await
             })
             .await;
         match created {

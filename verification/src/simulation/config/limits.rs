@@ -7,24 +7,30 @@ use std::time::Duration;
 use trellis_node::cluster::Limits;
 use trellis_spec::register::WriteMode;
 
-use super::params::ClockSkew;
+use super::features::Feature;
+use super::params::{ClockSkew, Params};
+use super::profile::Pace;
 use super::sim::SimHandle;
 
 /// The most flushes that one operation waits for without faults. A read that settles an unacknowledged write takes four
 /// rounds, and each can arrive just after a flush has started.
 const FLUSHES_PER_OPERATION_MAX: u32 = 8;
+const DAY_S: u64 = 24 * 3600;
 
 /// Draws the limits of the nodes. Sizes and intervals are smaller than in production, so that a short run covers more
 /// events.
-pub(super) fn draw_limits(sim: &SimHandle, flush: Duration, clocks: ClockSkew) -> Limits {
+pub(super) fn draw_limits(sim: &SimHandle, params: &Params) -> Limits {
+    let mut limits = common_limits(sim, params.flush);
+    adjust_to_pace(sim, params, &mut limits);
+    adjust_to_clocks(sim, params, &mut limits);
+    adjust_to_features(sim, params, &mut limits);
+    limits
+}
+
+fn common_limits(sim: &SimHandle, flush: Duration) -> Limits {
     Limits {
         unconditional_writes: *sim.pick(&[WriteMode::Available, WriteMode::Available, WriteMode::Strict]),
-        tombstone_age_s: match clocks {
-            ClockSkew::Small => *sim.pick(&[1, 1, 5]),
-            // Longer than the skew, because a purge watermark in the future rejects objects with blocks until its time
-            // has passed.
-            ClockSkew::Large => 24 * 3600,
-        },
+        tombstone_age_s: *sim.pick(&[1, 1, 5]),
         request_deadline_ms: sim.between(500, 3_000) + flush_wait_ms(flush),
         block_deadline_ms: 3_000,
         inline_max_bytes: 256,
@@ -43,7 +49,7 @@ pub(super) fn draw_limits(sim: &SimHandle, flush: Duration, clocks: ClockSkew) -
         deletion_abandoned_ms: *sim.pick(&[1_000, 5_000]),
         repair_pause_ms: *sim.pick(&[2_000, 60_000]),
         scrub_pause_s: *sim.pick(&[2, 60]),
-        upload_valid_s: *sim.pick(&[20, 24 * 3600]),
+        upload_valid_s: *sim.pick(&[20, DAY_S]),
         upload_least_s: *sim.pick(&[10, 600]),
         collect_pause_ms: *sim.pick(&[500, 60_000]),
         collect_grace_ms: *sim.pick(&[1_000, 30_000]),
@@ -57,15 +63,61 @@ fn flush_wait_ms(flush: Duration) -> u64 {
     u64::try_from((FLUSHES_PER_OPERATION_MAX * flush).as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Draws the limits for the `storm` profile. A layout transition may finish quickly or last for the entire fault phase,
-/// and a request may time out before a delayed message arrives.
-pub(super) fn draw_storm_limits(sim: &SimHandle, flush: Duration) -> Limits {
-    Limits {
-        tombstone_age_s: 24 * 3600,
-        block_deadline_ms: *sim.pick(&[400, 1_500, 3_000]) + flush_wait_ms(flush),
-        sync_pause_ms: *sim.pick(&[50, 500]),
-        collect_pause_ms: *sim.pick(&[200, 2_000]),
-        collect_grace_ms: 1_000,
-        ..draw_limits(sim, flush, ClockSkew::Small)
+fn adjust_to_pace(sim: &SimHandle, params: &Params, limits: &mut Limits) {
+    match params.pace {
+        Pace::Varied => {}
+        // A layout transition may finish quickly or last for the entire fault phase, and a request may time out before
+        // a delayed message arrives.
+        Pace::Storm => {
+            limits.block_deadline_ms = *sim.pick(&[400, 1_500, 3_000]) + flush_wait_ms(params.flush);
+            limits.sync_pause_ms = *sim.pick(&[50, 500]);
+            (limits.collect_pause_ms, limits.collect_grace_ms) = (*sim.pick(&[200, 2_000]), 1_000);
+        }
+        Pace::Plenty => {
+            limits.scan_max_bytes = *sim.pick(&[16 << 10, 512 << 10]);
+            limits.scan_max_rows = *sim.pick(&[100, 1_000]);
+        }
+        Pace::Uplinks => (limits.repair_pause_ms, limits.scrub_pause_s) = (10_000, 10),
+    }
+}
+
+fn adjust_to_clocks(sim: &SimHandle, params: &Params, limits: &mut Limits) {
+    match params.clocks {
+        _ if params.inspects_disks => limits.tombstone_age_s = DAY_S,
+        // Nothing is collected until its deadline has passed by this margin.
+        ClockSkew::None => limits.clock_skew_max_ms = 1_000,
+        // Longer than the skew, because a purge watermark in the future rejects objects with blocks until its time has
+        // passed. Only a run with K2V items has no such objects.
+        ClockSkew::Large if !params.has(Feature::K2v) => limits.tombstone_age_s = DAY_S,
+        ClockSkew::Small | ClockSkew::Large => {}
+    }
+    if params.has(Feature::WrongClocks) {
+        // The collectors run every second, but by the correct time no block is deleted during the faults.
+        (limits.upload_least_s, limits.upload_valid_s) = *sim.pick(&[(2, 20), (600, DAY_S)]);
+        (limits.collect_pause_ms, limits.collect_grace_ms) = (1_000, DAY_S * 1000);
+        limits.tombstone_age_s = *sim.pick(&[5, 64]);
+    }
+}
+
+fn adjust_to_features(sim: &SimHandle, params: &Params, limits: &mut Limits) {
+    if params.has(Feature::WrongClocks) || params.has(Feature::Snapshots) {
+        (limits.repair_pause_ms, limits.scrub_pause_s) = (10_000, 10);
+    }
+    if params.workloads.versions {
+        // Garbage collection keeps up with the clients.
+        (limits.upload_least_s, limits.upload_valid_s) = (5, 20);
+        (limits.collect_pause_ms, limits.collect_grace_ms) = (1_000, 1_000);
+    }
+    if params.has(Feature::Shards) {
+        // Several moves finish during the faults.
+        limits.shard_interval_ms = *sim.pick(&[250, 1_000]);
+        limits.sync_pause_ms = *sim.pick(&[50, 500]);
+        if sim.percent(40) {
+            limits.shard_min_imbalance_bytes = *sim.pick(&[512, 2_048]);
+        }
+    }
+    if params.local_reads.is_some_and(|reads| reads.has_outage) {
+        // Offline reads also need a recent comparison of the system partition, which only this interval triggers.
+        limits.repair_pause_ms = 2_000;
     }
 }

@@ -1,7 +1,9 @@
 //! The configuration of a run: the setup that the user chooses, and the parameters that are drawn from its seed.
 
+pub(super) mod features;
 mod limits;
 pub(super) mod params;
+pub(super) mod profile;
 pub(super) mod setup;
 pub(super) mod shrink;
 pub(super) mod sim;

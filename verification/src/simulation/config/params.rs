@@ -1,8 +1,6 @@
 //! The parameters of a run. They are drawn first, so that runs differ in their configuration as well as their schedule.
 //!
-//! [`FaultProfile`] describes the profiles, most of which have a constructor of the same name here. The `storm`
-//! profile, with its rapid layout changes, has no clock skew, no corrupt blocks and no tombstone purging, so that the
-//! disks can be compared with the acknowledged operations at any time ([`crate::simulation::inspection`]).
+//! The [`Pace`] gives the sizes and timings, and each [`Feature`] then adjusts those that it depends on.
 //!
 //! docs/concepts/glossary.md defines *row*, *block*, *partition*, *layout*, *shard* and *tombstone*.
 
@@ -13,9 +11,12 @@ use clap::ValueEnum;
 use trellis_node::cluster::Limits;
 use trellis_s3api::settings::lifecycle::DAY_MS;
 
-use super::limits::{draw_limits, draw_storm_limits};
-use super::setup::{FaultClass, FaultProfile, Setup};
+use super::features::{Feature, Features, replicas_min};
+use super::limits::draw_limits;
+use super::profile::{Damage, Pace};
+use super::setup::{FaultClass, Setup};
 use super::sim::SimHandle;
+use crate::simulation::faults::older_peers::OlderPeers;
 use crate::simulation::sabotage::Sabotage;
 use crate::simulation::uplinks;
 
@@ -25,31 +26,32 @@ const FLUSHES_MAX: [Duration; 3] = [
     Duration::from_millis(30),
     Duration::from_millis(300),
 ];
-
-/// The minimum number of keys in the `plenty` profile, which tests large buckets.
-const PLENTY_KEYS_MIN: u64 = 1_000;
-
+/// The range of the number of keys in a large bucket.
+const PLENTY_KEYS: (u64, u64) = (1_000, 5_000);
 /// The number of row partitions, and also of block partitions.
 const PARTITIONS: u32 = 16;
 /// The default of [`Params::layout_gap_max`].
 const LAYOUT_GAP_MAX: Duration = Duration::from_secs(8);
-/// The default of [`Params::downtime_max`].
-const DOWNTIME_MAX: Duration = Duration::from_secs(4);
 /// The default of [`Params::key_period`].
 const KEY_PERIOD: Duration = Duration::from_secs(4);
 
 /// The sizes, timings and node limits of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Params {
-    pub(crate) profile: FaultProfile,
+    pub(crate) pace: Pace,
+    pub(crate) features: Features,
+    pub(crate) workloads: ObjectWorkloads,
     pub(crate) nodes: usize,
     /// The replication factor of the first layout.
     pub(crate) replicas: u8,
     pub(crate) partitions: u32,
+    /// The number of clients of each workload.
     pub(crate) clients: u32,
     /// The number of keys in concurrent use.
     pub(crate) keys: usize,
-    /// The duration of the fault phase.
+    /// The number of keys in concurrent use in each bucket with versions or local reads.
+    pub(crate) hot_keys: usize,
+    /// For how long random faults are injected.
     pub(crate) fault_time: Duration,
     /// The longest pause between two faults. Some classes of faults use a multiple of it.
     pub(crate) fault_gap: Duration,
@@ -63,27 +65,39 @@ pub(crate) struct Params {
     /// The longest pause between two requests of a client.
     pub(crate) think_time: Duration,
     pub(crate) clocks: ClockSkew,
-    pub(crate) bit_rot: BitRot,
+    /// How the files of one node are corrupted, if at all.
+    pub(crate) damage: Option<Damage>,
     /// The longest that a flush takes.
     pub(crate) flush: Duration,
     /// The classes of faults that are not injected.
     pub(crate) disabled_faults: BTreeSet<FaultClass>,
+    /// Whether the disks are [compared](crate::simulation::inspection) with the acknowledged operations at all times.
+    /// That is exact only without clock skew, lost data and tombstone purging.
+    pub(crate) inspects_disks: bool,
     pub(crate) limits: Limits,
-    /// The length of a day in lifecycle rules.
+    /// The length of a day in the nodes' own lifecycle workers.
     pub(crate) lifecycle_day_ms: u64,
-    /// How buckets are split into shards, or `None` if none is split.
-    pub(crate) sharding: Option<Sharding>,
     /// The settings for reads from a single replica, or `None` if all reads are linearizable.
     pub(crate) local_reads: Option<LocalReads>,
+    pub(crate) older_peers: Option<OlderPeers>,
     /// The uplink of each node in bytes per second. Empty if bandwidth is unlimited.
     pub(crate) uplinks: Vec<u64>,
+}
+
+/// The workloads that write objects. Each has its own buckets.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ObjectWorkloads {
+    /// The [ordinary clients](crate::simulation::clients).
+    pub(crate) ordinary: bool,
+    /// The [workload for versions](crate::simulation::versions).
+    pub(crate) versions: bool,
+    /// The [workload for local reads and searches](crate::simulation::reads).
+    pub(crate) reads: bool,
 }
 
 /// The parameters of a run with local reads.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LocalReads {
-    /// Whether clients run the workload for versioned buckets.
-    pub(crate) is_versioned: bool,
     /// The staleness bound of local reads, in seconds.
     pub(crate) max_stale_s: u32,
     /// For how many seconds a node without a quorum may serve reads, in the buckets that allow that.
@@ -93,357 +107,266 @@ pub(crate) struct LocalReads {
     pub(crate) has_outage: bool,
 }
 
-/// The parameters of a run in which shards are split and merged.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Sharding {
-    /// Whether clients run the workload for versioned buckets.
-    pub(crate) is_versioned: bool,
-    /// The longest pause between two of the operator's requests.
-    pub(crate) pause_max: Duration,
-}
-
-/// The magnitude of the clock errors in a run.
+/// The magnitude of the errors that any clock can have. [`Feature::WrongClocks`] is separate, because it affects only
+/// a minority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClockSkew {
+    None,
     /// Within the skew that a cluster is documented to tolerate.
     Small,
     /// Many minutes.
     Large,
 }
 
-/// Whether the disk of one node suffers bit rot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BitRot {
-    None,
-    OneNode,
+impl ObjectWorkloads {
+    /// Selects workloads that together use all the features. Both the workload for versions and the one for reads can
+    /// combine versioning with local reads and searches, in different ways.
+    fn draw(sim: &SimHandle, pace: Pace, features: &Features) -> Self {
+        let has = |feature| features.contains(&feature);
+        let needs_reads = has(Feature::ReadModes) || has(Feature::Search);
+        let versions = has(Feature::Locks) || has(Feature::Versions) && (!needs_reads || sim.percent(40));
+        let reads = needs_reads && (!versions || sim.percent(40));
+        let mut per_bucket = features.iter().filter(|feature| feature.is_per_bucket());
+        let has_only_items = has(Feature::K2v) && per_bucket.all(|feature| *feature == Feature::K2v);
+        ObjectWorkloads {
+            ordinary: matches!(pace, Pace::Plenty | Pace::Uplinks) || !(versions || reads || has_only_items),
+            versions,
+            reads,
+        }
+    }
 }
 
 impl Params {
     pub(crate) fn draw(sim: &SimHandle, setup: &Setup) -> Self {
-        match setup.profile {
-            FaultProfile::Varied => Params::varied(sim, setup),
-            FaultProfile::Storm => Params::storm(sim, setup),
-            FaultProfile::Plenty => Params::plenty(sim, setup),
-            FaultProfile::Decay => Params::decay(sim, setup),
-            FaultProfile::Versions => Params::versions(sim, setup),
-            FaultProfile::K2v => Params::k2v(sim, setup),
-            FaultProfile::Shards => Params::shards(sim, setup),
-            FaultProfile::Reads => Params::reads(sim, setup),
-            FaultProfile::Dates => Params::dates(sim, setup),
-            FaultProfile::Snapshots => Params::for_custom_faults(sim, setup),
-            FaultProfile::Uplinks => uplinks::params(sim, setup),
-        }
-    }
-
-    /// Parameters with the faults of `storm`, `decay` or `varied`, chosen at random. Tombstone ages are short if all
-    /// clocks are correct.
-    fn with_any_faults(sim: &SimHandle, setup: &Setup) -> Self {
-        let mut params = match sim.below(10) {
-            0..3 => Params::storm(sim, setup),
-            3 => Params::decay(sim, setup),
-            _ => Params::varied(sim, setup),
-        };
-        if sim.percent(30) {
-            params.disabled_faults.insert(FaultClass::Clocks);
-        }
-        let limits = &mut params.limits;
-        if params.profile != FaultProfile::Varied || params.disabled_faults.contains(&FaultClass::Clocks) {
-            // Nothing is collected until its deadline has passed by this margin.
-            (limits.clock_skew_max_ms, limits.tombstone_age_s) = (1_000, *sim.pick(&[1, 5]));
-        }
-        params
-    }
-
-    /// The `k2v` profile. Its tombstone age is short, so that tombstones are purged while the clients run.
-    fn k2v(sim: &SimHandle, setup: &Setup) -> Self {
-        let mut params = Params::with_any_faults(sim, setup);
-        params.limits.tombstone_age_s = params.limits.tombstone_age_s.min(5);
-        params
-    }
-
-    /// The `versions` profile. Its deadlines and intervals are short, so that garbage collection keeps up with the
-    /// clients.
-    fn versions(sim: &SimHandle, setup: &Setup) -> Self {
-        let mut params = Params::with_any_faults(sim, setup);
-        let limits = &mut params.limits;
-        (limits.upload_least_s, limits.upload_valid_s) = (5, 20);
-        (limits.collect_pause_ms, limits.collect_grace_ms) = (1_000, 1_000);
-        params.keys = params.keys.min(sim.below(3) + 1);
-        params
-    }
-
-    /// The `shards` profile. Partitions have different replicas, and the workers that move shards run often enough to
-    /// finish several moves during the faults.
-    fn shards(sim: &SimHandle, setup: &Setup) -> Self {
-        let is_versioned = setup.seed.is_multiple_of(3);
-        let mut params = match sim.below(10) {
-            _ if is_versioned => Params::versions(sim, setup),
-            0..3 => Params::storm(sim, setup),
-            3 => Params::decay(sim, setup),
-            _ => Params::varied(sim, setup),
-        };
-        let pause_max = Duration::from_millis(*sim.pick(&[200, 1_000]));
-        params.sharding = Some(Sharding {
-            is_versioned,
-            pause_max,
-        });
-        let replicas_max = u8::try_from(params.replicas_max()).unwrap_or(u8::MAX);
-        params.replicas = params.replicas.min(3).min(replicas_max);
-        if params.replicas < 3 {
-            params.bit_rot = BitRot::None;
-            params
-                .disabled_faults
-                .extend((params.profile == FaultProfile::Decay).then_some(FaultClass::Disks));
-        }
-        params.partitions = params.partitions.max(4);
-        params.layout_gap_max = params.layout_gap_max.min(LAYOUT_GAP_MAX / 2);
-        // On the slowest disks, one move takes most of a run.
-        if setup.sabotage != Sabotage::EagerWrites && sim.percent(70) {
-            params.flush = params.flush.min(FLUSHES_MAX[1]);
-        }
-        let limits = &mut params.limits;
-        // Recovery from large clock errors takes hours, which is too expensive with such short intervals.
-        if params.clocks == ClockSkew::Large {
-            (params.clocks, limits.tombstone_age_s) = (ClockSkew::Small, 1);
-        }
-        limits.shard_interval_ms = *sim.pick(&[250, 1_000]);
-        limits.sync_pause_ms = *sim.pick(&[50, 500]);
-        if sim.percent(40) {
-            limits.shard_min_imbalance_bytes = *sim.pick(&[512, 2_048]);
-        }
-        params
-    }
-
-    /// The `reads` profile. Its staleness bounds are shorter than most faults, and tombstones are purged while the
-    /// clients run.
-    fn reads(sim: &SimHandle, setup: &Setup) -> Self {
-        let is_versioned = setup.seed.is_multiple_of(3);
-        let mut params = match (setup.seed.is_multiple_of(2), is_versioned) {
-            (false, _) => Params::shards(sim, setup),
-            (true, true) => Params::versions(sim, setup),
-            (true, false) => Params::with_any_faults(sim, setup),
-        };
-        // Local reads do not use wall clocks, and recovery from large clock errors takes hours.
-        if params.clocks == ClockSkew::Large {
-            (params.clocks, params.limits.tombstone_age_s) = (ClockSkew::Small, 1);
-        }
-        params.partitions = params.partitions.min(4);
-        // On the slowest disks, clients write little.
-        if sim.percent(85) {
-            params.flush = params.flush.min(FLUSHES_MAX[1]);
-        }
-        let has_outage = !is_versioned && !params.disabled_faults.contains(&FaultClass::Links) && sim.percent(50);
-        if has_outage {
-            // Offline reads also need a recent comparison of the system partition, which only this interval triggers.
-            params.limits.repair_pause_ms = 2_000;
-        }
-        params.local_reads = Some(LocalReads {
-            is_versioned,
+        let filter = setup.profile.filter();
+        let paces = filter.paces.iter();
+        let paces = paces.flat_map(|(pace, weight)| std::iter::repeat_n(*pace, *weight));
+        let mut params = Params::with_pace(sim, setup, *sim.pick(&paces.collect::<Vec<_>>()));
+        params.damage = params.has(Feature::Corruption).then(|| *sim.pick(filter.damages));
+        params.older_peers = (params.has(Feature::OlderPeers)).then(|| OlderPeers::draw(sim, &params));
+        params.adjust_sizes(sim, setup);
+        params.replicas = params.draw_replicas(sim);
+        params.clocks = params.draw_clocks(sim);
+        params.local_reads = params.has(Feature::ReadModes).then(|| LocalReads {
             max_stale_s: *sim.pick(&[1, 2, 4]),
             offline_s: *sim.pick(&[3, 6]),
-            has_outage,
+            has_outage: params.workloads.reads && params.injects(FaultClass::Links) && sim.percent(50),
         });
-        params
-    }
-
-    /// The base for profiles that inject their own faults. Clients are slow, because such a run lasts long.
-    pub(crate) fn for_custom_faults(sim: &SimHandle, setup: &Setup) -> Self {
-        let flush = *sim.pick(&FLUSHES_MAX[..2]);
-        Params {
-            clocks: ClockSkew::Small,
-            bit_rot: BitRot::None,
-            think_time: Duration::from_millis(sim.between(100, 400)),
-            partitions: 4,
-            flush,
-            limits: Limits {
-                repair_pause_ms: 10_000,
-                scrub_pause_s: 10,
-                ..draw_limits(sim, flush, ClockSkew::Small)
-            },
-            ..Params::varied(sim, setup)
+        params.inspects_disks = params.pace == Pace::Storm
+            && params.has_only_ordinary_clients()
+            && !params.has_victim()
+            && !params.has(Feature::WrongClocks);
+        params.limits = draw_limits(sim, &params);
+        if params.pace == Pace::Uplinks {
+            uplinks::adjust(sim, &mut params);
         }
-    }
-
-    /// The `dates` profile. All workers run every few seconds, but by the correct time nothing expires and no block is
-    /// deleted during the run.
-    fn dates(sim: &SimHandle, setup: &Setup) -> Self {
-        let mut params = Params::for_custom_faults(sim, setup);
-        params.lifecycle_day_ms = 48_000;
-        let limits = &mut params.limits;
-        (limits.upload_least_s, limits.upload_valid_s) = *sim.pick(&[(2, 20), (600, 24 * 3600)]);
-        (limits.collect_pause_ms, limits.collect_grace_ms) = (1_000, 24 * 3600 * 1000);
-        (limits.clock_skew_max_ms, limits.tombstone_age_s) = (1_000, 64);
-        params
-    }
-
-    /// The highest replication factor of any layout. A shard can be split only if there are more nodes than replicas.
-    pub(crate) fn replicas_max(&self) -> usize {
-        let nodes = self.nodes.saturating_sub(usize::from(self.sharding.is_some())).max(1);
-        nodes.min(if self.profile == FaultProfile::Storm { 3 } else { 5 })
-    }
-
-    /// Whether the clients of a run with shards create and delete buckets.
-    pub(crate) fn deletes_buckets(&self) -> bool {
-        let is_ordinary = self.local_reads.is_none() && self.sharding.is_some_and(|sharding| !sharding.is_versioned);
-        self.profile != FaultProfile::Storm && is_ordinary
-    }
-
-    /// Whether the run injects no faults and keeps its layout.
-    pub(crate) fn is_fault_free(&self) -> bool {
-        FaultClass::value_variants()
-            .iter()
-            .all(|class| self.disabled_faults.contains(class))
-    }
-
-    /// The `varied` profile, which injects faults of every kind. Most other profiles are derived from it.
-    fn varied(sim: &SimHandle, setup: &Setup) -> Self {
-        let (nodes, scale) = (setup.nodes, &setup.scale);
-        let replicas_max = u8::try_from(nodes).unwrap_or(u8::MAX);
-        let replicas = if replicas_max > 3 && sim.percent(50) {
-            5.min(replicas_max)
-        } else {
-            3.min(replicas_max)
-        };
-        let flush = match (setup.sabotage, *sim.pick(&FLUSHES_MAX)) {
-            // This bug shows only if nodes crash before their flush ends.
-            (Sabotage::EagerWrites, _) => FLUSHES_MAX[2],
-            (_, drawn) => drawn,
-        };
-        let clocks = if sim.percent(20) {
-            ClockSkew::Large
-        } else {
-            ClockSkew::Small
-        };
-        let mut params = Params {
-            profile: FaultProfile::Varied,
-            nodes,
-            replicas,
-            partitions: PARTITIONS,
-            clients: u32::try_from(sim.between(3, 9)).unwrap_or(3).min(scale.clients_max),
-            keys: (sim.below(6) + 2).min(scale.keys_max),
-            fault_time: Duration::from_secs(sim.between(10, 30)).min(scale.fault_time_max()),
-            fault_gap: Duration::from_millis(sim.between(300, 3_000)),
-            layout_gap_max: LAYOUT_GAP_MAX,
-            downtime_max: DOWNTIME_MAX,
-            key_period: KEY_PERIOD,
-            think_time: Duration::from_millis(sim.between(5, 100)),
-            clocks,
-            bit_rot: if replicas >= 3 && sim.percent(20) {
-                BitRot::OneNode
-            } else {
-                BitRot::None
-            },
-            flush,
-            disabled_faults: scale.disabled_faults.clone(),
-            limits: draw_limits(sim, flush, clocks),
-            lifecycle_day_ms: DAY_MS,
-            sharding: None,
-            local_reads: None,
-            uplinks: Vec::new(),
-        };
-        if setup.sabotage == Sabotage::FalseReports {
-            // Frequent anti-entropy repair would fix the rows before any client noticed.
-            params.limits.repair_pause_ms = 600_000;
-            // A tombstone is only purged if no client overwrites it first.
-            params.limits.tombstone_age_s = 1;
-            params.key_period = Duration::from_millis(500);
+        match setup.sabotage {
+            Sabotage::FalseReports => {
+                // Frequent anti-entropy repair would fix the rows before any client noticed.
+                params.limits.repair_pause_ms = 600_000;
+                // A tombstone is only purged if no client overwrites it first.
+                params.limits.tombstone_age_s = 1;
+                params.key_period = Duration::from_millis(500);
+            }
+            Sabotage::None | Sabotage::EagerWrites | Sabotage::DirtyReads => {}
+            Sabotage::LostBatches | Sabotage::OldCopies | Sabotage::EmptyPulls => {}
         }
         params
     }
 
-    /// The `plenty` profile, which uses one set of thousands of keys for the entire run. The disks are not slow, so
-    /// that all keys are written quickly.
-    fn plenty(sim: &SimHandle, setup: &Setup) -> Self {
-        let (scale, full_scale) = (&setup.scale, setup.profile.scale());
-        let flush = *sim.pick(&FLUSHES_MAX[..2]);
-        let keys = sim.between(PLENTY_KEYS_MIN, full_scale.keys_max as u64);
-        Params {
-            profile: FaultProfile::Plenty,
-            keys: usize::try_from(keys).unwrap_or(usize::MAX).min(scale.keys_max),
-            fault_time: Duration::from_secs(sim.between(4, full_scale.fault_time_max_s)).min(scale.fault_time_max()),
-            key_period: Duration::MAX,
-            clocks: ClockSkew::Small,
-            bit_rot: BitRot::None,
-            flush,
-            limits: Limits {
-                scan_max_bytes: *sim.pick(&[16 << 10, 512 << 10]),
-                scan_max_rows: *sim.pick(&[100, 1_000]),
-                ..draw_limits(sim, flush, ClockSkew::Small)
-            },
-            ..Params::varied(sim, setup)
-        }
-    }
-
-    /// The `decay` profile, which corrupts the files of one node, unless there are too few replicas to tolerate that.
-    fn decay(sim: &SimHandle, setup: &Setup) -> Self {
-        let mut params = Params::varied(sim, setup);
-        if params.replicas < 3 {
-            params.disabled_faults.insert(FaultClass::Disks);
-        }
-        Params {
-            profile: FaultProfile::Decay,
-            clocks: ClockSkew::Small,
-            limits: draw_limits(sim, params.flush, ClockSkew::Small),
-            ..params
-        }
-    }
-
-    /// The `storm` profile. It has more nodes than replicas, so that consecutive layouts have few replicas in common.
-    fn storm(sim: &SimHandle, setup: &Setup) -> Self {
-        let (nodes, scale) = (setup.nodes, &setup.scale);
-        let replicas_max = u8::try_from(nodes).unwrap_or(u8::MAX).min(3);
-        let flush = *sim.pick(&FLUSHES_MAX);
-        Params {
-            profile: FaultProfile::Storm,
-            nodes,
-            replicas: *sim.pick(&[1, replicas_max.min(2), replicas_max, replicas_max]),
-            partitions: *sim.pick(&[1, 2]),
-            clients: u32::try_from(sim.between(6, 10)).unwrap_or(6).min(scale.clients_max),
-            keys: (sim.below(3) + 1).min(scale.keys_max),
-            fault_time: Duration::from_millis(sim.between(3_000, 6_000)).min(scale.fault_time_max()),
-            fault_gap: Duration::from_millis(sim.between(100, 1_000)),
-            layout_gap_max: Duration::from_millis(*sim.pick(&[300, 1_000, 3_000])),
-            downtime_max: Duration::from_millis(800),
-            key_period: Duration::from_millis(sim.between(400, 2_000)),
-            think_time: Duration::from_millis(sim.between(2, 40)),
-            clocks: ClockSkew::Small,
-            bit_rot: BitRot::None,
-            flush,
-            disabled_faults: scale.disabled_faults.clone(),
-            limits: draw_storm_limits(sim, flush),
-            lifecycle_day_ms: DAY_MS,
-            sharding: None,
-            local_reads: None,
-            uplinks: Vec::new(),
-        }
-    }
-}
-
-impl Params {
     /// The parameters of a scenario replay, which has no random clients or faults.
-    pub(crate) fn for_scenario(nodes: usize, replicas: u8, profile: FaultProfile, limits: Limits) -> Self {
+    pub(crate) fn for_scenario(nodes: usize, replicas: u8, inspects_disks: bool, limits: Limits) -> Self {
         Params {
-            profile,
+            pace: Pace::Varied,
+            features: Features::new(),
+            workloads: ObjectWorkloads::default(),
             nodes,
             replicas,
             partitions: PARTITIONS,
             clients: 0,
             keys: 0,
+            hot_keys: 0,
             fault_time: Duration::ZERO,
             fault_gap: Duration::ZERO,
             layout_gap_max: Duration::ZERO,
             downtime_max: Duration::ZERO,
             key_period: KEY_PERIOD,
             think_time: Duration::ZERO,
-            clocks: ClockSkew::Small,
-            bit_rot: BitRot::None,
+            clocks: ClockSkew::None,
+            damage: None,
             flush: Duration::ZERO,
             disabled_faults: BTreeSet::new(),
+            inspects_disks,
             limits,
             lifecycle_day_ms: DAY_MS,
-            sharding: None,
             local_reads: None,
+            older_peers: None,
             uplinks: Vec::new(),
         }
+    }
+
+    fn with_pace(sim: &SimHandle, setup: &Setup, pace: Pace) -> Self {
+        let features = setup.features();
+        let varied = Params {
+            pace,
+            workloads: ObjectWorkloads::draw(sim, pace, &features),
+            features,
+            clients: u32::try_from(sim.between(3, 9)).unwrap_or(3),
+            keys: sim.below(6) + 2,
+            hot_keys: sim.below(3) + 1,
+            fault_time: Duration::from_secs(sim.between(10, 30)),
+            fault_gap: Duration::from_millis(sim.between(300, 3_000)),
+            layout_gap_max: LAYOUT_GAP_MAX,
+            downtime_max: Duration::from_secs(4),
+            think_time: Duration::from_millis(sim.between(5, 100)),
+            flush: *sim.pick(&FLUSHES_MAX),
+            disabled_faults: setup.scale.disabled_faults.clone(),
+            ..Params::for_scenario(setup.nodes, 0, false, Limits::default())
+        };
+        match pace {
+            Pace::Varied => varied,
+            Pace::Storm => Params {
+                partitions: *sim.pick(&[1, 2]),
+                clients: u32::try_from(sim.between(6, 10)).unwrap_or(6),
+                keys: varied.hot_keys,
+                fault_time: Duration::from_millis(sim.between(3_000, 6_000)),
+                fault_gap: Duration::from_millis(sim.between(100, 1_000)),
+                layout_gap_max: Duration::from_millis(*sim.pick(&[300, 1_000, 3_000])),
+                downtime_max: Duration::from_millis(800),
+                key_period: Duration::from_millis(sim.between(400, 2_000)),
+                think_time: Duration::from_millis(sim.between(2, 40)),
+                ..varied
+            },
+            // One set of keys is used for the entire run. The disks are not slow, so that all are written quickly.
+            Pace::Plenty => Params {
+                keys: usize::try_from(sim.between(PLENTY_KEYS.0, PLENTY_KEYS.1)).unwrap_or(usize::MAX),
+                fault_time: Duration::from_secs(sim.between(4, 10)),
+                key_period: Duration::MAX,
+                flush: *sim.pick(&FLUSHES_MAX[..2]),
+                ..varied
+            },
+            Pace::Uplinks => Params {
+                partitions: 4,
+                clients: varied.clients.min(4),
+                think_time: Duration::from_millis(sim.between(100, 400)),
+                flush: *sim.pick(&FLUSHES_MAX[..2]),
+                ..varied
+            },
+        }
+    }
+
+    /// Adjusts the sizes and timings to the features and the scale.
+    fn adjust_sizes(&mut self, sim: &SimHandle, setup: &Setup) {
+        let (
+            scale,
+            ObjectWorkloads {
+                ordinary,
+                versions,
+                reads,
+            },
+        ) = (&setup.scale, self.workloads);
+        let workloads = [ordinary, versions, reads, self.has(Feature::K2v)].map(u32::from);
+        let clients = self.clients.min(scale.clients_max);
+        self.clients = (clients / workloads.iter().sum::<u32>()).max(2).min(clients);
+        self.keys = self.keys.min(scale.keys_max);
+        self.hot_keys = self.hot_keys.min(scale.keys_max);
+        self.fault_time = self.fault_time.min(scale.fault_time_max());
+
+        // On the slowest disks, clients write little, and one move takes most of a run.
+        let mut needs_fast_disks = (self.has(Feature::Shards) || reads) && sim.percent(80);
+        if self.has(Feature::WrongClocks) || self.has(Feature::Snapshots) {
+            // These faults last long, and must be noticed within a few seconds.
+            self.think_time = self.think_time.max(Duration::from_millis(sim.between(60, 300)));
+            self.key_period = self.key_period.max(KEY_PERIOD);
+            self.partitions = self.partitions.min(4);
+            needs_fast_disks = true;
+        }
+        if self.has(Feature::WrongClocks) {
+            self.lifecycle_day_ms = 48_000;
+        }
+        if self.has(Feature::ReadModes) || versions && self.has(Feature::K2v) {
+            self.partitions = self.partitions.min(4);
+        }
+        if self.has(Feature::Shards) {
+            self.partitions = self.partitions.max(4);
+            self.layout_gap_max = self.layout_gap_max.min(LAYOUT_GAP_MAX / 2);
+        }
+        if setup.sabotage == Sabotage::EagerWrites {
+            // This bug shows only if nodes crash before their flush ends.
+            self.flush = FLUSHES_MAX[2];
+        } else if needs_fast_disks {
+            self.flush = self.flush.min(FLUSHES_MAX[1]);
+        }
+    }
+
+    fn draw_replicas(&self, sim: &SimHandle) -> u8 {
+        let replicas = match self.pace {
+            // With two replicas, a forced layout must do without a majority, and still loses no acknowledged data.
+            _ if self.has(Feature::ForcedLayouts) && sim.percent(50) => 2,
+            Pace::Storm => *sim.pick(&[1, 2, 3, 3]),
+            Pace::Varied | Pace::Plenty | Pace::Uplinks if self.has(Feature::Shards) => 3,
+            Pace::Varied | Pace::Plenty | Pace::Uplinks => *sim.pick(&[3, 5]),
+        };
+        u8::try_from(replicas.clamp(self.replicas_min(), self.replicas_max())).unwrap_or(u8::MAX)
+    }
+
+    fn draw_clocks(&self, sim: &SimHandle) -> ClockSkew {
+        if !self.injects(FaultClass::Clocks) || self.pace == Pace::Storm || self.has(Feature::WrongClocks) {
+            return ClockSkew::None;
+        }
+        // Recovery from large errors takes hours, which is too expensive if workers run at short intervals.
+        let is_cheap = self.pace == Pace::Varied
+            && self.damage != Some(Damage::Decay)
+            && !(self.has(Feature::K2v) && (self.workloads.ordinary || self.workloads.versions))
+            && !self.workloads.reads
+            && [Feature::Shards, Feature::Snapshots, Feature::ForcedLayouts]
+                .iter()
+                .all(|feature| !self.has(*feature));
+        match sim.below(100) {
+            0..25 => ClockSkew::None,
+            25..40 if is_cheap => ClockSkew::Large,
+            _ => ClockSkew::Small,
+        }
+    }
+
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    /// Whether faults of this class are injected.
+    pub(crate) fn injects(&self, class: FaultClass) -> bool {
+        !self.disabled_faults.contains(&class)
+    }
+
+    /// Whether the run injects no faults and keeps its layout.
+    pub(crate) fn is_fault_free(&self) -> bool {
+        FaultClass::value_variants().iter().all(|class| !self.injects(*class))
+    }
+
+    /// Whether [one node](crate::simulation::faults::replacement::VICTIM) can lose data permanently.
+    pub(crate) fn has_victim(&self) -> bool {
+        self.replicas_min() > 1
+    }
+
+    /// Whether the ordinary workload is the only one.
+    pub(crate) fn has_only_ordinary_clients(&self) -> bool {
+        !(self.workloads.versions || self.workloads.reads || self.has(Feature::K2v))
+    }
+
+    /// The lowest replication factor of any layout.
+    pub(crate) fn replicas_min(&self) -> usize {
+        replicas_min(&self.features)
+    }
+
+    /// The highest replication factor of any layout. A shard can be split only if there are more nodes than replicas.
+    /// A storm has few replicas, so that consecutive layouts have few in common.
+    pub(crate) fn replicas_max(&self) -> usize {
+        let nodes = self.nodes - usize::from(self.has(Feature::Shards));
+        nodes.min(if self.pace == Pace::Storm { 3 } else { 5 })
+    }
+
+    /// Whether the ordinary clients create and delete buckets.
+    pub(crate) fn deletes_buckets(&self) -> bool {
+        self.workloads.ordinary && matches!(self.pace, Pace::Varied | Pace::Plenty)
     }
 }

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
+use super::features::Features;
+use super::profile::FaultProfile;
 use crate::simulation::Sabotage;
 
 /// The inputs of a run. They determine every random choice in it.
@@ -15,49 +17,12 @@ pub struct Setup {
     pub seed: u64,
     /// The number of nodes.
     pub nodes: usize,
-    /// The workload and the faults.
+    /// The filter of the features and paces that the seed can select.
     pub profile: FaultProfile,
     /// The injected bug, if any.
     pub sabotage: Sabotage,
     /// Upper bounds on the size of the run.
     pub scale: Scale,
-}
-
-/// The workload of a run, and the faults that it injects.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub enum FaultProfile {
-    /// Faults of every kind, with pauses, for long enough to cover all events of normal operation.
-    #[default]
-    Varied,
-    /// A few seconds of layout changes in rapid succession, with a different delay on each connection, while all
-    /// clients use a few keys.
-    Storm,
-    /// Like `varied`, with a bucket of thousands of keys: listings have many pages, syncs many rows, and anti-entropy
-    /// many leaves.
-    Plenty,
-    /// Crashes and network faults, while files of one node are corrupted, truncated and lost. Requires at least three
-    /// nodes.
-    Decay,
-    /// Clients use versions, Object Lock and lifecycle rules. The seed selects the faults of `varied`, `storm` or
-    /// `decay`.
-    Versions,
-    /// Clients use K2V items. The seed selects the faults of `varied`, `storm` or `decay`.
-    K2v,
-    /// Shards are split and merged, with more nodes than replicas. Every third seed uses the workload of `versions`.
-    /// The seed selects the faults of `varied`, `storm` or `decay`.
-    Shards,
-    /// Clients use local reads and searches. Odd seeds also split and merge shards, and every third seed adds bounded
-    /// reads to the workload of `versions`. The seed selects the faults of `varied`, `storm` or `decay`.
-    Reads,
-    /// A minority of the clocks is wrong by years, also while other nodes are down. Nothing may be deleted early, and
-    /// every key must be writable afterwards.
-    Dates,
-    /// One node is restored from an old snapshot, and restarts while its peers are up or down. Requires at least three
-    /// nodes.
-    Snapshots,
-    /// Large objects, repairs and rebalances on uplinks as slow as 2 Mbit/s. No transfer may fail before the faults of
-    /// `varied` start, or after they end.
-    Uplinks,
 }
 
 /// Bounds on the parameters that a seed generates, which are lowered to shrink a failing run.
@@ -71,6 +36,10 @@ pub struct Scale {
     pub fault_time_max_s: u64,
     /// The classes of faults that are disabled.
     pub disabled_faults: BTreeSet<FaultClass>,
+    /// The features that the run has regardless of its seed, if the cluster is large enough for them.
+    pub required: Features,
+    /// The features that the run does not have, even if its profile requires them.
+    pub excluded: Features,
 }
 
 /// A class of faults.
@@ -98,6 +67,11 @@ impl Setup {
             sabotage: Sabotage::None,
             scale: Scale::default(),
         }
+    }
+
+    /// A run whose seed selects its features and its pace.
+    pub fn any(seed: u64, nodes: usize) -> Self {
+        Setup::with_profile(FaultProfile::Any, seed, nodes)
     }
 
     /// A run with the `storm` profile.
@@ -159,27 +133,6 @@ impl Setup {
     }
 }
 
-impl FaultProfile {
-    /// The largest parameters that any seed generates with this profile.
-    pub fn scale(self) -> Scale {
-        let (clients_max, keys_max, fault_time_max_s) = match self {
-            FaultProfile::Varied | FaultProfile::Decay | FaultProfile::Shards => (9, 7, 30),
-            FaultProfile::Storm => (10, 3, 6),
-            FaultProfile::Versions => (9, 3, 30),
-            FaultProfile::Reads => (9, 3, 20),
-            FaultProfile::Dates | FaultProfile::Snapshots | FaultProfile::Uplinks => (4, 3, 30),
-            FaultProfile::K2v => (9, 6, 30),
-            FaultProfile::Plenty => (9, 5_000, 10),
-        };
-        Scale {
-            clients_max,
-            keys_max,
-            fault_time_max_s,
-            disabled_faults: BTreeSet::new(),
-        }
-    }
-}
-
 impl Default for Scale {
     /// The scale of the `varied` profile.
     fn default() -> Self {
@@ -195,6 +148,12 @@ impl Scale {
             .filter(|class| !self.disabled_faults.contains(class))
             .map(|class| self.without(*class))
             .collect();
+        for feature in &self.required {
+            let mut scale = self.clone();
+            scale.required.remove(feature);
+            scale.excluded.insert(*feature);
+            smaller.push(scale);
+        }
         let (clients_max, keys_max) = (self.clients_max.div_ceil(2), self.keys_max.div_ceil(2));
         let fault_time_max_s = self.fault_time_max_s.div_ceil(2);
         smaller.push(Scale {
@@ -237,24 +196,6 @@ impl Display for FaultClass {
     }
 }
 
-impl Display for FaultProfile {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            FaultProfile::Varied => "varied",
-            FaultProfile::Storm => "storm",
-            FaultProfile::Plenty => "plenty",
-            FaultProfile::Decay => "decay",
-            FaultProfile::Versions => "versions",
-            FaultProfile::K2v => "k2v",
-            FaultProfile::Shards => "shards",
-            FaultProfile::Reads => "reads",
-            FaultProfile::Dates => "dates",
-            FaultProfile::Snapshots => "snapshots",
-            FaultProfile::Uplinks => "uplinks",
-        })
-    }
-}
-
 impl Display for Setup {
     /// Formats the arguments of `simulate` that reproduce the run.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -275,6 +216,12 @@ impl Display for Setup {
         }
         if scale.fault_time_max_s != full_scale.fault_time_max_s {
             write!(f, " --safety-max-s {}", scale.fault_time_max_s)?;
+        }
+        for (flag, features) in [("with", &scale.required), ("without", &scale.excluded)] {
+            if !features.is_empty() {
+                let names: Vec<String> = features.iter().map(ToString::to_string).collect();
+                write!(f, " --{flag} {}", names.join(","))?;
+            }
         }
         scale
             .disabled_faults

@@ -1,7 +1,7 @@
 //! Searches for a smaller run that fails in the same way.
 
 use super::setup::{Scale, Setup};
-use crate::simulation::{Run, run};
+use crate::simulation::{Feature, Run, run};
 
 /// The total number of runs to try.
 const RUNS_MAX: usize = 200;
@@ -12,6 +12,11 @@ const SEEDS_PER_SCALE: u64 = 6;
 /// Returns the smallest run found that fails in the same way as `failed`, or `None` if no smaller run does.
 pub fn shrink(failed: &Run) -> Option<Run> {
     let (mut smallest, mut scale, mut runs_left) = (None, failed.setup.scale.clone(), RUNS_MAX);
+    // Other seeds must have the same features. Object Lock needs versioning, which must therefore not be excluded.
+    scale.required = failed.setup.features();
+    let is_needed = |feature| feature == Feature::Versions && scale.required.contains(&Feature::Locks);
+    let unused = Feature::all().filter(|feature| !scale.required.contains(feature) && !is_needed(*feature));
+    scale.excluded = unused.collect();
     while let Some(run) = find_smaller(failed, &scale, &mut runs_left) {
         scale = run.setup.scale.clone();
         smallest = Some(run);

@@ -27,12 +27,13 @@ use crate::simulation::World;
 use crate::simulation::clients::session::{Session, Size, WaitMode, caller, download};
 use crate::simulation::cluster::Response;
 
-const PLAIN_RULE: &str = "<Expiration><Days>365</Days></Expiration>\
-    <AbortIncompleteMultipartUpload><DaysAfterInitiation>365</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
+/// With the short days of the simulation, these rules take between three days and two months.
+const PLAIN_RULE: &str = "<Expiration><Days>100000</Days></Expiration>\
+    <AbortIncompleteMultipartUpload><DaysAfterInitiation>100000</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
 const VERSIONED_RULE: &str =
-    "<NoncurrentVersionExpiration><NoncurrentDays>365</NoncurrentDays></NoncurrentVersionExpiration>";
+    "<NoncurrentVersionExpiration><NoncurrentDays>100000</NoncurrentDays></NoncurrentVersionExpiration>";
 const RETENTION_MS: u64 = 180 * 24 * 3600 * 1000;
-const SETUP_DEADLINE: Duration = Duration::from_secs(60);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest pause between two requests during the faults.
 const PAUSE_MAX: Duration = Duration::from_millis(600);
 
@@ -89,8 +90,8 @@ impl Canaries {
             lifecycle(VERSIONED_RULE),
         ];
         let canaries = Canaries {
-            plain: create_bucket(&session, "expiring", &[lifecycle(PLAIN_RULE)]).await,
-            versioned: create_bucket(&session, "locked", &versioned).await,
+            plain: create_bucket(&session, "canaries", &[lifecycle(PLAIN_RULE)]).await,
+            versioned: create_bucket(&session, "locked-canaries", &versioned).await,
             session,
             next_key: Cell::new(0),
             stored: RefCell::default(),
@@ -296,7 +297,7 @@ impl Canary {
             Some(version) => store.get_version(bucket, ObjectVersion { key, version }).await?,
             None => store.get_object(bucket, key).await?,
         };
-        Ok(download(object).await?.1)
+        Ok(download(&store, object).await?.1)
     }
 }
 
@@ -329,7 +330,9 @@ async fn create_bucket(session: &Session, name: &str, settings: &[(Setting, Opti
     };
     for setting in settings {
         let change = SettingsChange::from([setting.clone()]);
-        let is_set = session.change_settings(&bucket, change, SETUP_DEADLINE).await;
+        let is_set = session
+            .change_settings(&bucket, change, session.world.sim.now() + SETUP_TIMEOUT)
+            .await;
         assert!(is_set, "cannot change {:?} before the faults", setting.0);
     }
     bucket

@@ -1,11 +1,10 @@
 //! Sets a minority of the clocks forwards or backwards by years, also while other nodes are down.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{slow_put, verify_purge_watermarks};
-use crate::simulation::World;
-use crate::simulation::config::setup::FaultClass;
+use super::verify_purge_watermarks;
+use crate::simulation::records::outages::Impairment;
+use crate::simulation::{FaultClass, Feature, World};
 
 const YEAR_US: i64 = 365 * 24 * 3600 * 1_000_000;
 /// The errors of a clock. Runs start in 2030, and a real node does not start with a date before 2025.
@@ -20,24 +19,26 @@ const RIGHT_MAX: Duration = Duration::from_secs(3);
 /// could form a majority.
 const READING_AGE_MAX: Duration = Duration::from_secs(4);
 
-/// Injects one clock error after another until `until`. Returns the nodes whose clocks were wrong at some time.
-pub(super) async fn inject(world: &World, until: Duration) -> BTreeSet<usize> {
-    let mut affected = BTreeSet::new();
-    world.sim.sleep(slow_put::HEAD_START).await;
-    while world.sim.now() < until && !world.params.disabled_faults.contains(&FaultClass::Clocks) {
-        world.sim.sleep_up_to(RIGHT_MAX).await;
-        affected.extend(inject_clock_error(world).await);
+/// Injects one clock error after another until `until`.
+pub(crate) async fn inject(world: &World, until: Duration) {
+    while world.sim.now() < until {
+        world.sim.sleep_up_to(RIGHT_MAX.min(world.params.fault_time / 2)).await;
+        inject_clock_error(world).await;
         if world.cluster.len() > 3 {
             world.sim.sleep(READING_AGE_MAX).await;
         }
     }
-    affected
 }
 
-/// Gives a minority of the nodes a wrong date for a while, and returns their indices.
-async fn inject_clock_error(world: &World) -> Vec<usize> {
+/// Gives one node a wrong date until the faults end.
+pub(crate) fn set_wrong_date(world: &World, node: usize) {
+    set_clock(world, node, *world.sim.pick(&ERRORS_YEARS), false);
+}
+
+/// Gives a minority of the nodes a wrong date for a while.
+async fn inject_clock_error(world: &World) {
     let (sim, cluster) = (&world.sim, &world.cluster);
-    let crashes = |percent| !world.params.disabled_faults.contains(&FaultClass::Processes) && sim.percent(percent);
+    let crashes = |percent| world.params.injects(FaultClass::Processes) && sim.percent(percent);
     let mut correct: Vec<usize> = (0..cluster.len()).collect();
     // A single node has no minority, and must survive an error of its own clock.
     let count = 1 + sim.below(((cluster.len() - 1) / 2).max(1));
@@ -79,13 +80,18 @@ async fn inject_clock_error(world: &World) -> Vec<usize> {
     skewed.iter().for_each(|&node| set_clock(world, node, 0, crashes(30)));
     start_others();
     verify_purge_watermarks(world);
-    skewed
 }
 
 fn set_clock(world: &World, node: usize, years: i64, restarts: bool) {
     let action = if restarts { "restarts" } else { "continues" };
     let fault = format!("node {node} {action} with a clock error of {years} years");
     world.journal.log_fault(fault);
+    if years == 0 {
+        world.cluster.end_impairment(Impairment::Clock(node));
+    } else {
+        world.journal.record_fault(Feature::WrongClocks);
+        world.cluster.outages().begin(Impairment::Clock(node));
+    }
     world.cluster.set_clock(node, years * YEAR_US, 0);
     if restarts {
         world.counters.count("dates: a node restarted with another date");

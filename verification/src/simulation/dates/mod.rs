@@ -1,77 +1,84 @@
 //! Clocks that are wrong by years: nothing may be deleted early, and every key must be writable once they are right.
 //!
-//! The ordinary clients run while [`faults`] changes the dates. No period in these runs ends before the run does, so
-//! any deletion by a lifecycle rule, upload expiry or the block collector is early.
+//! While [`faults`] changes the dates, an additional client writes data that such a date would expire.
 
 mod canaries;
 mod faults;
 mod slow_put;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use trellis_node::cluster::decode;
-use trellis_node::testing::simulation::Simulation;
 use trellis_spec::stamp::Stamp;
 
-use super::checks::recovery;
+use super::World;
 use super::clients::session::{ObjectPath, Session, Size, WaitMode};
-use super::config::setup::FaultClass;
-use super::faults::inject;
+use super::lifecycle::EXPIRING;
 use super::records::counters::BLOCK_DELETED;
 use super::records::journal::scope;
-use super::{World, run_clients};
 use crate::history::{Condition, Outcome};
 use crate::stored;
 use canaries::Canaries;
 use slow_put::SlowPut;
+
+pub(super) use faults::{inject, set_wrong_date};
+pub(super) use slow_put::HEAD_START;
 
 /// The numbers of the additional clients, above those of all others.
 const CANARY_WRITER: u32 = 100;
 const FINAL_WRITER: u32 = 101;
 /// The time in which every background worker of a restarted node runs once.
 const WORKER_TIME: Duration = Duration::from_secs(8);
+/// The most keys that are overwritten at the end. Only a large bucket has more.
+const KEYS_MAX: usize = 200;
 /// The number of attempts of a write. One that first learns of a newer stamp (version number) from the replicas can
 /// fail, and then succeeds when it is repeated.
 const WRITE_ATTEMPTS: usize = 2;
 
-pub(super) async fn run_workload(world: &World, simulation: &Simulation) {
-    recovery::set_up(world).await;
-    let canaries = Canaries::create(world).await;
-    let slow_put = SlowPut::new(world, &canaries);
-    let fault_phase = async {
-        let until = world.sim.now() + world.params.fault_time;
-        let has_bad_links = !world.params.disabled_faults.contains(&FaultClass::Links) && world.sim.percent(25);
-        let links = async {
-            world.sim.sleep(slow_put::HEAD_START).await;
-            inject::disrupt_links(world, if has_bad_links { until } else { Duration::ZERO }).await;
-        };
-        let (skewed_nodes, ..) = tokio::join!(
-            faults::inject(world, until),
-            run_clients(world, simulation, 1, until),
-            canaries.exercise(until),
-            links,
-        );
-        inject::end(world).await;
-        slow_put.resume();
-        skewed_nodes
-    };
-    let (skewed_nodes, outcome): (BTreeSet<usize>, _) = tokio::join!(Box::pin(fault_phase), Box::pin(slow_put.send()));
-    slow_put.verify(outcome, &skewed_nodes).await;
+/// The data that is exposed to wrong dates.
+pub(super) struct Dates {
+    world: World,
+    canaries: Canaries,
+}
 
-    // Upload expiry runs soon after a start, and a restart must not be needed or harmful.
-    if world.sim.percent(50) {
-        world.journal.log_fault("all nodes restart".to_owned());
-        (0..world.cluster.len()).for_each(|node| world.cluster.start(node));
-        world.sim.sleep(WORKER_TIME).await;
+impl Dates {
+    pub(super) async fn create(world: &World) -> Self {
+        let (world, canaries) = (world.clone(), Canaries::create(world).await);
+        Dates { world, canaries }
     }
-    canaries.verify().await;
-    if world.counters.get(BLOCK_DELETED) > 0 {
-        fail_early_deletion(world, "a block, before its grace period ended");
+
+    pub(super) async fn run(&self, until: Duration) {
+        self.canaries.exercise(until).await;
     }
-    write_every_key(world).await;
-    if world.journal.failures().is_empty() {
-        Box::pin(recovery::verify(world)).await;
+
+    /// Stalls a PUT until `faults` has ended, and checks its result. The faults must start after [`HEAD_START`].
+    pub(super) async fn with_slow_put<T>(&self, faults: impl Future<Output = T>) -> T {
+        let slow_put = SlowPut::new(&self.world, &self.canaries);
+        let faults = async {
+            let result = faults.await;
+            slow_put.resume();
+            result
+        };
+        let (result, outcome) = tokio::join!(faults, Box::pin(slow_put.send()));
+        slow_put.verify(outcome).await;
+        result
+    }
+
+    /// Checks that nothing was deleted early, and that every key is writable.
+    pub(super) async fn verify(&self) {
+        let world = &self.world;
+        // Upload expiry runs soon after a start, and a restart must not be needed or harmful.
+        if world.sim.percent(50) {
+            world.journal.log_fault("all nodes restart".to_owned());
+            (0..world.cluster.len()).for_each(|node| world.cluster.start(node));
+            world.sim.sleep(WORKER_TIME).await;
+        }
+        self.canaries.verify().await;
+        let is_in_grace_period = world.sim.now() < Duration::from_millis(world.params.limits.collect_grace_ms);
+        if is_in_grace_period && world.counters.get(BLOCK_DELETED) > 0 {
+            fail_early_deletion(world, "a block, before its grace period ended");
+        }
+        write_every_key(world).await;
     }
 }
 
@@ -106,7 +113,8 @@ async fn write_every_key(world: &World) {
         Session::new(FINAL_WRITER, world, WaitMode::Forever),
         world.journal.keys(),
     );
-    for key in names.iter().filter_map(|name| name.strip_prefix(&scope(&bucket))) {
+    let keys = names.iter().filter_map(|name| name.strip_prefix(&scope(&bucket)));
+    for key in keys.filter(|key| !key.starts_with(EXPIRING)).rev().take(KEYS_MAX) {
         let (bucket, key) = (bucket.clone(), key.to_owned());
         let (path, node) = (ObjectPath { bucket, key }, world.sim.below(world.cluster.len()));
         for attempt in 1..=WRITE_ATTEMPTS {

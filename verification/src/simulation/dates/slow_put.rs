@@ -1,7 +1,6 @@
 //! A PUT that stores its first blocks before the faults, and finishes after them. Until then no row (metadata record)
 //! refers to its blocks (stored chunks), so only their deadline protects them.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ use crate::simulation::clients::session::download;
 use crate::simulation::cluster::Response;
 
 /// The time in which the first blocks are stored, and no fault is injected.
-pub(super) const HEAD_START: Duration = Duration::from_secs(1);
+pub(crate) const HEAD_START: Duration = Duration::from_secs(1);
 /// The shortest upload deadline with which the PUT must succeed. A shorter one may pass during the faults.
 const DEADLINE_MIN_S: u64 = 600;
 
@@ -29,6 +28,7 @@ pub(super) struct SlowPut {
     bucket: BucketInfo,
     node: usize,
     body: Bytes,
+    started: Duration,
     resumed: Arc<Notify>,
 }
 
@@ -40,6 +40,7 @@ impl SlowPut {
             bucket: canaries.plain.clone(),
             node: world.sim.below(world.cluster.len()),
             body: (0..251).cycle().take(size).collect::<Vec<u8>>().into(),
+            started: world.sim.now(),
             resumed: Arc::default(),
         }
     }
@@ -65,11 +66,11 @@ impl SlowPut {
         self.resumed.notify_one();
     }
 
-    /// Checks the outcome of the PUT. It may fail only if its node crashed or is among `skewed_nodes`, or if its
-    /// deadline is short.
-    pub(super) async fn verify(&self, outcome: Response<()>, skewed_nodes: &BTreeSet<usize>) {
+    /// Checks the outcome of the PUT. It may fail only if its node had a fault, or if its deadline is short.
+    pub(super) async fn verify(&self, outcome: Response<()>) {
         let (world, bucket) = (&self.world, self.bucket.clone());
-        let may_fail = skewed_nodes.contains(&self.node) || world.params.limits.upload_least_s < DEADLINE_MIN_S;
+        let had_fault = world.cluster.outages().has_impaired_process(self.node, self.started);
+        let may_fail = had_fault || world.params.limits.upload_least_s < DEADLINE_MIN_S;
         match outcome {
             Response::Received(Ok(())) => {}
             Response::Received(Err(error)) if !may_fail => {
@@ -79,7 +80,7 @@ impl SlowPut {
             Response::Received(Err(_)) | Response::NotSent | Response::Crashed | Response::Abandoned => return,
         }
         let read = world.cluster.send(self.node, None, |store| async move {
-            download(store.get_object(&bucket, &key()).await?).await
+            download(&store, store.get_object(&bucket, &key()).await?).await
         });
         match read.await {
             Response::Received(Ok((_, bytes))) if bytes == self.body => {

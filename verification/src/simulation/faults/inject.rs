@@ -1,18 +1,22 @@
 //! Injects faults while the clients run, and ends them afterwards.
 //!
-//! Up to five injectors run concurrently, one each for processes, links, disks, clocks and layouts (the assignment of
-//! partitions to nodes). Each injects one fault at a time and reverts it before the next, so that the cluster can
-//! recover after the last one.
+//! The injectors run concurrently: one each for processes, links, disks and clocks, and one for each feature that is a
+//! fault. Each injects one fault at a time and reverts it before the next, so that the cluster can recover after the
+//! last one.
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::{LocalBoxFuture, join_all};
 use trellis_node::storage::Blocks;
 use trellis_node::testing::network::Faults;
 
-use super::{decay, relayout, storm};
-use crate::simulation::config::params::{BitRot, ClockSkew, Params};
-use crate::simulation::config::setup::{FaultClass, FaultProfile};
-use crate::simulation::{World, shards};
+use super::replacement::{self, VICTIM};
+use super::{decay, older_peers, relayout, storm};
+use crate::simulation::config::params::{ClockSkew, Params};
+use crate::simulation::config::profile::{Damage, Pace};
+use crate::simulation::records::outages::Impairment;
+use crate::simulation::{FaultClass, Feature, World, dates, shards};
 
 /// The longest duration of a network fault.
 const BAD_LINKS_MAX: Duration = Duration::from_secs(5);
@@ -31,52 +35,52 @@ const DRIFT_PPM: u64 = 300;
 /// The jitter of links that are slow but reliable.
 const SLOW_JITTER: Duration = Duration::from_millis(400);
 
-/// Injects faults until `until`. Only crashes, clock errors and corruption outlast this call.
-pub(crate) async fn run(world: World, until: Duration) {
-    let until = |class| {
-        if world.params.disabled_faults.contains(&class) {
-            Duration::ZERO
-        } else {
-            until
-        }
-    };
-    let (processes, links, disks) = (
-        until(FaultClass::Processes),
-        until(FaultClass::Links),
-        until(FaultClass::Disks),
-    );
-    let (clocks, layouts) = (until(FaultClass::Clocks), until(FaultClass::Layouts));
-    match world.params.profile {
-        FaultProfile::Varied
-        | FaultProfile::Plenty
-        | FaultProfile::Versions
-        | FaultProfile::K2v
-        | FaultProfile::Shards
-        | FaultProfile::Reads
-        | FaultProfile::Dates
-        | FaultProfile::Snapshots
-        | FaultProfile::Uplinks => {
-            _ = tokio::join!(
-                crash_repeatedly(&world, processes),
-                disrupt_links(&world, links),
-                disrupt_disks(&world, disks),
-                skew_clocks(&world, clocks),
-                relayout::run(&world, layouts),
-            )
-        }
-        FaultProfile::Decay => {
-            _ = tokio::join!(
-                crash_repeatedly(&world, processes),
-                disrupt_links(&world, links),
-                decay::run(&world, disks),
-            )
-        }
-        FaultProfile::Storm => {
-            _ = tokio::join!(
-                crash_repeatedly(&world, processes),
-                storm::run(&world, links),
-                relayout::run(&world, layouts),
-            )
+/// Injects faults until `until`. Only crashes, clock errors, lost data and older link versions outlast this call.
+pub(crate) async fn run(world: &World, until: Duration) {
+    let (params, is_storm) = (&world.params, world.params.pace == Pace::Storm);
+    let (has_bad_links, is_decaying) = (params.injects(FaultClass::Links), params.damage == Some(Damage::Decay));
+    let has_bad_disks = params.injects(FaultClass::Disks) && !is_decaying && (!is_storm || params.damage.is_some());
+    let injectors: [(bool, LocalBoxFuture<'_, ()>); 10] = [
+        (
+            params.injects(FaultClass::Processes),
+            crash_repeatedly(world, until).boxed_local(),
+        ),
+        (has_bad_links && !is_storm, disrupt_links(world, until).boxed_local()),
+        (has_bad_links && is_storm, storm::run(world, until).boxed_local()),
+        (has_bad_disks, disrupt_disks(world, until).boxed_local()),
+        (is_decaying, decay::run(world, until).boxed_local()),
+        (
+            params.clocks != ClockSkew::None,
+            skew_clocks(world, until).boxed_local(),
+        ),
+        (
+            params.has(Feature::WrongClocks),
+            dates::inject(world, until).boxed_local(),
+        ),
+        (params.has(Feature::Layouts), relayout::run(world, until).boxed_local()),
+        (
+            params.has(Feature::ForcedLayouts),
+            replacement::lose_machine(world, until).boxed_local(),
+        ),
+        (
+            params.has(Feature::OlderPeers),
+            older_peers::run(world, until).boxed_local(),
+        ),
+    ];
+    let enabled = injectors.into_iter().filter(|(is_enabled, _)| *is_enabled);
+    join_all(enabled.map(|(_, injector)| injector)).await;
+}
+
+/// Ends the faults of links, clocks and full disks, and starts the nodes that are down.
+pub(crate) fn heal(world: &World) {
+    world.cluster.heal_links();
+    for node in 0..world.cluster.len() {
+        world.cluster.set_clock(node, 0, 0);
+        world.cluster.end_impairment(Impairment::Clock(node));
+        world.cluster.row_disk(node).set_full(false);
+        world.cluster.block_disk(node).set_full(false);
+        if !world.cluster.is_up(node) {
+            world.cluster.start(node);
         }
     }
 }
@@ -86,19 +90,11 @@ pub(crate) async fn end(world: &World) {
     /// The wait after the last fault. It is longer than any message is delayed, any coordinator keeps sending to slow
     /// replicas, and any bucket deletion is considered in progress.
     const QUIET_TIME: Duration = Duration::from_secs(15);
-    world.cluster.network().heal();
-    for node in 0..world.cluster.len() {
-        world.cluster.set_clock(node, 0, 0);
-        world.cluster.row_disk(node).set_full(false);
-        world.cluster.block_disk(node).set_full(false);
-        if !world.cluster.is_up(node) {
-            world.cluster.start(node);
-        }
-    }
+    heal(world);
     world.journal.log_fault("all faults end".to_owned());
     world.sim.sleep(QUIET_TIME).await;
-    if world.params.profile == FaultProfile::Decay {
-        decay::finish(world).await;
+    if world.params.has_victim() {
+        replacement::finish(world).await;
     }
 }
 
@@ -145,7 +141,7 @@ async fn crash(world: &World, victims: &[usize]) {
     victims.iter().for_each(|&node| world.cluster.node(node).crash());
 }
 
-pub(crate) async fn disrupt_links(world: &World, until: Duration) {
+async fn disrupt_links(world: &World, until: Duration) {
     let sim = &world.sim;
     while sim.now() < until {
         sim.sleep_up_to(world.params.fault_gap).await;
@@ -153,11 +149,13 @@ pub(crate) async fn disrupt_links(world: &World, until: Duration) {
             0..40 => {
                 world.counters.count("links lost, duplicated and delayed messages");
                 world.journal.log_fault("links are unreliable".to_owned());
+                world.cluster.outages().begin(Impairment::Network);
                 world.cluster.network().set_faults(Faults::heavy());
             }
             40..50 => {
                 world.counters.count("links were slow");
                 world.journal.log_fault("links are slow".to_owned());
+                world.cluster.outages().begin(Impairment::Network);
                 world.cluster.network().set_faults(Faults {
                     jitter_max: SLOW_JITTER,
                     ..Faults::none()
@@ -167,7 +165,7 @@ pub(crate) async fn disrupt_links(world: &World, until: Duration) {
             _ => isolate(world),
         }
         sim.sleep_up_to(BAD_LINKS_MAX).await;
-        world.cluster.network().heal();
+        world.cluster.heal_links();
         world.journal.log_fault("links are restored".to_owned());
     }
 }
@@ -180,10 +178,8 @@ pub(super) fn cut_one_way(world: &World) {
     if from != to {
         world.counters.count("a link was cut in one direction");
         world.journal.log_fault(format!("the link from {from} to {to} is cut"));
-        world
-            .cluster
-            .network()
-            .cut(world.cluster.peer(from), world.cluster.peer(to));
+        world.cluster.outages().begin(Impairment::Links(from));
+        world.cluster.cut(from, to);
     }
 }
 
@@ -196,38 +192,47 @@ pub(crate) fn cut_off(world: &World, isolated: usize) {
     shards::count_if_moving(world, "shards: a node was cut off during a move");
     world.journal.log_fault(format!("node {isolated} is cut off"));
     for other in (0..world.cluster.len()).filter(|other| *other != isolated) {
-        let (isolated_peer, other) = (world.cluster.peer(isolated), world.cluster.peer(other));
-        world.cluster.network().cut(isolated_peer, other);
-        world.cluster.network().cut(other, isolated_peer);
+        world.cluster.cut(other, isolated);
+        let (from, to) = (world.cluster.peer(isolated), world.cluster.peer(other));
+        world.cluster.network().cut(from, to);
     }
 }
 
 async fn disrupt_disks(world: &World, until: Duration) {
     let sim = &world.sim;
     while sim.now() < until {
-        sim.sleep_up_to(3 * world.params.fault_gap).await;
+        let has_bit_rot = world.params.damage == Some(Damage::BitRot);
+        let gaps = if has_bit_rot { 1 } else { 3 };
+        sim.sleep_up_to(gaps * world.params.fault_gap).await;
         let node = sim.below(world.cluster.len());
         match sim.below(100) {
-            0..40 => fill_disk(world, node).await,
-            40..70 => break_disk(world, node).await,
-            70..85 if world.params.bit_rot == BitRot::OneNode => corrupt_log(world, 0).await,
-            _ if world.params.bit_rot == BitRot::OneNode => corrupt_block(world).await,
+            0..25 if has_bit_rot => corrupt_log(world, VICTIM).await,
+            25..50 if has_bit_rot => corrupt_block(world).await,
+            0..10 | 25..35 | 50..75 => fill_disk(world, node).await,
+            75.. => break_disk(world, node).await,
             _ => {}
         }
     }
+}
+
+/// Fills the block disk of a node and, if a number of free bytes is given, its row disk.
+pub(crate) fn fill_disks(world: &World, node: usize, free_bytes: Option<u64>) {
+    world.cluster.outages().begin(Impairment::Disk(node));
+    if let Some(free_bytes) = free_bytes {
+        world.cluster.row_disk(node).set_free(free_bytes);
+    }
+    world.cluster.block_disk(node).set_full(true);
 }
 
 async fn fill_disk(world: &World, node: usize) {
     let (rows, blocks) = (world.cluster.row_disk(node), world.cluster.block_disk(node));
     world.counters.count("a disk was full");
     world.journal.log_fault(format!("the disk of node {node} is full"));
-    if world.sim.percent(70) {
-        rows.set_free(*world.sim.pick(&FREE_BYTES));
-    }
-    blocks.set_full(true);
+    fill_disks(world, node, world.sim.percent(70).then(|| *world.sim.pick(&FREE_BYTES)));
     world.sim.sleep_up_to(BAD_DISK_MAX).await;
     rows.set_full(false);
     blocks.set_full(false);
+    end_disk_fault(world, node);
     world
         .journal
         .log_fault(format!("the disk of node {node} has free space"));
@@ -235,6 +240,7 @@ async fn fill_disk(world: &World, node: usize) {
 
 /// Makes a disk write fail, which closes the store until the node is restarted.
 async fn break_disk(world: &World, node: usize) {
+    world.cluster.outages().begin(Impairment::Disk(node));
     world.counters.count("a disk failed to write");
     world.journal.log_fault(format!("a write fails at node {node}"));
     if world.sim.percent(70) {
@@ -255,6 +261,8 @@ async fn corrupt_log(world: &World, node: usize) {
     let bits = if seed.is_multiple_of(2) { 1 } else { MANY_BITS };
     world.cluster.back_up(node);
     if (0..bits).all(|bit| world.cluster.row_disk(node).flip_bit_in_older_commit(seed ^ bit)) {
+        world.journal.record_fault(Feature::Corruption);
+        world.cluster.outages().begin(Impairment::Disk(node));
         world.counters.count("a log was corrupted");
         world
             .journal
@@ -267,29 +275,40 @@ async fn restart(world: &World, node: usize) {
     world.sim.sleep_up_to(BAD_DISK_MAX).await;
     world.cluster.start(node);
     world.journal.log_fault(format!("node {node} starts again"));
+    end_disk_fault(world, node);
 }
 
-/// Corrupts a block, always on node 0. Every block is on a majority, so corruption on one disk loses no data.
+/// Corrupt rows can outlast a disk fault, until they are repaired.
+fn end_disk_fault(world: &World, node: usize) {
+    if node != VICTIM || world.params.damage.is_none() {
+        world.cluster.end_impairment(Impairment::Disk(node));
+    }
+}
+
+/// Corrupts a block, always on the same node. Every block is on a majority, so corruption on one disk loses no data.
 async fn corrupt_block(world: &World) {
-    let Some(blocks) = world.cluster.blocks(0) else { return };
+    let Some(blocks) = world.cluster.blocks(VICTIM) else {
+        return;
+    };
     let Ok(names) = blocks.list(None, usize::MAX).await else {
         return;
     };
     let names = names.found;
-    if !names.is_empty() && world.cluster.block_disk(0).corrupt(*world.sim.pick(&names)) {
+    if !names.is_empty() && world.cluster.block_disk(VICTIM).corrupt(*world.sim.pick(&names)) {
+        world.journal.record_fault(Feature::Corruption);
         world.counters.count("a block was corrupted");
-        world.journal.log_fault("a block is corrupted at node 0".to_owned());
+        world
+            .journal
+            .log_fault(format!("a block is corrupted at node {VICTIM}"));
     }
 }
 
-/// The greatest error that the faults of a run can give a clock.
+/// The greatest error that the faults of a run can give the clocks of a majority.
 pub(crate) fn clock_error_max(params: &Params) -> Duration {
     /// An upper bound on the drift of a clock during a run.
     const DRIFT_US: u64 = 50_000;
-    let has_errors = !params.disabled_faults.contains(&FaultClass::Clocks)
-        && !matches!(params.profile, FaultProfile::Storm | FaultProfile::Decay);
     Duration::from_micros(match params.clocks {
-        _ if !has_errors => 0,
+        ClockSkew::None => 0,
         ClockSkew::Small => SMALL_SKEW_US + DRIFT_US,
         ClockSkew::Large => LARGE_SKEW_US + DRIFT_US,
     })
@@ -298,7 +317,7 @@ pub(crate) fn clock_error_max(params: &Params) -> Duration {
 async fn skew_clocks(world: &World, until: Duration) {
     let sim = &world.sim;
     let max_us = match world.params.clocks {
-        ClockSkew::Small => SMALL_SKEW_US,
+        ClockSkew::None | ClockSkew::Small => SMALL_SKEW_US,
         ClockSkew::Large => LARGE_SKEW_US,
     };
     while sim.now() < until {
@@ -310,6 +329,9 @@ async fn skew_clocks(world: &World, until: Duration) {
         world
             .journal
             .log_fault(format!("the clock of node {node} is off by {} ms", offset_us / 1000));
+        if world.params.clocks == ClockSkew::Large {
+            world.cluster.outages().begin(Impairment::Clock(node));
+        }
         world.cluster.set_clock(node, offset_us, drift);
     }
 }

@@ -2,5 +2,7 @@
 
 pub(super) mod decay;
 pub(super) mod inject;
+pub(super) mod older_peers;
 pub(super) mod relayout;
+pub(super) mod replacement;
 pub(super) mod storm;

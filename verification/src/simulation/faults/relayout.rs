@@ -11,9 +11,9 @@ use std::time::Duration;
 use trellis_node::cluster::{ElectError, ElectionResult, Layouts};
 use trellis_spec::layout::{Layout, LayoutVersion, Member};
 
-use crate::simulation::config::params::{BitRot, ClockSkew};
-use crate::simulation::config::setup::FaultProfile;
-use crate::simulation::{World, shards};
+use crate::simulation::config::params::{ClockSkew, Params};
+use crate::simulation::config::profile::Pace;
+use crate::simulation::{Feature, World, shards};
 
 /// The time allowed for a transition once the faults have ended.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -28,7 +28,7 @@ const ELECTED: &str = "a layout was elected";
 /// Proposes layouts through random nodes, sometimes through two concurrently.
 pub(crate) async fn run(world: &World, until: Duration) {
     let sim = &world.sim;
-    while sim.now() < until && world.cluster.len() > 1 {
+    while sim.now() < until {
         sim.sleep_up_to(world.params.layout_gap_max).await;
         let node = sim.below(world.cluster.len());
         if sim.percent(10) && world.cluster.is_up(node) && world.cluster.request_repairs(node).is_some() {
@@ -39,16 +39,18 @@ pub(crate) async fn run(world: &World, until: Duration) {
         }
         if sim.percent(20) {
             let rival = sim.below(world.cluster.len());
-            tokio::join!(change(world, node), change(world, rival));
+            tokio::join!(change(world, node, 1), change(world, rival, 1));
         } else {
-            change(world, node).await;
+            change(world, node, 1).await;
         }
     }
 }
 
-/// Proposes one random layout through a node.
-pub(crate) async fn change(world: &World, node: usize) {
-    let Some(next) = candidate(world, node) else { return };
+/// Proposes one random layout through a node. It has at least `replicas_min` replicas, if the run allows that many.
+pub(crate) async fn change(world: &World, node: usize, replicas_min: usize) {
+    let Some(next) = candidate(world, node, replicas_min) else {
+        return;
+    };
     let (version, replicas) = (next.version.0, next.replication_factor);
     let coverage_event = coverage_event(world);
     let outcome = match world.cluster.elect(node, next).await {
@@ -66,6 +68,7 @@ pub(crate) async fn change(world: &World, node: usize) {
     };
     world.counters.count(outcome);
     if outcome == ELECTED {
+        world.journal.record_fault(Feature::Layouts);
         shards::count_if_moving(world, "shards: a layout was elected during a move");
     }
     if let Some(coverage_event) = coverage_event.filter(|_| outcome == ELECTED) {
@@ -107,18 +110,15 @@ pub(crate) fn is_in_transition(world: &World) -> bool {
 }
 
 /// A successor of the newest layout that a node knows, with a new random assignment of each partition.
-fn candidate(world: &World, node: usize) -> Option<Layout> {
+fn candidate(world: &World, node: usize, replicas_min: usize) -> Option<Layout> {
     let sim = &world.sim;
     let layout_state = world.cluster.layouts(node)?.now();
     let newest = layout_state.peer.knowledge.newest()?;
     let members = world.cluster.members();
-    let (replicas_max, is_storm) = (world.params.replicas_max(), world.params.profile == FaultProfile::Storm);
-    // Data that one disk corrupts must also be stored elsewhere.
-    let replicas_min = if world.params.bit_rot == BitRot::OneNode {
-        3.min(replicas_max)
-    } else {
-        1
-    };
+    let (replicas_max, is_storm) = (world.params.replicas_max(), world.params.pace == Pace::Storm);
+    let replicas_min = replicas_min.max(world.params.replicas_min()).min(replicas_max);
+    // A wrong clock or a lost node must remain a minority of the storage nodes.
+    let keeps_roles = world.params.has_victim() || world.params.has(Feature::WrongClocks);
     let replicas = match is_storm && sim.percent(50) {
         // With fewer replicas, there is no minority that could miss a write.
         true => replicas_max,
@@ -136,9 +136,10 @@ fn candidate(world: &World, node: usize) -> Option<Layout> {
         replication_factor: u8::try_from(replicas).ok()?,
         assignment: newest.assignment.iter().map(assign).collect(),
         members: match &shared_positions {
-            Some(shared_positions) => mark_unused_offline(members, shared_positions),
-            None => members,
+            Some(shared_positions) if !keeps_roles => mark_unused_offline(members, shared_positions),
+            Some(_) | None => members,
         },
+        forced: None,
         ..newest.clone()
     })
 }
@@ -175,14 +176,19 @@ fn draw_other_positions(world: &World, before: &[u16], members: usize, replicas:
     positions
 }
 
-/// Waits until every node has completed every transition, which must happen once the faults have ended.
-pub(crate) async fn await_transitions(world: &World) {
-    let started = world.sim.now();
-    let limit = match world.params.clocks {
-        ClockSkew::Small if world.params.uplinks.is_empty() => TIMEOUT,
-        ClockSkew::Small => TIMEOUT_ON_SLOW_UPLINKS,
+/// The time allowed for a transition once enough nodes are healthy.
+pub(crate) fn timeout(params: &Params) -> Duration {
+    match params.clocks {
         ClockSkew::Large => TIMEOUT_AFTER_LARGE_SKEW,
-    };
+        ClockSkew::None | ClockSkew::Small if params.uplinks.is_empty() => TIMEOUT,
+        ClockSkew::None | ClockSkew::Small => TIMEOUT_ON_SLOW_UPLINKS,
+    }
+}
+
+/// Waits until every node has completed every transition and reconciliation, which must happen once the faults have
+/// ended.
+pub(crate) async fn await_transitions(world: &World) {
+    let (started, limit) = (world.sim.now(), timeout(&world.params));
     while let Some(missing) = unfinished_transitions(world) {
         if world.sim.now() - started > limit {
             world
@@ -211,7 +217,8 @@ pub(crate) fn replicas(world: &World) -> u8 {
     newest.map_or(0, |newest| newest.replication_factor)
 }
 
-fn newest_version(world: &World) -> LayoutVersion {
+/// The newest layout that any running node knows.
+pub(crate) fn newest_version(world: &World) -> LayoutVersion {
     let all_layouts = (0..world.cluster.len()).filter_map(|node| world.cluster.layouts(node));
     all_layouts
         .map(|layouts| layouts.now().newest())
@@ -231,6 +238,9 @@ pub(super) fn unfinished_transitions(world: &World) -> Option<String> {
         let Some(layout) = layout_state.peer.knowledge.layout(newest) else {
             return Some(format!("node {node} does not know layout {}", newest.0));
         };
+        if !world.cluster.coordinator(node)?.1.allows_deletion() {
+            return Some(format!("node {node} has not reconciled its buckets"));
+        }
         let node_id = layout_state.peer.me;
         let is_finished = |partition| {
             let is_synced = !layout.holds(node_id, partition) || layout_state.synced(partition, node_id) == newest;

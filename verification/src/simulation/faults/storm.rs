@@ -1,4 +1,4 @@
-//! The network faults of the `storm` profile: each link gets its own delay, and the delays change frequently.
+//! The network faults of a storm: each link gets its own delay, and the delays change frequently.
 //!
 //! Bugs in layout transitions need two things at once: a message that is delayed for as long as a transition takes, and
 //! another one that is not.
@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use super::inject;
 use crate::simulation::World;
+use crate::simulation::records::outages::Impairment;
 
 /// The maximum delays, of which one is drawn for each burst.
 const DELAYS_MAX: [Duration; 3] = [
@@ -47,11 +48,12 @@ pub(super) async fn run(world: &World, until: Duration) {
             _ => inject::isolate(world),
         }
         sim.sleep_up_to(BURST_MAX).await;
-        world.cluster.network().heal();
+        world.cluster.heal_links();
     }
 }
 
 fn delay_all_links(world: &World, delay_max: Duration) {
+    world.cluster.outages().begin(Impairment::Network);
     world.counters.count("each link had its own delay");
     world
         .journal
@@ -66,6 +68,7 @@ fn delay_all_links(world: &World, delay_max: Duration) {
 }
 
 fn delay_inbound(world: &World, node: usize, delay_max: Duration) {
+    world.cluster.outages().begin(Impairment::Links(node));
     world.counters.count("a node's inbound links were delayed");
     world
         .journal
@@ -74,6 +77,7 @@ fn delay_inbound(world: &World, node: usize, delay_max: Duration) {
 }
 
 fn delay_outbound(world: &World, node: usize, delay_max: Duration) {
+    world.cluster.outages().begin(Impairment::Links(node));
     world.counters.count("a node's outbound links were delayed");
     world
         .journal

@@ -13,11 +13,10 @@ use super::location::{Location, stored_map};
 use super::row_of;
 use crate::history::{Action, Outcome};
 use crate::simulation::World;
-use crate::simulation::config::setup::FaultProfile;
 use crate::simulation::records::ledger::Acknowledged;
 
-/// Records a value that a client wrote or read, which the disks must hold from then on. Only the `storm` profile keeps
-/// a ledger.
+/// Records a value that a client wrote or read, which the disks must hold from then on. Only a run that inspects the
+/// disks keeps a ledger.
 pub(crate) fn acknowledge(world: &World, action: &Action, outcome: &Outcome) {
     let acknowledged = match (action, outcome) {
         (Action::Put { key, value, .. }, Outcome::Done) | (Action::Get { key, .. }, Outcome::Found { value }) => {
@@ -25,7 +24,7 @@ pub(crate) fn acknowledge(world: &World, action: &Action, outcome: &Outcome) {
         }
         (Action::Put { .. } | Action::Get { .. } | Action::Delete { .. } | Action::List { .. }, _) => None,
     };
-    if let Some((key, value)) = acknowledged.filter(|_| world.params.profile == FaultProfile::Storm) {
+    if let Some((key, value)) = acknowledged.filter(|_| world.params.inspects_disks) {
         record(world, key, value);
     }
 }

@@ -13,7 +13,7 @@ use trellis_spec::row::{Address, BucketId, Placement, Row, RowKey};
 use trellis_spec::shard::{Fence, ShardMap, object_key_of, relocate, shard_of_row};
 
 use super::disks::{cell, cells, layout_state};
-use crate::simulation::World;
+use crate::simulation::{Feature, World};
 use crate::stored;
 
 /// Where the row of an object is stored. In the joint stage of a move, this is the source.
@@ -47,7 +47,7 @@ pub(super) fn stored_map(world: &World, state: &LayoutSnapshot, bucket: &BucketI
         .peer
         .knowledge
         .newest()
-        .filter(|_| world.params.sharding.is_some())
+        .filter(|_| world.params.has(Feature::Shards))
     else {
         return ShardMap::single(id);
     };

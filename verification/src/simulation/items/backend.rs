@@ -1,30 +1,30 @@
 //! Sends the requests of the [K2V workload](crate::k2v) to the stores of simulated nodes.
 
-use std::cell::Cell;
 use std::time::Duration;
 
 use trellis_node::store::ClusterStore;
-use trellis_s3api::bucket::{BucketInfo, BucketName};
+use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::items::{
     Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
 };
 
-use crate::k2v::{Backend, Failure, nanos};
+use crate::k2v::{Backend, Failure};
+use crate::simulation::Feature;
 use crate::simulation::clients::session::Session;
 use crate::simulation::cluster::Response;
 
-/// Sends each request to the store of a random node.
+/// Sends each request to the store of a node.
 pub(super) struct SimulatedBackend<'a> {
     pub(super) session: Session,
-    pub(super) bucket: &'a BucketName,
-    /// How far all clocks have been advanced.
-    pub(super) clock_offset: &'a Cell<Duration>,
+    pub(super) bucket: &'a BucketInfo,
+    /// The node that receives all requests, or `None` for random ones.
+    pub(super) node: Option<usize>,
 }
 
 impl SimulatedBackend<'_> {
-    /// Sends a request to a random node. It looks up the bucket each time, as the K2V server does.
+    /// Sends a request to a node. It looks up the bucket each time, as the K2V server does.
     async fn send<T, F>(
         &self,
         request: impl FnOnce(ClusterStore, BucketInfo) -> F + Send + 'static,
@@ -33,13 +33,12 @@ impl SimulatedBackend<'_> {
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
-        let (world, name) = (&self.session.world, self.bucket.clone());
-        let response = self
-            .session
-            .send(world.sim.below(world.cluster.len()), |store| async move {
-                let bucket = store.bucket(&name).await?;
-                request(store, bucket).await
-            });
+        let (world, name) = (&self.session.world, self.bucket.name.clone());
+        let node = self.node.unwrap_or_else(|| world.sim.below(world.cluster.len()));
+        let response = self.session.send(node, |store| async move {
+            let bucket = store.bucket(&name).await?;
+            request(store, bucket).await
+        });
         match response.await {
             Response::Received(Ok(response)) => Ok(response),
             Response::Received(Err(
@@ -57,7 +56,7 @@ impl SimulatedBackend<'_> {
 
 impl Backend for SimulatedBackend<'_> {
     fn now(&self) -> u64 {
-        self.session.world.journal.now() + nanos(self.clock_offset.get())
+        self.session.world.journal.advanced_now()
     }
 
     async fn sleep(&self, duration: Duration) {
@@ -66,7 +65,9 @@ impl Backend for SimulatedBackend<'_> {
 
     async fn write(&self, writes: Vec<ItemWrite>) -> Result<(), Failure> {
         self.send(|store, bucket| async move { store.write_items(&bucket, writes).await })
-            .await
+            .await?;
+        self.session.world.journal.record_use(Feature::K2v, self.bucket);
+        Ok(())
     }
 
     async fn read(&self, key: ItemKey) -> Result<Option<Item>, Failure> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use md5::Md5;
 use sha2::{Digest, Sha256};
+use trellis_node::cluster::SINCE_CONTENT_ADDRESSING;
 use trellis_node::store::ClusterStore;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::object::Etag;
@@ -15,18 +16,18 @@ use trellis_s3api::store::ObjectStore;
 
 use super::OPERATOR;
 use crate::history::Condition;
-use crate::simulation::World;
 use crate::simulation::clients::session::{ObjectPath, Session, Size, WaitMode};
 use crate::simulation::clients::transient::{BucketLookup, bucket_name};
-use crate::simulation::config::params::LocalReads;
+use crate::simulation::faults::older_peers::readable_format;
+use crate::simulation::{Feature, World};
 
 const CREATE_ATTEMPTS: usize = 5;
 /// How often the keys of a content-addressed bucket change. An object in such a bucket is created only once, so they
 /// change more often than those of other buckets.
 const ADDRESS_INTERVAL: Duration = Duration::from_millis(300);
-const SETUP_DEADLINE: Duration = Duration::from_secs(60);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A bucket that allows local reads.
+/// A bucket, and the reads that it allows.
 #[derive(Clone)]
 pub(super) struct Bucket {
     pub(super) info: BucketInfo,
@@ -61,7 +62,7 @@ impl Bucket {
         let key = match self.kind {
             Kind::Unversioned | Kind::Versioned => {
                 let key_set = world.key_set().saturating_sub(sets_ago);
-                format!("{key_set:04}/{:02}", world.sim.below(world.params.keys))
+                format!("{key_set:04}/{:02}", world.sim.below(world.params.hot_keys))
             }
             Kind::ContentAddressed(_) => {
                 let age = 4 * sets_ago + u128::from(world.sim.between(0, 3));
@@ -91,23 +92,35 @@ fn content(prefix: &str) -> Bytes {
 }
 
 /// Creates the buckets. Offline reads have a weaker guarantee, so only some of the buckets allow them.
-pub(super) async fn create(world: &World, reads: LocalReads) -> Vec<Bucket> {
-    let session = Session::new(OPERATOR, world, WaitMode::Forever);
+pub(super) async fn create(world: &World) -> Vec<Bucket> {
+    let (session, params) = (Session::new(OPERATOR, world, WaitMode::Forever), &world.params);
+    let (offline_s, allow_delete) = (
+        params.local_reads.map_or(0, |reads| reads.offline_s),
+        world.sim.percent(50),
+    );
+    let mut older_formats = params.older_peers.iter().map(|older| readable_format(older.version));
+    let has_addresses =
+        params.has(Feature::ReadModes) && older_formats.all(|format| format >= SINCE_CONTENT_ADDRESSING);
+    let addressed = Kind::ContentAddressed(ContentAddressing { allow_delete });
     let mut buckets = Vec::new();
-    let allow_delete = world.sim.percent(50);
-    for (name, kind, offline_s) in [
-        ("online", Kind::Unversioned, 0),
-        ("offline", Kind::Unversioned, reads.offline_s),
-        ("versioned", Kind::Versioned, *world.sim.pick(&[0, 0, reads.offline_s])),
+    for (name, kind, offline_s, is_used) in [
+        ("online", Kind::Unversioned, 0, true),
+        ("offline", Kind::Unversioned, offline_s, params.has(Feature::ReadModes)),
         (
-            "addressed",
-            Kind::ContentAddressed(ContentAddressing { allow_delete }),
-            0,
+            "versioned",
+            Kind::Versioned,
+            *world.sim.pick(&[0, 0, offline_s]),
+            params.has(Feature::Versions),
         ),
+        ("addressed", addressed, 0, has_addresses),
     ] {
+        if !is_used {
+            continue;
+        }
         let bucket = Bucket {
             info: create_empty(&session, name, kind).await,
-            consistency: consistency(reads.max_stale_s, offline_s),
+            consistency: (params.local_reads)
+                .map_or_else(Consistency::default, |reads| consistency(reads.max_stale_s, offline_s)),
             kind,
         };
         let mut change = bucket.consistency.change(&Settings::default());
@@ -157,6 +170,8 @@ async fn create_empty(session: &Session, name: &str, kind: Kind) -> BucketInfo {
 }
 
 async fn configure(session: &Session, bucket: &BucketInfo, change: SettingsChange) {
-    let is_done = session.change_settings(bucket, change, SETUP_DEADLINE).await;
+    let is_done = session
+        .change_settings(bucket, change, session.world.sim.now() + SETUP_TIMEOUT)
+        .await;
     assert!(is_done, "no fault has been injected yet");
 }

@@ -6,8 +6,8 @@ use super::Workload;
 use super::buckets::{Bucket, Kind, addressed_body};
 use super::requests::{Read, Requester};
 use crate::history::{Condition, Outcome};
-use crate::simulation::World;
 use crate::simulation::clients::session::{ObjectPath, Size};
+use crate::simulation::{Feature, World};
 
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 /// The longest pause of a client that only reads.
@@ -77,11 +77,18 @@ impl Client {
                 _ => self.read_locally(node, bucket).await,
             };
         }
+        let has_read_modes = self.world.params.has(Feature::ReadModes);
         let outcome = match sim.below(100) {
-            0..20 => return self.read_locally(node, bucket).await,
-            20..30 => return requester.search(node, &path).await,
-            30..55 => requester.read(node, bucket, &path, Read::Linearizable).await,
-            55..87 => self.put(node, &path).await,
+            0..20 if has_read_modes => return self.read_locally(node, bucket).await,
+            0..30 if self.world.params.has(Feature::Search) => return requester.search(node, &path).await,
+            0..55 => requester.read(node, bucket, &path, Read::Linearizable).await,
+            55..87 => {
+                let outcome = self.put(node, &path).await;
+                if outcome == Outcome::Done && bucket.kind == Kind::Versioned {
+                    self.world.journal.record_use(Feature::Versions, &bucket.info);
+                }
+                outcome
+            }
             87..97 => {
                 let condition = sim.pick(&[Condition::Always, Condition::Present]).clone();
                 requester.delete(node, &path, condition).await
@@ -89,7 +96,7 @@ impl Client {
             _ => requester.change_tags(node, &path).await,
         };
         // Another replica is most likely to lag right after a write.
-        match sim.percent(50) {
+        match has_read_modes && sim.percent(50) {
             true => requester.read(self.random_node(), bucket, &path, Read::Session).await,
             false => outcome,
         }

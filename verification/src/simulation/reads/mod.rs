@@ -1,32 +1,27 @@
-//! The workload for local reads and searches. It runs under the faults of another profile, and
-//! [`history::reads`](crate::history::reads) checks its responses.
+//! The workload for local reads and searches. [`history::reads`](crate::history::reads) checks its responses.
 //!
 //! A *local read* is served by one replica instead of a quorum, with bounded staleness or a session token
 //! (docs/design/local-reads.md). An *offline* read is a local read on a node that cannot reach a quorum.
 
 mod buckets;
 mod client;
-mod outage;
+pub(super) mod outage;
 mod requests;
 mod search;
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use trellis_node::testing::simulation::Simulation;
+use trellis_node::testing::simulation::SimulatedNode;
 use trellis_s3api::bucket::BucketInfo;
 
+use super::World;
 use super::clients::session::{ObjectPath, Session, WaitMode};
-use super::config::params::LocalReads;
-use super::faults::{inject, relayout};
 use super::records::journal::scope;
-use super::records::reporter::Reporter;
-use super::{Ending, Run, Setup, World, shards};
 use crate::history::Outcome;
-use crate::history::reads::{Claim, Explanation, History};
-use buckets::Bucket;
+use crate::history::reads::{Claim, History};
+use buckets::{Bucket, Kind};
 use client::{Client, Role};
 
 pub(super) use buckets::consistency;
@@ -42,106 +37,71 @@ const OPERATOR: u32 = 0;
 
 /// The state that all clients of a run share.
 #[derive(Clone)]
-struct Workload {
+pub(super) struct Workload {
     world: World,
     buckets: Vec<Bucket>,
     /// The history without its operations, which are in the journal.
     history: Arc<Mutex<History>>,
 }
 
-pub(super) async fn run_workload(setup: Setup, simulation: Simulation, world: World, reads: LocalReads) -> Run {
-    let workload = Workload {
-        buckets: buckets::create(&world, reads).await,
-        world,
-        history: Arc::default(),
-    };
-    let world = &workload.world;
-    let until = simulation.now() + outage::duration(reads) * u32::from(reads.has_outage) + world.params.fault_time;
-
-    // A writer mostly waits while its node is cut off, so each node also has a client that only reads.
-    let writers = (1..=world.params.clients).map(|number| Client::new(number, &workload, Role::Writer));
-    let readers = (world.params.clients + 1..).zip(0..world.cluster.len());
-    let readers = readers.map(|(number, node)| Client::new(number, &workload, Role::Reader(node)));
-    let client_host = simulation.node("clients");
-    let clients = join_all(writers.chain(readers).map(|client| client_host.run(client.run(until))));
-    let injection = async {
-        if reads.has_outage {
-            outage::run(&workload, reads).await;
+impl Workload {
+    pub(super) async fn create(world: &World) -> Self {
+        Workload {
+            buckets: buckets::create(world).await,
+            world: world.clone(),
+            history: Arc::default(),
         }
-        inject::run(world.clone(), until).await;
-    };
-    let active_key = |info: &BucketInfo| {
-        let bucket = workload.buckets.iter().find(|bucket| bucket.info.id == info.id);
-        bucket.map_or_else(|| world.key(0), |bucket| bucket.current_key(world).key)
-    };
-    let work = Box::pin(async { tokio::join!(clients, injection) });
-    let (results, ()) = shards::with_operator(world, until, &active_key, work).await;
-    assert!(results.iter().all(Result::is_ok), "clients do not crash");
-    inject::end(world).await;
-    relayout::await_transitions(world).await;
-    read_all_keys(&workload).await;
-    conclude(setup, &simulation, &workload)
-}
+    }
 
-/// Reads every key from a quorum. Such a final read shows whether the last local reads returned chosen values.
-async fn read_all_keys(workload: &Workload) {
-    let (world, names) = (&workload.world, workload.world.journal.keys());
-    let session = Session::new(OPERATOR, world, WaitMode::Forever);
-    for Bucket { info, .. } in &workload.buckets {
-        for key in names.iter().filter_map(|name| name.strip_prefix(&scope(info))) {
-            let (bucket, key) = (info.clone(), key.to_owned());
-            let (path, node) = (ObjectPath { bucket, key }, world.sim.below(world.cluster.len()));
-            if let Outcome::Unknown { reason } = session.get(node, &path).await {
-                let problem = format!("without faults, node {node} cannot read it: {reason}");
-                world.journal.fail_key(path.name(), problem);
+    /// The unversioned bucket that other workloads also use.
+    pub(super) fn shared_bucket(&self) -> BucketInfo {
+        self.buckets[0].info.clone()
+    }
+
+    /// The buckets that accept any body under any key.
+    pub(super) fn writable_buckets(&self) -> Vec<BucketInfo> {
+        let buckets = self.buckets.iter();
+        let writable = buckets.filter(|bucket| matches!(bucket.kind, Kind::Unversioned | Kind::Versioned));
+        writable.map(|bucket| bucket.info.clone()).collect()
+    }
+
+    pub(super) async fn run(&self, client_host: &SimulatedNode, until: Duration) {
+        let params = &self.world.params;
+        let writers = (1..=params.clients).map(|number| Client::new(number, self, Role::Writer));
+        // A writer mostly waits while its node is cut off, so each node also has a client that only reads.
+        let readers = (params.clients + 1..).zip(0..params.local_reads.map_or(0, |_| params.nodes));
+        let readers = readers.map(|(number, node)| Client::new(number, self, Role::Reader(node)));
+        let results = join_all(writers.chain(readers).map(|client| client_host.run(client.run(until)))).await;
+        assert!(results.iter().all(Result::is_ok), "clients do not crash");
+    }
+
+    /// A key that clients currently use, if the bucket belongs to this workload.
+    pub(super) fn active_key(&self, info: &BucketInfo) -> Option<String> {
+        let bucket = self.buckets.iter().find(|bucket| bucket.info.id == info.id)?;
+        Some(bucket.current_key(&self.world).key)
+    }
+
+    /// Reads every key from a quorum. Such a final read shows whether the last local reads returned chosen values.
+    pub(super) async fn read_all_keys(&self) {
+        let (world, names) = (&self.world, self.world.journal.keys());
+        let session = Session::new(OPERATOR, world, WaitMode::Forever);
+        for Bucket { info, .. } in &self.buckets {
+            for key in names.iter().filter_map(|name| name.strip_prefix(&scope(info))) {
+                let (bucket, key) = (info.clone(), key.to_owned());
+                let (path, node) = (ObjectPath { bucket, key }, world.sim.below(world.cluster.len()));
+                if let Outcome::Unknown { reason } = session.get(node, &path).await {
+                    let problem = format!("without faults, node {node} cannot read it: {reason}");
+                    world.journal.fail_key(path.name(), problem);
+                }
             }
         }
     }
-}
 
-fn conclude(setup: Setup, simulation: &Simulation, workload: &Workload) -> Run {
-    let world = &workload.world;
-    let (failures, faults) = (world.journal.failures(), world.journal.faults());
-    let history = &mut *workload.history();
-    history.operations = world.journal.take().0;
-    let verdict = history.check();
-    let reporter = Reporter {
-        history: &history.operations,
-        faults: &faults,
-    };
-    let mut violations = Vec::new();
-    for violation in &verdict.violations {
-        let indices = violation.finding.operations.iter();
-        let end = indices
-            .filter_map(|index| history.operations[*index].response_time)
-            .max();
-        let preceding_faults = reporter.faults_until(Duration::from_nanos(end.unwrap_or(0)));
-        violations.push(format!("{}{preceding_faults}", Explanation { violation, history }));
+    /// Removes and returns the record of which operations were local reads and searches.
+    pub(super) fn take_history(&self) -> History {
+        std::mem::take(&mut self.history())
     }
-    violations.extend(reporter.failures(&failures));
-    let (counters, undecided) = (world.counters.clone(), verdict.undecided.len());
-    counters.add("keys whose history was decided", verdict.keys - undecided);
-    counters.add("keys whose history was undecided", undecided);
-    let kinds: BTreeSet<_> = verdict
-        .violations
-        .iter()
-        .map(|violation| violation.finding.kind)
-        .collect();
-    Run {
-        setup,
-        ending: Ending::Regular,
-        digest: simulation.digest(),
-        params: format!("{:?}", world.params),
-        virtual_time: simulation.now(),
-        history: history.with_horizons(),
-        faults,
-        violations,
-        kinds,
-        counters,
-    }
-}
 
-impl Workload {
     fn history(&self) -> MutexGuard<'_, History> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }

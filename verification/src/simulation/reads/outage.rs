@@ -23,11 +23,11 @@ const MARGIN: Duration = Duration::from_secs(2);
 const WRITE_DELAY: Duration = Duration::from_millis(100);
 
 /// The approximate duration of [`run`].
-pub(super) fn duration(reads: LocalReads) -> Duration {
+pub(in crate::simulation) fn duration(reads: LocalReads) -> Duration {
     Duration::from_secs((reads.max_stale_s + reads.offline_s).into()) + 2 * MARGIN
 }
 
-pub(super) async fn run(workload: &Workload, reads: LocalReads) {
+pub(in crate::simulation) async fn run(workload: &Workload, reads: LocalReads) {
     let (world, sim) = (&workload.world, &workload.world.sim);
     let (node, until) = (sim.below(world.cluster.len()), sim.now() + duration(reads));
     let reader = Client::new(READER, workload, Role::OfflineReader(node));
@@ -43,7 +43,7 @@ pub(super) async fn run(workload: &Workload, reads: LocalReads) {
         let writes = buckets.clone().map(|bucket| read_minority_write(&writer, node, bucket));
         tokio::join!(join_all(writes), async {
             sim.sleep(until.saturating_sub(sim.now())).await;
-            world.cluster.network().heal();
+            world.cluster.heal_links();
             world.journal.log_fault("the outage ends".to_owned());
         });
     };

@@ -24,7 +24,7 @@ use crate::k2v::nanos;
 use crate::simulation::clients::session::{ObjectPath, Session, WaitMode, download, key, write_condition};
 use crate::simulation::cluster::Response;
 use crate::simulation::faults::relayout;
-use crate::simulation::{World, shards};
+use crate::simulation::{Feature, World, shards};
 
 /// One client's connection to the cluster.
 pub(super) struct Requester {
@@ -84,12 +84,14 @@ impl Requester {
         condition: Condition,
     ) -> Outcome {
         let call = self.world().journal.now();
-        let put = PutObject {
+        let encryption = self.session.encryption();
+        let mut put = PutObject {
             metadata: search::metadata(&self.workload, &value),
             condition: write_condition(&condition),
         };
         let response = self.write(node, path, |request| async move {
-            let body = Body::from_bytes(body);
+            let body_key = encryption.seal(&request.store, &mut put.metadata).await?;
+            let body = Body::from_bytes(body).encrypted(body_key.as_ref());
             request
                 .store
                 .put_object(&request.origin, &request.bucket, &request.key, put, body)
@@ -175,13 +177,15 @@ impl Requester {
         if let (Some(previous), Some(token)) = (&previous, token) {
             self.check_token(path, previous.token, token, staleness.is_some());
         }
+        let is_in_outage = || self.world().cluster.is_in_outage(node, Duration::from_nanos(call));
         let mode = match read {
             // Without an entry in the history, the read must be linearizable.
             Read::Linearizable => return outcome,
             Read::Session => Mode::Session {
                 after: previous.map(|previous| previous.index),
             },
-            Read::Bounded if bucket.consistency.offline_s > 0 => Mode::Offline,
+            // Without an outage, the node can reach a quorum, so the read must satisfy the ordinary bound.
+            Read::Bounded if bucket.consistency.offline_s > 0 && is_in_outage() => Mode::Offline,
             Read::Bounded => Mode::Bounded,
             Read::ContentAddressed if bucket.allows_deletion() && outcome != Outcome::NotFound => Mode::Bounded,
             Read::ContentAddressed => Mode::ContentAddressed,
@@ -213,6 +217,7 @@ impl Requester {
             Mode::Offline => Duration::from_millis(bucket.consistency.offline_limit_ms()),
             Mode::ContentAddressed => Duration::MAX,
         };
+        world.journal.record_use(Feature::ReadModes, &bucket.info);
         world.counters.count(match mode {
             _ if matches!(bucket.kind, Kind::ContentAddressed(_)) => "reads: a content-addressed read was local",
             Mode::Offline if staleness > max_stale => "reads: a read was served offline",
@@ -304,6 +309,9 @@ impl Requester {
         let journal = &self.world().journal;
         self.session.read_outcome(response.map(|(info, bytes)| {
             let value = info.etag.as_str().to_owned();
+            if bytes.is_some() {
+                self.session.record_download(&path.bucket, &info);
+            }
             if bytes.is_some_and(|bytes| journal.body(&value).is_none_or(|written| written != bytes)) {
                 journal.fail_key(path.name(), format!("the bytes are not those of {value}"));
             }
@@ -360,7 +368,9 @@ async fn observe(request: Request, guarantee: Guarantee, is_head: bool) -> Obser
             .get_object_with(&request.bucket, &request.key, guarantee)
             .await;
         let result = match get.result {
-            Ok(reader) => download(reader).await.map(|(info, bytes)| (info, Some(bytes))),
+            Ok(reader) => download(&request.store, reader)
+                .await
+                .map(|(info, bytes)| (info, Some(bytes))),
             Err(error) => Err(error),
         };
         (result, get.token, get.staleness)

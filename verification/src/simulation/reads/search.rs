@@ -7,6 +7,7 @@ use trellis_s3api::store::search::Search;
 
 use super::Workload;
 use crate::history::{Action, Entry, Outcome};
+use crate::simulation::Feature;
 use crate::simulation::clients::session::{ObjectPath, Session};
 use crate::simulation::records::journal::scope;
 
@@ -44,6 +45,9 @@ pub(super) async fn page(workload: &Workload, session: &Session, node: usize, pa
         });
         let (entries, until): (Vec<_>, _) = (entries.collect(), page.next.map(|next| last_key_before(&next)));
         world.counters.add("reads: a search found an object", entries.len());
+        if !entries.is_empty() {
+            world.journal.record_use(Feature::Search, &path.bucket);
+        }
         let until = until.map(|key| format!("{scope}{key}"));
         Outcome::Page { entries, until }
     }));

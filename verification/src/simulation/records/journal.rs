@@ -1,6 +1,6 @@
 //! The record of a run: requests and responses, bodies, injected faults and failed checks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,7 +10,10 @@ use trellis_node::testing::simulation::Simulation;
 use trellis_s3api::bucket::{BucketId, BucketInfo};
 use trellis_spec::shard::ShardMap;
 
+use super::coverage::{Effect, Pairs};
 use crate::history::{Action, Operation, Outcome};
+use crate::k2v::nanos;
+use crate::simulation::Feature;
 
 /// The name of the bucket that no client deletes.
 pub(crate) const MAIN_BUCKET: &str = "lasting";
@@ -67,6 +70,10 @@ struct State {
     buckets: BTreeMap<BucketId, BucketInfo>,
     /// The last recorded shard map of each bucket.
     shard_maps: BTreeMap<BucketId, ShardMap>,
+    effects: BTreeSet<Effect>,
+    body_count: u64,
+    /// How far all clocks have been advanced.
+    clock_offset: Duration,
 }
 
 impl Journal {
@@ -83,6 +90,40 @@ impl Journal {
         let mut state = self.state();
         state.last_timestamp = now.max(state.last_timestamp + 1);
         state.last_timestamp
+    }
+
+    /// Like [`Self::now`], plus the time by which all clocks have been advanced.
+    pub(crate) fn advanced_now(&self) -> u64 {
+        self.now() + nanos(self.state().clock_offset)
+    }
+
+    /// Records that all clocks are advanced by `step`, and returns their total offset.
+    pub(crate) fn add_clock_offset(&self, step: Duration) -> Duration {
+        let mut state = self.state();
+        state.clock_offset += step;
+        state.clock_offset
+    }
+
+    /// Records that a feature had an effect in a bucket.
+    pub(crate) fn record_use(&self, feature: Feature, bucket: &BucketInfo) {
+        self.state().effects.insert((feature, Some(bucket.id)));
+    }
+
+    /// Records that a feature had an effect on the cluster.
+    pub(crate) fn record_fault(&self, feature: Feature) {
+        self.state().effects.insert((feature, None));
+    }
+
+    /// The pairs of features that have had an effect on the same data.
+    pub(crate) fn pairs(&self) -> Pairs {
+        Pairs::exercised(&self.state().effects)
+    }
+
+    /// A number that no other body has.
+    pub(crate) fn next_body_number(&self) -> u64 {
+        let mut state = self.state();
+        state.body_count += 1;
+        state.body_count
     }
 
     /// Records an operation that started at `call` and has just finished. Returns its index in the history.

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::journal::{FailedCheck, InjectedFault};
-use crate::history::report::{FindingReport, KeyReport};
-use crate::history::{Operation, Verdict};
+use crate::history::Operation;
+use crate::history::reads::{Explanation, History, Verdict, Violation};
+use crate::history::report::KeyReport;
 
 /// The number of anomalies that are described in full. One defect usually causes many.
 const ANOMALIES_SHOWN_MAX: usize = 3;
@@ -34,17 +35,14 @@ impl Reporter<'_> {
     }
 
     /// Describes the anomalies that the history checkers found.
-    pub(crate) fn anomalies(&self, verdict: &Verdict) -> Vec<String> {
-        let describe = |finding| {
-            let history = self.history;
-            let report = FindingReport { finding, history };
-            let last = report
-                .operations()
-                .last()
-                .map_or(0, |last| last.response_time.unwrap_or(last.call));
-            format!("{report}{}", self.faults_until(Duration::from_nanos(last)))
+    pub(crate) fn anomalies(&self, history: &History, verdict: &Verdict) -> Vec<String> {
+        let describe = |violation: &Violation| {
+            let operations = violation.finding.operations.iter();
+            let end = operations.filter_map(|index| self.history[*index].response_time).max();
+            let preceding = self.faults_until(Duration::from_nanos(end.unwrap_or(0)));
+            format!("{}{preceding}", Explanation { violation, history })
         };
-        let findings = &verdict.findings;
+        let findings = &verdict.violations;
         let mut anomalies: Vec<String> = findings.iter().take(ANOMALIES_SHOWN_MAX).map(describe).collect();
         if findings.len() > ANOMALIES_SHOWN_MAX {
             let more = findings.len() - ANOMALIES_SHOWN_MAX;

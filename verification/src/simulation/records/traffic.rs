@@ -3,9 +3,12 @@
 //! A *relay* is a request that makes a replica fetch a block from another replica. docs/concepts/glossary.md defines
 //! *view*, *gate*, *fence*, *stamp* and *settle*.
 
+use std::sync::Arc;
+
 use trellis_node::cluster::{ReplicaService, decode, encode};
 use trellis_node::env::Boxed;
-use trellis_node::link::{Message, PeerId, Service};
+use trellis_node::link::{Message, PeerId, Service, VERSION};
+use trellis_node::storage::Rows;
 use trellis_spec::gate::Gate;
 use trellis_spec::layout::Refusal;
 use trellis_spec::peer::{Call, CallReply, Envelope};
@@ -14,20 +17,32 @@ use trellis_spec::register::{Purpose, Reply, Request};
 use trellis_spec::row::Row;
 
 use super::counters::Counters;
+use crate::simulation::faults::older_peers::readable_format;
 use crate::simulation::sabotage::MessageSabotage;
 
 /// The tag of a request to store a block from another replica. The envelope and the source follow it.
 const STORE_FROM: &[u8] = b"s";
+/// The event that counts the requests of nodes with an older link version.
+pub(crate) const OLDER_PEER_REQUEST: &str = "older peers: a request used an older link version";
+/// The event that counts violations of the claim `older-peers`.
+pub(crate) const OLDER_PEER_SERVED: &str = "a replica served a peer that cannot read its data format";
 
 /// Wraps a node's service to count its requests and replies, and to apply any message sabotage.
 pub(crate) struct CountingService {
     pub(crate) service: ReplicaService,
     pub(crate) counters: Counters,
     pub(crate) sabotage: MessageSabotage,
+    pub(crate) rows: Arc<dyn Rows>,
+    /// The link version of this node.
+    pub(crate) version: u16,
 }
 
 impl Service for CountingService {
     fn serve(&self, from: PeerId, message: Message) -> Boxed<'static, Message> {
+        self.serve_versioned(from, VERSION, message)
+    }
+
+    fn serve_versioned(&self, from: PeerId, peer_version: u16, message: Message) -> Boxed<'static, Message> {
         if self.sabotage.drops(&message) {
             return Box::pin(std::future::pending());
         }
@@ -38,7 +53,9 @@ impl Service for CountingService {
             });
         let (counters, sabotage) = (self.counters.clone(), self.sabotage.clone());
         let relay = CountedRelay::of(&message, &counters);
-        let pending_reply = self.service.serve(from, message);
+        let is_too_old = peer_version < VERSION && readable_format(peer_version) < self.rows.format();
+        let version = peer_version.min(self.version);
+        let pending_reply = self.service.serve_versioned(from, version, message);
         Box::pin(async move {
             let mut response = pending_reply.await;
             if let Some(relay) = relay {
@@ -46,6 +63,15 @@ impl Service for CountingService {
             }
             if let (Ok(call), Ok(reply)) = (call, decode::<CallReply>(&response.head)) {
                 counters.count("requests between nodes");
+                if peer_version < VERSION {
+                    counters.count(OLDER_PEER_REQUEST);
+                }
+                if is_too_old {
+                    counters.count(match matches!(reply, CallReply::Failed) {
+                        true => "older peers: a replica rejected a peer that cannot read its data format",
+                        false => OLDER_PEER_SERVED,
+                    });
+                }
                 if let Some(event) = event(&call, &reply) {
                     counters.count(event);
                 }

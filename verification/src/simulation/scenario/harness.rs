@@ -25,7 +25,6 @@ use crate::simulation::World;
 use crate::simulation::clients::session::{ObjectPath, Session, Size, WaitMode};
 use crate::simulation::cluster::SimulatedCluster;
 use crate::simulation::config::params::Params;
-use crate::simulation::config::setup::FaultProfile;
 use crate::simulation::config::sim::SimHandle;
 use crate::simulation::inspection::{Inspection, readable};
 use crate::simulation::interceptor::Interceptor;
@@ -87,13 +86,9 @@ impl Harness {
             return Err("it has more operations than there are nodes to coordinate them");
         }
         let (sim, interceptor) = (SimHandle::new(simulation), Interceptor::new(simulation));
-        // The `storm` profile keeps a ledger of what each disk must hold. It is needed if layouts change or blocks can
-        // be deleted.
-        let profile = match plan.layouts.len() {
-            0 | 1 if plan.block.is_none() => FaultProfile::Varied,
-            _ => FaultProfile::Storm,
-        };
-        let params = Params::for_scenario(nodes, plan.replicas, profile, limits::shared_limits(plan));
+        // A ledger of what each disk must hold is needed if layouts change or blocks can be deleted.
+        let inspects_disks = plan.layouts.len() > 1 || plan.block.is_some();
+        let params = Params::for_scenario(nodes, plan.replicas, inspects_disks, limits::shared_limits(plan));
         let limits = (0..nodes).map(|node_index| limits::node_limits(plan, node_index));
         let first_layout = |members: &[Member]| layouts::first_layout(plan, &params, members);
         let cluster = SimulatedCluster::for_scenario(simulation, &params, first_layout, limits.collect(), &interceptor);

@@ -11,13 +11,13 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::row::RowKey;
 use trellis_spec::shard::ShardMap;
 
-use super::World;
 use super::clients::transient;
 use super::inspection::location::current_map;
+use super::{Feature, World};
 
 pub(super) use balancers::Balancers;
-pub(super) use operator::with_operator;
-pub(super) use recovery::verify;
+pub(super) use operator::{operate, request_move};
+pub(super) use recovery::{has_no_move, verify};
 
 /// The buckets that clients do not delete during the faults.
 fn permanent_buckets(world: &World) -> Vec<BucketInfo> {
@@ -29,7 +29,7 @@ fn permanent_buckets(world: &World) -> Vec<BucketInfo> {
 /// Counts an event if a range of a permanent bucket is moving. Takes no time and draws no random number.
 pub(super) fn count_if_moving(world: &World, event: &'static str) {
     let is_moving = |bucket: &BucketInfo| current_map(world, bucket).current_move().is_some();
-    if world.params.sharding.is_some() && permanent_buckets(world).iter().any(is_moving) {
+    if world.params.has(Feature::Shards) && permanent_buckets(world).iter().any(is_moving) {
         world.counters.count(event);
     }
 }
@@ -49,6 +49,9 @@ fn count_finished(world: &World, bucket: &BucketInfo, map: &ShardMap) {
     let common = before.iter().filter(|start| after.contains(start)).count();
     world.counters.add("shards: a split finished", after.len() - common);
     world.counters.add("shards: a merge finished", before.len() - common);
+    if before != after {
+        world.journal.record_use(Feature::Shards, bucket);
+    }
     let starts: Vec<_> = after.iter().map(|start| String::from_utf8_lossy(start)).collect();
     let (name, version) = (&bucket.name, map.version());
     world.journal.log_fault(format!(

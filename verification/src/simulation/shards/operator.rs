@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use futures_util::future::join;
 use trellis_node::store::ShardError;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::object::ObjectKey;
@@ -13,6 +12,7 @@ use crate::simulation::World;
 use crate::simulation::clients::session::{Session, WaitMode};
 use crate::simulation::clients::transient::{self, BucketLookup};
 use crate::simulation::cluster::Response;
+use crate::simulation::workloads::Workloads;
 
 /// The operator abandons a request after this time.
 const TIMEOUT: Duration = Duration::from_secs(6);
@@ -23,39 +23,41 @@ const SHARDS_MAX: usize = 5;
 
 struct Operator<'a> {
     session: Session,
-    /// Returns a key that clients currently use in a permanent bucket.
-    active_key: &'a dyn Fn(&BucketInfo) -> String,
+    workloads: &'a Workloads,
+    /// The node that receives all requests, or `None` for random ones.
+    node: Option<usize>,
 }
 
-/// Runs `work` and, in a run with shards, an operator until `until`. Other runs poll only `work`, so that their seeds
-/// keep their meaning.
-pub(crate) async fn with_operator<T>(
-    world: &World,
-    until: Duration,
-    active_key: &dyn Fn(&BucketInfo) -> String,
-    work: impl Future<Output = T>,
-) -> T {
-    let Some(sharding) = world.params.sharding else {
-        return work.await;
-    };
-    let operator = Operator {
-        session: Session::new(0, world, WaitMode::MayAbandon),
-        active_key,
-    };
-    let operate = async {
-        while world.sim.now() < until {
-            operator.send_random_request().await;
-            world.sim.sleep_up_to(sharding.pause_max).await;
+/// Requests splits and merges until `until`.
+pub(crate) async fn operate(world: &World, workloads: &Workloads, until: Duration) {
+    let operator = Operator::new(world, workloads, None);
+    let pause_max = Duration::from_millis(*world.sim.pick(&[200, 1_000]));
+    while world.sim.now() < until {
+        operator.send_random_request().await;
+        world.sim.sleep_up_to(pause_max).await;
+    }
+}
+
+/// Requests a split or a merge through a node, and returns whether a move is then in progress.
+pub(crate) async fn request_move(world: &World, workloads: &Workloads, node: usize) -> bool {
+    Operator::new(world, workloads, Some(node)).send_random_request().await
+}
+
+impl<'a> Operator<'a> {
+    fn new(world: &World, workloads: &'a Workloads, node: Option<usize>) -> Self {
+        let session = Session::new(0, world, WaitMode::MayAbandon);
+        Operator {
+            session,
+            workloads,
+            node,
         }
-    };
-    join(work, Box::pin(operate)).await.0
-}
+    }
 
-impl Operator<'_> {
-    async fn send_random_request(&self) {
+    /// Returns whether a move is known to be in progress.
+    async fn send_random_request(&self) -> bool {
         let (world, sim) = (&self.session.world, &self.session.world.sim);
         let Some((bucket, key)) = self.target().await else {
-            return;
+            return false;
         };
         let queried_bucket = bucket.clone();
         let map = world
@@ -63,11 +65,13 @@ impl Operator<'_> {
             .send(self.random_node(), Some(TIMEOUT), |store| async move {
                 store.shard_map(&queried_bucket).await
             });
-        let Response::Received(Ok(map)) = map.await else { return };
+        let Response::Received(Ok(map)) = map.await else {
+            return false;
+        };
         count_finished(world, &bucket, &map);
         // A request notifies the planner of the move in progress, and would hide it if no node took that move over.
         if map.current_move().is_some() && sim.percent(90) {
-            return;
+            return true;
         }
         let boundary = self.boundary(&map);
         let key = match sim.below(10) {
@@ -93,7 +97,9 @@ impl Operator<'_> {
                 None => store.split_shard(&bucket, key.as_ref()).await,
             })
         });
-        let outcome = match response.await {
+        let response = response.await;
+        let has_started = matches!(response, Response::Received(Ok(Ok(_))));
+        let outcome = match response {
             Response::Received(Ok(Ok(map))) => {
                 world.counters.count("shards: the operator started a move");
                 format!("started with map {}", map.version())
@@ -103,17 +109,21 @@ impl Operator<'_> {
                 error.to_string()
             }
             Response::Crashed | Response::Abandoned => "no response".to_owned(),
-            Response::Received(Ok(Err(_))) => return world.counters.count("shards: a request for a move was rejected"),
-            Response::NotSent => return,
+            Response::Received(Ok(Err(_))) => {
+                world.counters.count("shards: a request for a move was rejected");
+                return false;
+            }
+            Response::NotSent => return false,
         };
         world
             .journal
             .log_fault(format!("{request} in {name}, from node {node}: {outcome}"));
+        has_started
     }
 
     fn random_node(&self) -> usize {
         let world = &self.session.world;
-        world.sim.below(world.cluster.len())
+        self.node.unwrap_or_else(|| world.sim.below(world.cluster.len()))
     }
 
     /// A bucket, and a key that clients use in it.
@@ -126,8 +136,11 @@ impl Operator<'_> {
                 BucketLookup::Missing => None,
             };
         }
-        let bucket = sim.pick(&permanent_buckets(world)).clone();
-        let key = (self.active_key)(&bucket);
+        let bucket = match sim.percent(50) {
+            true => self.workloads.shared_bucket.clone(),
+            false => sim.pick(&permanent_buckets(world)).clone(),
+        };
+        let key = self.workloads.active_key(&bucket)?;
         Some((bucket, key))
     }
 

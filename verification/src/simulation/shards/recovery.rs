@@ -15,11 +15,11 @@ use trellis_s3api::store::versions::{VersionBound, VersionScan};
 use trellis_spec::shard::ShardMap;
 use trellis_spec::usage::Usage;
 
-use super::count_finished;
-use crate::simulation::World;
+use super::{count_finished, permanent_buckets};
 use crate::simulation::clients::transient::bucket_name;
 use crate::simulation::cluster::Response;
 use crate::simulation::inspection::location::departed_row;
+use crate::simulation::{Feature, World};
 
 /// The time allowed for the checks to pass. It is enough for several moves, and for anti-entropy repair to bring the
 /// last fence to every replica.
@@ -38,7 +38,7 @@ struct Snapshot {
 /// In a run with shards, waits until all checks pass, and then stops the balancers. Later checks require a definite
 /// outcome of every conditional write, with which a move could conflict.
 pub(crate) async fn verify(world: &World) {
-    if world.params.sharding.is_none() {
+    if !world.params.has(Feature::Shards) {
         return;
     }
     let deadline = world.sim.now() + DEADLINE;
@@ -56,6 +56,17 @@ pub(crate) async fn verify(world: &World) {
         }
     }
     world.cluster.balancers().stop();
+}
+
+/// Whether a node finds no move in progress in any permanent bucket.
+pub(crate) async fn has_no_move(world: &World, node: usize) -> bool {
+    for bucket in permanent_buckets(world) {
+        let map = (world.cluster).send(node, None, |store| async move { store.shard_map(&bucket).await });
+        if !matches!(map.await, Response::Received(Ok(map)) if map.current_move().is_none()) {
+            return false;
+        }
+    }
+    true
 }
 
 async fn check(world: &World) -> Result<(), String> {

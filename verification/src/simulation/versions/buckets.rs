@@ -7,43 +7,47 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
 use trellis_s3api::settings::{Setting, Settings, SettingsChange};
 
-use super::{Requester, Workload};
+use super::Requester;
 use crate::history::Condition;
 use crate::history::versions::Attributes;
-use crate::simulation::World;
-use crate::simulation::clients::session::{ObjectPath, Size, WaitMode};
+use crate::simulation::clients::session::{ObjectPath, Size};
 use crate::simulation::clients::transient::BucketLookup;
+use crate::simulation::lifecycle::{self, EXPIRING};
 use crate::simulation::reads::consistency;
+use crate::simulation::{Feature, World};
 
-/// The length of a day in lifecycle rules.
-pub(super) const DAY: Duration = Duration::from_millis(DAY_MS);
-const DAY_MS: u64 = 2_400;
-/// The prefix of the keys to which the lifecycle rule applies.
-pub(super) const EXPIRING: &str = "expiring/";
+/// The actions of the lifecycle rule.
+pub(super) const LIFECYCLE_ACTIONS: &str = "\
+    <Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>\
+    <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>";
 /// The client that manages buckets and verifies the result.
 pub(super) const OPERATOR: u32 = 0;
-const RETRY_DELAY: Duration = Duration::from_millis(200);
-const SETUP_DEADLINE: Duration = Duration::from_secs(60);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 const CREATE_ATTEMPTS: usize = 5;
 
-/// The two buckets of a run. Both start without versioning, and with objects.
+/// The buckets of a run, at least one. They start without versioning, and with objects.
 #[derive(Clone)]
 pub(super) struct Buckets {
     /// A bucket whose versioning is enabled and suspended while clients run.
-    pub(super) plain: BucketInfo,
+    pub(super) plain: Option<BucketInfo>,
     /// A bucket that gets versioning and Object Lock before clients run, or as soon as they do.
-    pub(super) locked: BucketInfo,
+    pub(super) locked: Option<BucketInfo>,
 }
 
 impl Buckets {
-    pub(super) fn all(&self) -> [&BucketInfo; 2] {
-        [&self.plain, &self.locked]
+    pub(super) fn all(&self) -> Vec<&BucketInfo> {
+        self.plain.iter().chain(&self.locked).collect()
     }
+}
+
+/// The number of the set of keys that is currently in use.
+pub(super) fn current_key_set(world: &World, started: Duration) -> u128 {
+    (world.sim.now() - started).as_millis() / world.params.key_period.as_millis()
 }
 
 /// The set of keys with this number. The last key is subject to the lifecycle rule.
 pub(super) fn keys(world: &World, bucket: &BucketInfo, key_set: u128) -> Vec<ObjectPath> {
-    let permanent = (0..world.params.keys).map(|number| format!("{key_set:02}/{number}"));
+    let permanent = (0..world.params.hot_keys).map(|number| format!("{key_set:02}/{number}"));
     let path = |key| ObjectPath {
         bucket: bucket.clone(),
         key,
@@ -51,13 +55,17 @@ pub(super) fn keys(world: &World, bucket: &BucketInfo, key_set: u128) -> Vec<Obj
     permanent.chain([format!("{EXPIRING}{key_set:02}")]).map(path).collect()
 }
 
-pub(super) async fn create(workload: &Workload) -> Buckets {
-    let operator = Requester::new(OPERATOR, workload, WaitMode::Forever);
-    let plain = create_with_objects(&operator, "plain").await;
-    let locked = create_with_objects(&operator, "locked").await;
-    // Under faults, this can take most of a run.
-    if workload.world.sim.percent(80) {
-        enable_object_lock(&operator, &locked, SETUP_DEADLINE).await;
+pub(super) async fn create(operator: &Requester) -> Buckets {
+    let (world, mut plain, mut locked) = (&operator.session.world, None, None);
+    if world.params.has(Feature::Versions) {
+        plain = Some(create_with_objects(operator, "plain").await);
+    }
+    if world.params.has(Feature::Locks) {
+        let bucket = locked.insert(create_with_objects(operator, "locked").await);
+        // Under faults, this can take most of a run.
+        if world.sim.percent(80) {
+            enable_object_lock(operator, bucket, world.sim.now() + SETUP_TIMEOUT).await;
+        }
     }
     Buckets { plain, locked }
 }
@@ -74,16 +82,14 @@ async fn create_with_objects(operator: &Requester, name: &str) -> BucketInfo {
     }
     let bucket = created.expect("no fault has been injected yet");
     operator.log.set_versioning(&bucket, Some(Versioning::Unversioned));
-    let rule = format!(
-        "<LifecycleConfiguration><Rule><ID>expire</ID><Status>Enabled</Status><Filter><Prefix>{EXPIRING}</Prefix></Filter>\
-         <Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>\
-         <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>\
-         </Rule></LifecycleConfiguration>"
-    );
-    change_setting(operator, &bucket, Setting::Lifecycle, Some(rule), SETUP_DEADLINE).await;
+    if world.params.has(Feature::Lifecycle) {
+        lifecycle::set_rule(session, &bucket, LIFECYCLE_ACTIONS).await;
+    }
     if let Some(reads) = world.params.local_reads {
         let change = consistency(reads.max_stale_s, 0).change(&Settings::default());
-        session.change_settings(&bucket, change, SETUP_DEADLINE).await;
+        session
+            .change_settings(&bucket, change, world.sim.now() + SETUP_TIMEOUT)
+            .await;
     }
 
     let key_sets = 0..=world.params.fault_time.as_millis() / world.params.key_period.as_millis();
@@ -104,19 +110,20 @@ async fn create_with_objects(operator: &Requester, name: &str) -> BucketInfo {
     bucket
 }
 
-/// Changes the versioning state of both buckets until the faults end.
-pub(super) async fn change_versioning(workload: &Workload, buckets: &Buckets, until: Duration) {
-    let (operator, world) = (Requester::new(OPERATOR, workload, WaitMode::Forever), &workload.world);
+/// Changes the versioning state of the buckets until `until`.
+pub(super) async fn change_versioning(operator: &Requester, buckets: &Buckets, until: Duration) {
+    let world = &operator.session.world;
     let lock = async {
-        if !workload.log.has_object_lock(&buckets.locked) {
-            enable_object_lock(&operator, &buckets.locked, until).await;
+        if let Some(locked) = (buckets.locked.as_ref()).filter(|locked| !operator.log.has_object_lock(locked)) {
+            enable_object_lock(operator, locked, until).await;
         }
     };
     let alternate = async {
+        let Some(plain) = &buckets.plain else { return };
         world.sim.sleep_up_to(world.params.fault_time / 4).await;
         let states = [Versioning::Enabled, Versioning::Suspended].into_iter().cycle();
         for versioning in states.take_while(|_| world.sim.now() < until) {
-            set_versioning(&operator, &buckets.plain, versioning, until).await;
+            set_versioning(operator, plain, versioning, until).await;
             world.sim.sleep_up_to(world.params.fault_time / 2).await;
         }
     };
@@ -148,19 +155,4 @@ async fn change_setting(
 ) -> bool {
     let change = SettingsChange::from([(setting, document)]);
     operator.session.change_settings(bucket, change, until).await
-}
-
-/// Runs the lifecycle worker on every node, and restarts it after each crash.
-pub(super) async fn apply_lifecycle(world: &World, until: Duration) {
-    let work = async |node| {
-        while let Some(remaining) = until.checked_sub(world.sim.now()) {
-            let worker = world.cluster.send(node, Some(remaining), |store| async move {
-                store.with_lifecycle_day(DAY_MS).run_lifecycle_worker().await;
-                Ok(())
-            });
-            worker.await;
-            world.sim.sleep(RETRY_DELAY).await;
-        }
-    };
-    join_all((0..world.cluster.len()).map(work)).await;
 }

@@ -5,12 +5,13 @@ use std::time::Duration;
 use trellis_s3api::object::Timestamp;
 use trellis_s3api::object::lock::{Bypass, Lock, LockChange, Mode, Retention};
 
-use super::buckets::{self, Buckets, EXPIRING};
+use super::buckets::{self, Buckets};
 use super::{Requester, Workload};
 use crate::history::Condition;
 use crate::history::versions::{Attributes, Content, Id, Outcome};
-use crate::simulation::World;
 use crate::simulation::clients::session::{ObjectPath, Size, WaitMode};
+use crate::simulation::lifecycle::EXPIRING;
+use crate::simulation::{Feature, World};
 
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 /// Retention periods that expire during a run, and one that outlasts every clock error.
@@ -26,12 +27,12 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(number: u32, workload: &Workload, buckets: &Buckets) -> Self {
+    pub(super) fn new(number: u32, workload: &Workload) -> Self {
         Client {
-            requester: Requester::new(number, workload, WaitMode::MayAbandon),
+            requester: workload.requester(number, WaitMode::MayAbandon),
             world: workload.world.clone(),
-            buckets: buckets.clone(),
-            started: workload.world.sim.now(),
+            buckets: workload.buckets.clone(),
+            started: workload.started,
         }
     }
 
@@ -48,13 +49,19 @@ impl Client {
     async fn send_random_request(&self) -> Outcome {
         let (world, sim, requester) = (&self.world, &self.world.sim, &self.requester);
         let (node, bucket) = (sim.below(world.cluster.len()), *sim.pick(&self.buckets.all()));
-        let latest = (sim.now() - self.started).as_millis() / world.params.key_period.as_millis();
+        let latest = buckets::current_key_set(world, self.started);
         let key_set = match sim.percent(85) {
             true => latest,
             false => sim.between(0, u64::try_from(latest).unwrap_or(0)).into(),
         };
         let paths = buckets::keys(world, bucket, key_set);
-        let (path, has_lock) = (sim.pick(&paths), bucket.id == self.buckets.locked.id);
+        let (path, has_lock) = (
+            sim.pick(&paths),
+            self.buckets
+                .locked
+                .as_ref()
+                .is_some_and(|locked| locked.id == bucket.id),
+        );
         let id = self.version(path);
         match sim.below(100) {
             0..26 => {
@@ -104,6 +111,9 @@ impl Client {
                 };
                 let limit = *sim.pick(&[1, 3, 7, 1000]);
                 let is_complete = match roll {
+                    90..95 if world.params.has(Feature::Search) && sim.percent(70) => {
+                        requester.search(node, &paths, &prefix, limit).await
+                    }
                     90..94 => requester.list_objects(node, &paths, &prefix, limit).await,
                     _ => requester
                         .list_versions(node, &paths, &prefix, limit.max(3))

@@ -7,13 +7,14 @@ use std::time::Duration;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::settings::versioning::Versioning;
 
-use super::buckets::{DAY, EXPIRING};
 use crate::history::Condition;
 use crate::history::versions::{self, Action, Content, Id, KeyHistory, Operation, Outcome, Source, Span, Violation};
-use crate::simulation::World;
+use crate::k2v::nanos;
 use crate::simulation::clients::session::ObjectPath;
 use crate::simulation::faults::inject;
+use crate::simulation::lifecycle::{DAY, EXPIRING};
 use crate::simulation::records::reporter::Reporter;
+use crate::simulation::{Feature, World};
 
 /// The name under which [`Counters`](crate::simulation::Counters) counts the operations of the versioned workload.
 pub const OPERATIONS: &str = "operations on versioned keys";
@@ -35,8 +36,6 @@ struct State {
     versioning: BTreeMap<String, (Versioning, u64)>,
     /// The buckets for which Object Lock has been enabled.
     object_lock: BTreeSet<String>,
-    /// How far all clocks have been advanced.
-    clock_offset: Duration,
 }
 
 impl Log {
@@ -50,16 +49,7 @@ impl Log {
 
     /// The time of the history, in nanoseconds.
     pub(super) fn now(&self) -> u64 {
-        self.world.journal.now() + nanos(self.state().clock_offset)
-    }
-
-    /// Sets all clocks to `offset` ahead of the simulation's time.
-    pub(super) fn advance_clocks(&self, offset: Duration) {
-        self.state().clock_offset = offset;
-        self.world.cluster.advance_clocks((nanos(offset) / 1000).cast_signed());
-        self.world
-            .journal
-            .log_fault(format!("all clocks advance to {offset:?} ahead"));
+        self.world.journal.advanced_now()
     }
 
     /// Records that a change of a bucket's versioning state has been acknowledged or, with `None`, has started.
@@ -91,6 +81,11 @@ impl Log {
     pub(super) fn record(&self, path: &ObjectPath, span: Span, action: Action, outcome: Outcome) {
         self.world.counters.count(OPERATIONS);
         self.world.counters.count(event(&action, &outcome));
+        if let Outcome::Written(Id::Stamped(_), _) = outcome {
+            self.world.journal.record_use(Feature::Versions, &path.bucket);
+        } else if outcome == Outcome::Locked {
+            self.world.journal.record_use(Feature::Locks, &path.bucket);
+        }
         let (name, mut state) = (format!("{}/{}", path.bucket.name, path.key), self.state());
         let (_, operations) = state.keys.entry(name).or_insert_with(|| (path.clone(), Vec::new()));
         operations.push(Operation { span, action, outcome });
@@ -113,15 +108,33 @@ impl Log {
         sightings.map(|(id, content)| (id, content.cloned())).collect()
     }
 
+    /// The acknowledged versions of a key that no client has tried to delete.
+    pub(super) fn undeleted_versions(&self, path: &ObjectPath) -> BTreeSet<Id> {
+        let (state, mut versions) = (self.state(), BTreeSet::new());
+        let key = state.keys.get(&format!("{}/{}", path.bucket.name, path.key));
+        let operations = || key.into_iter().flat_map(|(_, operations)| operations);
+        for operation in operations() {
+            if let Outcome::Written(id @ Id::Stamped(_), _) = operation.outcome
+                && !operations().any(|other| matches!(other.action, Action::Delete(target, _) if target == id))
+            {
+                versions.insert(id);
+            }
+        }
+        versions
+    }
+
     /// Describes the first violation of each key.
     pub(super) fn violations(&self, reporter: &Reporter<'_>) -> Vec<String> {
         let keys = std::mem::take(&mut self.state().keys);
         let describe = |(name, (path, operations)): (String, (ObjectPath, Vec<Operation>))| {
+            let params = &self.world.params;
+            let is_expiring = params.has(Feature::Lifecycle) && path.key.starts_with(EXPIRING);
             let history = KeyHistory {
                 operations,
-                noncurrent_expiry: path.key.contains(EXPIRING).then_some(nanos(DAY)),
+                noncurrent_expiry: is_expiring.then_some(nanos(DAY)),
                 start_ms: self.start_ms,
-                clock_error: nanos(inject::clock_error_max(&self.world.params)),
+                clock_error: nanos(inject::clock_error_max(params)),
+                has_wrong_clocks: params.has(Feature::WrongClocks),
             };
             let violation = versions::check(&history).into_iter().next()?;
             let end = Duration::from_nanos(history.operations[violation.operation].span.end);
@@ -201,8 +214,4 @@ fn event(action: &Action, outcome: &Outcome) -> &'static str {
         (_, Outcome::Found(..)) => "versions: a version was read",
         _ => "versions: other responses",
     }
-}
-
-fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

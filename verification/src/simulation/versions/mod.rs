@@ -1,21 +1,24 @@
-//! The workload for versioned buckets. It runs under the faults of another profile, and
-//! [`history::versions`](crate::history::versions) checks its responses.
+//! The workload for versioned buckets. [`history::versions`](crate::history::versions) checks its responses.
 
 mod buckets;
 mod client;
+mod listings;
 mod log;
 mod recovery;
 mod requests;
 
-use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures_util::future::join_all;
-use trellis_node::testing::simulation::Simulation;
+use trellis_node::testing::simulation::SimulatedNode;
 use trellis_s3api::bucket::BucketInfo;
 
-use super::faults::{inject, relayout};
+use super::World;
+use super::clients::session::{ObjectPath, Size, WaitMode};
 use super::records::reporter::Reporter;
-use super::{Ending, Run, Setup, World, shards};
+use crate::history::Condition;
+use crate::history::versions::{Attributes, Outcome};
+use buckets::{Buckets, OPERATOR};
 use client::Client;
 use log::Log;
 use requests::Requester;
@@ -23,56 +26,74 @@ use requests::Requester;
 pub use log::OPERATIONS as VERSIONED_OPERATIONS;
 
 /// The state that all clients of a run share.
-#[derive(Clone)]
-struct Workload {
-    world: World,
+pub(super) struct Workload {
     log: Log,
+    world: World,
+    buckets: Buckets,
+    /// The time from which the sets of keys are counted.
+    started: Duration,
 }
 
-pub(super) async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run {
-    let log = Log::new(&world);
-    let workload = Workload { world, log };
-    let world = &workload.world;
-    let buckets = buckets::create(&workload).await;
+impl Workload {
+    pub(super) async fn create(world: &World) -> Self {
+        let log = Log::new(world);
+        let buckets = buckets::create(&Requester::new(OPERATOR, world, &log, WaitMode::Forever)).await;
+        Workload {
+            log,
+            world: world.clone(),
+            buckets,
+            started: world.sim.now(),
+        }
+    }
 
-    let (client_host, until) = (simulation.node("clients"), simulation.now() + world.params.fault_time);
-    let client = |number| client_host.run(Client::new(number, &workload, &buckets).run(until));
-    let work = Box::pin(async {
-        tokio::join!(
-            join_all((1..=world.params.clients).map(client)),
-            client_host.run(inject::run(world.clone(), until)),
-            buckets::change_versioning(&workload, &buckets, until),
-            buckets::apply_lifecycle(world, until),
-        )
-    });
-    let started = simulation.now();
-    let active_key = |bucket: &BucketInfo| {
-        let key_set = (simulation.now() - started).as_millis() / world.params.key_period.as_millis();
-        world.sim.pick(&buckets::keys(world, bucket, key_set)).key.clone()
-    };
-    let (results, ..) = shards::with_operator(world, until, &active_key, work).await;
-    assert!(results.iter().all(Result::is_ok), "clients do not crash");
-    inject::end(world).await;
-    relayout::await_transitions(world).await;
-    recovery::verify(&workload, &buckets).await;
+    fn requester(&self, number: u32, wait_mode: WaitMode) -> Requester {
+        Requester::new(number, &self.world, &self.log, wait_mode)
+    }
 
-    let faults = world.journal.faults();
-    let reporter = Reporter {
-        history: &[],
-        faults: &faults,
-    };
-    let mut violations = workload.log.violations(&reporter);
-    violations.extend(world.journal.failures().iter().map(ToString::to_string));
-    Run {
-        setup,
-        ending: Ending::Regular,
-        digest: simulation.digest(),
-        params: format!("{:?}", world.params),
-        virtual_time: simulation.now(),
-        history: Vec::new(),
-        faults,
-        violations,
-        kinds: BTreeSet::new(),
-        counters: world.counters.clone(),
+    /// The bucket that other workloads also use: the one with Object Lock, if there is one.
+    pub(super) fn shared_bucket(&self) -> BucketInfo {
+        let bucket = self.buckets.all().last().copied().cloned();
+        bucket.expect("the workload has a bucket")
+    }
+
+    pub(super) async fn run(&self, client_host: &SimulatedNode, until: Duration) {
+        let client = |number| client_host.run(Client::new(number, self).run(until));
+        let operator = self.requester(OPERATOR, WaitMode::Forever);
+        let (results, ()) = tokio::join!(
+            join_all((1..=self.world.params.clients).map(client)),
+            buckets::change_versioning(&operator, &self.buckets, until),
+        );
+        assert!(results.iter().all(Result::is_ok), "clients do not crash");
+    }
+
+    /// A key that clients currently use, if the bucket belongs to this workload.
+    pub(super) fn active_key(&self, bucket: &BucketInfo) -> Option<String> {
+        let (world, bucket) = (
+            &self.world,
+            self.buckets.all().into_iter().find(|own| own.id == bucket.id)?,
+        );
+        let key_set = buckets::current_key_set(world, self.started);
+        Some(world.sim.pick(&buckets::keys(world, bucket, key_set)).key.clone())
+    }
+
+    /// Writes and reads a key of each bucket through a node, and returns whether everything succeeded.
+    pub(super) async fn write_once(&self, node: usize) -> bool {
+        let operator = self.requester(OPERATOR, WaitMode::Forever);
+        for bucket in self.buckets.all() {
+            let (bucket, key) = (bucket.clone(), "progress".to_owned());
+            let path = ObjectPath { bucket, key };
+            let put = operator.put(node, &path, Size::Large, Attributes::default(), Condition::Always);
+            if !matches!(put.await, Outcome::Written(..))
+                || !matches!(operator.get(node, &path, None).await, Outcome::Found(..))
+            {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Checks the histories, and describes their violations.
+    pub(super) fn violations(&self, reporter: &Reporter<'_>) -> Vec<String> {
+        self.log.violations(reporter)
     }
 }

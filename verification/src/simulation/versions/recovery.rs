@@ -9,25 +9,24 @@ use std::time::Duration;
 use trellis_node::cluster::decode;
 use trellis_node::storage::Blocks;
 use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
 use trellis_s3api::object::lock::{Bypass, LockChange};
 use trellis_s3api::store::ObjectStore;
 use trellis_spec::register::Cell;
-use trellis_spec::row::Row;
+use trellis_spec::row::{BlockReference, Row};
+use trellis_spec::shard::{ShardMap, shard_of_row};
 
-use super::buckets::{self, Buckets, EXPIRING, OPERATOR};
+use super::buckets::{Buckets, LIFECYCLE_ACTIONS, OPERATOR};
 use super::requests::id_of;
 use super::{Requester, Workload};
 use crate::history::versions::{Id, Outcome};
-use crate::simulation::checks::redundancy;
 use crate::simulation::clients::session::{ObjectPath, WaitMode};
 use crate::simulation::cluster::Response;
 use crate::simulation::inspection::location::{current_map, is_unrouted};
-use crate::simulation::{World, shards};
+use crate::simulation::lifecycle::{self, EXPIRING};
+use crate::simulation::{Feature, World};
 use crate::stored;
 
-/// The amount by which all clocks are advanced in each round. It is longer than all retention periods, upload
-/// deadlines, clock errors and tombstone ages.
-const CLOCK_STEP: Duration = Duration::from_secs(2 * 24 * 60 * 60);
 /// The time that the garbage collectors need to remove an attempt log, the parts that it owns, and their blocks.
 const COLLECTION_TIME: Duration = Duration::from_secs(8);
 /// The number of rounds within which all data must be reclaimed. A replica whose own row is stale examines an owner
@@ -44,45 +43,58 @@ struct Verifier<'a> {
     buckets: &'a Buckets,
 }
 
-pub(super) async fn verify(workload: &Workload, buckets: &Buckets) {
-    let (operator, world) = (Requester::new(OPERATOR, workload, WaitMode::Forever), &workload.world);
-    let verifier = Verifier {
-        operator,
-        world,
-        buckets,
-    };
-    let mut offsets = (1..).map(|steps| CLOCK_STEP * steps);
-    let mut collect = async || {
-        workload.log.advance_clocks(offsets.next().unwrap_or_default());
-        world.sim.sleep(COLLECTION_TIME).await;
-    };
-    collect().await;
-    verifier.read_all().await;
-    redundancy::verify(world).await;
-    shards::verify(world).await;
-    verifier.compare_listings().await;
-    verifier.expire().await;
-
-    // Restored versions must survive the collection of their sources.
-    verifier.delete(50).await;
-    collect().await;
-    verifier.read_all().await;
-
-    for bucket in buckets.all() {
-        verifier.operator.session.abort_uploads(0, bucket).await;
+impl Workload {
+    fn verifier(&self) -> Verifier<'_> {
+        Verifier {
+            operator: self.requester(OPERATOR, WaitMode::Forever),
+            world: &self.world,
+            buckets: &self.buckets,
+        }
     }
-    for round in 1..=RECLAIM_ROUNDS {
-        verifier.delete(100).await;
-        collect().await;
-        match verifier.leftover().await {
-            None => return verifier.delete_buckets().await,
-            Some(leftover) if round == RECLAIM_ROUNDS => verifier.fail(&format!("{leftover} after all deletions")),
-            Some(_) => {}
+
+    /// Advances the clocks past all deadlines of garbage collection, and checks that every version is still readable.
+    pub(in crate::simulation) async fn read_after_collection(&self) {
+        let verifier = self.verifier();
+        verifier.collect().await;
+        verifier.read_all().await;
+    }
+
+    /// Checks listings, expiry and the deletion of all versions. Full redundancy must have been reported.
+    pub(in crate::simulation) async fn verify_deletion(&self) {
+        let verifier = self.verifier();
+        verifier.compare_listings().await;
+        if self.world.params.has(Feature::Lifecycle) {
+            for bucket in self.buckets.all() {
+                verifier.expire(bucket).await;
+            }
+        }
+
+        // Restored versions must survive the collection of their sources.
+        verifier.delete(50).await;
+        self.read_after_collection().await;
+
+        for bucket in self.buckets.all() {
+            verifier.operator.session.abort_uploads(0, bucket).await;
+        }
+        let item_bucket = (self.world.params.has(Feature::K2v)).then(|| self.shared_bucket());
+        for round in 1..=RECLAIM_ROUNDS {
+            verifier.delete(100).await;
+            verifier.collect().await;
+            match verifier.leftover().await {
+                None => return verifier.delete_buckets(item_bucket).await,
+                Some(leftover) if round == RECLAIM_ROUNDS => verifier.fail(&format!("{leftover} after all deletions")),
+                Some(_) => {}
+            }
         }
     }
 }
 
 impl Verifier<'_> {
+    async fn collect(&self) {
+        self.world.advance_clocks();
+        self.world.sim.sleep(COLLECTION_TIME).await;
+    }
+
     fn fail(&self, problem: &str) {
         self.world.journal.fail(format!("without faults, {problem}"));
     }
@@ -96,7 +108,7 @@ impl Verifier<'_> {
         paths.filter(|path| path.bucket.id == bucket.id).collect()
     }
 
-    /// The versions in both buckets, by pages of `limit` entries.
+    /// The versions in all buckets, by pages of `limit` entries.
     async fn versions(&self, limit: usize) -> Vec<(ObjectPath, Id)> {
         let mut versions = Vec::new();
         for bucket in self.buckets.all() {
@@ -171,23 +183,42 @@ impl Verifier<'_> {
     }
 
     /// Checks that the lifecycle rule removes all noncurrent versions that have no legal hold.
-    async fn expire(&self) {
-        let is_expiring = |(path, _): &(ObjectPath, Id)| path.key.starts_with(EXPIRING);
-        let before = self.versions(1000).await.into_iter().filter(is_expiring).count();
-        buckets::apply_lifecycle(self.world, self.world.sim.now() + COLLECTION_TIME).await;
-        let after: Vec<_> = self.versions(1000).await.into_iter().filter(is_expiring).collect();
-        let expired = before.saturating_sub(after.len());
-        self.world
-            .counters
-            .add("versions: a version expired after the faults", expired);
-        for pair in after.windows(2).filter(|pair| pair[0].0.name() == pair[1].0.name()) {
-            let (path, id) = &pair[1];
-            let outcome = self.operator.get(self.random_node(), path, Some(*id)).await;
-            if !matches!(&outcome, Outcome::Found(.., Some(attributes)) if attributes.lock.legal_hold) {
-                self.fail(&format!(
-                    "a noncurrent version of {} did not expire: {outcome:?}",
-                    path.key
-                ));
+    async fn expire(&self, bucket: &BucketInfo) {
+        let is_expiring = |path: &ObjectPath| path.bucket.id == bucket.id && path.key.starts_with(EXPIRING);
+        let versions = async || {
+            let mut versions = self.versions(1000).await;
+            versions.retain(|(path, _)| is_expiring(path));
+            versions
+        };
+        let unexpired = async || {
+            let versions = versions().await;
+            for pair in versions.windows(2).filter(|pair| pair[0].0.key == pair[1].0.key) {
+                let (path, id) = &pair[1];
+                let outcome = self.operator.get(self.random_node(), path, Some(*id)).await;
+                if !matches!(&outcome, Outcome::Found(.., Some(attributes)) if attributes.lock.legal_hold) {
+                    return Some(format!(
+                        "a noncurrent version of {} did not expire: {outcome:?}",
+                        path.key
+                    ));
+                }
+            }
+            None
+        };
+        let is_done = async || unexpired().await.is_none();
+        lifecycle::expire(&self.operator.session, bucket, LIFECYCLE_ACTIONS, is_done).await;
+        if let Some(problem) = unexpired().await {
+            self.fail(&problem);
+        }
+        let remaining = versions().await;
+        for path in self.paths(bucket).iter().filter(|path| is_expiring(path)) {
+            let mut written = self.operator.log.undeleted_versions(path).into_iter();
+            if written.any(|id| {
+                !remaining
+                    .iter()
+                    .any(|(other, other_id)| other.key == path.key && *other_id == id)
+            }) {
+                self.world.counters.count("versions: a version expired");
+                self.world.journal.record_use(Feature::Lifecycle, bucket);
             }
         }
     }
@@ -213,10 +244,15 @@ impl Verifier<'_> {
         }
     }
 
-    /// Describes something that a node still stores or counts.
+    /// Describes something that a node still stores or counts. Parts, manifests and blocks do not name their bucket, so
+    /// they are checked directly only if no other workload stores objects.
     async fn leftover(&self) -> Option<String> {
-        let cluster = &self.world.cluster;
-        let maps = self.buckets.all().map(|bucket| current_map(self.world, bucket));
+        let (cluster, params) = (&self.world.cluster, &self.world.params);
+        let is_alone = !(params.workloads.ordinary || params.workloads.reads)
+            && !(params.has(Feature::WrongClocks) || params.has(Feature::Snapshots));
+        let maps = self.buckets.all().into_iter();
+        let maps: Vec<ShardMap> = maps.map(|bucket| current_map(self.world, bucket)).collect();
+        let is_own = |row: &[u8]| is_alone || shard_of_row(row).is_some() && !is_unrouted(&maps, row);
         for node in 0..cluster.len() {
             let rows = cluster
                 .row_store(node)?
@@ -225,7 +261,7 @@ impl Verifier<'_> {
             for (storage_key, value) in rows.value {
                 let key = stored::parse(&storage_key).map(|(.., key)| key).unwrap_or_default();
                 let accepted = decode::<Cell<Row>>(&value).ok().and_then(|cell| cell.accepted);
-                let is_object = key.first().is_some_and(|table| OBJECT_TABLES.contains(table));
+                let is_object = key.first().is_some_and(|table| OBJECT_TABLES.contains(table)) && is_own(&key);
                 // The destination of an abandoned move keeps its copies if its last fence never arrived.
                 if let Some(accepted) = accepted
                     .filter(|accepted| is_object && !is_unrouted(&maps, &key) && accepted.content.live().is_some())
@@ -236,11 +272,18 @@ impl Verifier<'_> {
                     ));
                 }
             }
-            if let Some(block) = cluster.blocks(node)?.list(None, 1).await.ok()?.found.first() {
+            let references =
+                (cluster.row_store(node)?).scan(&[stored::REFERENCES], &[stored::REFERENCES + 1], usize::MAX);
+            let references = references.ok()?.value.into_iter();
+            let mut references = references.filter_map(|(_, value)| decode::<BlockReference>(&value).ok());
+            if let Some(reference) = references.find(|reference| is_own(&reference.owner.key)) {
+                return Some(format!("node {node} stores {reference:?}"));
+            }
+            if is_alone && let Some(block) = cluster.blocks(node)?.list(None, 1).await.ok()?.found.first() {
                 return Some(format!("node {node} stores the block {block}"));
             }
         }
-        let buckets = self.buckets.all().map(BucketInfo::clone);
+        let buckets: Vec<BucketInfo> = self.buckets.all().into_iter().cloned().collect();
         let usage = cluster.send(0, None, |store| async move { Ok(store.usage(&buckets).await) });
         let Response::Received(Ok(usage)) = usage.await else {
             return Some("the usage is unavailable".to_owned());
@@ -249,7 +292,8 @@ impl Verifier<'_> {
         (unused.count() != self.buckets.all().len()).then(|| format!("the usage is {usage:?}"))
     }
 
-    async fn delete_buckets(&self) {
+    /// Deletes the buckets. The one that has K2V items must not count as empty.
+    async fn delete_buckets(&self, item_bucket: Option<BucketInfo>) {
         self.world
             .counters
             .count("versions: all rows and blocks were reclaimed");
@@ -259,8 +303,19 @@ impl Verifier<'_> {
             let response = session.send(self.random_node(), |store| async move {
                 store.delete_bucket(&origin, &target).await
             });
-            if let Response::Received(Err(error)) = response.await {
-                self.fail(&format!("deleting the empty bucket {} failed: {error}", bucket.name));
+            let has_items = item_bucket.as_ref().is_some_and(|other| other.id == bucket.id);
+            let expected = if has_items {
+                Err(StoreError::BucketNotEmpty)
+            } else {
+                Ok(())
+            };
+            if let Response::Received(result) = response.await
+                && result != expected
+            {
+                self.fail(&format!(
+                    "deleting {} returned {result:?}, not {expected:?}",
+                    bucket.name
+                ));
             }
         }
     }

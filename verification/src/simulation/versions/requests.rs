@@ -1,7 +1,6 @@
 //! Sends requests about versions to a node, and records them with their responses.
 
 use std::future::Future;
-use std::ops::Bound;
 use std::time::Duration;
 
 use trellis_node::store::ClusterStore;
@@ -13,18 +12,18 @@ use trellis_s3api::object::version::VersionId;
 use trellis_s3api::object::{InternalMetadataChange, Metadata, ObjectInfo, ObjectKey};
 use trellis_s3api::reads::Guarantee;
 use trellis_s3api::store::multipart::Completion;
-use trellis_s3api::store::scan::Scan;
-use trellis_s3api::store::versions::{DeleteObject, ListedVersion, ObjectVersion, VersionBound, VersionScan};
+use trellis_s3api::store::versions::{DeleteObject, ObjectVersion};
 use trellis_s3api::store::{ObjectStore, Origin, PutObject};
 use trellis_s3api::tags;
 
-use super::{Log, Workload};
+use super::Log;
 use crate::history::Condition;
 use crate::history::reads::STALENESS_RESOLUTION_NS;
-use crate::history::versions::{Action, Attributes, Content, Id, Outcome, Source, Span, Window};
+use crate::history::versions::{Action, Attributes, Content, Id, Outcome, Source, Span};
 use crate::k2v::nanos;
 use crate::simulation::clients::session::{ObjectPath, Session, Size, WaitMode, download, key, write_condition};
 use crate::simulation::cluster::Response;
+use crate::simulation::{Feature, World};
 
 /// How often an unconditional completion of a multipart upload is sent.
 const COMPLETE_ATTEMPTS: usize = 3;
@@ -36,23 +35,28 @@ pub(super) struct Requester {
 }
 
 /// The arguments that all requests about a key have.
-struct Request {
-    store: ClusterStore,
+pub(super) struct Request {
+    pub(super) store: ClusterStore,
     origin: Origin,
-    bucket: BucketInfo,
+    pub(super) bucket: BucketInfo,
     key: ObjectKey,
 }
 
 impl Requester {
-    pub(super) fn new(number: u32, workload: &Workload, wait_mode: WaitMode) -> Self {
+    pub(super) fn new(number: u32, world: &World, log: &Log, wait_mode: WaitMode) -> Self {
         Requester {
-            session: Session::new(number, &workload.world, wait_mode),
-            log: workload.log.clone(),
+            session: Session::new(number, world, wait_mode),
+            log: log.clone(),
         }
     }
 
     /// Sends a request. It looks up the bucket first, as the S3 server does. An error is translated to its outcome.
-    async fn send<T, F>(&self, node: usize, path: &ObjectPath, work: impl FnOnce(Request) -> F) -> Result<T, Outcome>
+    pub(super) async fn send<T, F>(
+        &self,
+        node: usize,
+        path: &ObjectPath,
+        work: impl FnOnce(Request) -> F,
+    ) -> Result<T, Outcome>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
@@ -103,7 +107,13 @@ impl Requester {
         }
     }
 
-    fn record(&self, path: &ObjectPath, start: u64, action: Action, result: Result<Outcome, Outcome>) -> Outcome {
+    pub(super) fn record(
+        &self,
+        path: &ObjectPath,
+        start: u64,
+        action: Action,
+        result: Result<Outcome, Outcome>,
+    ) -> Outcome {
         let (Ok(outcome) | Err(outcome)) = result;
         let end = self.log.now();
         self.log.record(path, Span { start, end }, action, outcome.clone());
@@ -143,8 +153,10 @@ impl Requester {
         };
         attributes.lock.write_to(&mut put.metadata);
         put.metadata.change(&tagging(attributes.tags.clone()));
+        let encryption = self.session.encryption();
         let result = self.send(node, path, |request| async move {
-            let body = Body::from_bytes(body);
+            let body_key = encryption.seal(&request.store, &mut put.metadata).await?;
+            let body = Body::from_bytes(body).encrypted(body_key.as_ref());
             request
                 .store
                 .put_object(&request.origin, &request.bucket, &request.key, put, body)
@@ -244,19 +256,12 @@ impl Requester {
     pub(super) async fn get(&self, node: usize, path: &ObjectPath, id: Option<Id>) -> Outcome {
         let start = self.log.now();
         let result = self.send(node, path, |request| async move {
-            let key = &request.key;
-            match &id.map(version_id) {
-                Some(version) => {
-                    download(
-                        request
-                            .store
-                            .get_version(&request.bucket, ObjectVersion { key, version })
-                            .await?,
-                    )
-                    .await
-                }
-                None => download(request.store.get_object(&request.bucket, key).await?).await,
-            }
+            let Request { store, bucket, key, .. } = &request;
+            let reader = match &id.map(version_id) {
+                Some(version) => store.get_version(bucket, ObjectVersion { key, version }).await?,
+                None => store.get_object(bucket, key).await?,
+            };
+            download(store, reader).await
         });
         let result = result
             .await
@@ -273,11 +278,15 @@ impl Requester {
                 .store
                 .get_object_with(&request.bucket, &request.key, Guarantee::Bounded)
                 .await;
-            Ok((async { download(read.result?).await }.await, read.staleness))
+            Ok((
+                async { download(&request.store, read.result?).await }.await,
+                read.staleness,
+            ))
         });
         let result = response.await.and_then(|(result, staleness)| {
             if let Some(staleness) = staleness {
                 self.session.world.counters.count("versions: a bounded read was local");
+                self.session.world.journal.record_use(Feature::ReadModes, &path.bucket);
                 start = start.saturating_sub(nanos(staleness.min(max_stale)) + STALENESS_RESOLUTION_NS);
             }
             let (info, bytes) = result.map_err(|error| self.outcome_of(&error))?;
@@ -291,6 +300,7 @@ impl Requester {
         if journal.body(info.etag.as_str()).is_none_or(|written| written != bytes) {
             journal.fail_key(path.key.clone(), format!("the bytes are not those of {}", info.etag));
         }
+        self.session.record_download(&path.bucket, info);
         let attributes = Attributes {
             tags: info.metadata.beside.get(tags::HEADER).cloned(),
             lock: Lock::from_metadata(&info.metadata),
@@ -346,88 +356,6 @@ impl Requester {
         let result = result.await.map(|_| Outcome::Done);
         self.record(path, start, Action::ChangeLock(id, change), result)
     }
-
-    /// Lists the objects with a prefix page by page, and records each page for those of `paths` that it covers. Returns
-    /// whether the listing reached its end.
-    pub(super) async fn list_objects(&self, node: usize, paths: &[ObjectPath], prefix: &str, limit: usize) -> bool {
-        let mut after = Some(String::new());
-        while let (Some(from), Some(first)) = (after, paths.first()) {
-            let start = self.log.now();
-            let scan = Scan {
-                prefix: prefix.to_owned(),
-                from: Bound::Excluded(from.clone()),
-                limit,
-            };
-            let Ok(page) = self
-                .send(node, first, |request| async move {
-                    request.store.scan(&request.bucket, scan).await
-                })
-                .await
-            else {
-                return false;
-            };
-            let is_covered = |key: &String| *key > from && page.resume.as_ref().is_none_or(|last| key <= last);
-            for path in paths
-                .iter()
-                .filter(|path| path.key.starts_with(prefix) && is_covered(&path.key))
-            {
-                let entry = page.entries.iter().find(|entry| entry.key.as_str() == path.key);
-                let etag = entry.map(|entry| entry.etag.as_str().to_owned());
-                self.record(path, start, Action::ListObjects, Ok(Outcome::Current(etag)));
-            }
-            after = page.resume;
-        }
-        true
-    }
-
-    /// Like [`Self::list_objects`] for versions, with each page from the next node. Returns all entries if the listing
-    /// reached its end.
-    pub(super) async fn list_versions(
-        &self,
-        node: usize,
-        paths: &[ObjectPath],
-        prefix: &str,
-        limit: usize,
-    ) -> Option<Vec<ListedVersion>> {
-        let (mut entries_so_far, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
-        let mut nodes = (0..self.session.world.cluster.len()).cycle().skip(node);
-        while let Some(from) = next {
-            let start = self.log.now();
-            let scan = VersionScan {
-                prefix: prefix.to_owned(),
-                from: from.clone(),
-                limit,
-            };
-            let page = self.send(nodes.next()?, paths.first()?, |request| async move {
-                request.store.scan_versions(&request.bucket, scan).await
-            });
-            let page = page.await.ok()?;
-            for path in paths.iter().filter(|path| path.key.starts_with(prefix)) {
-                if let Some(window) = window(&path.key, &from, page.resume.as_ref()) {
-                    let entries = page.entries.iter().filter(|entry| entry.key.as_str() == path.key);
-                    let outcome = Outcome::Versions(entries.map(listed_version).collect());
-                    self.record(path, start, Action::ListVersions(window), Ok(outcome));
-                }
-            }
-            entries_so_far.extend(page.entries);
-            next = page.resume;
-        }
-        Some(entries_so_far)
-    }
-}
-
-/// The versions of `key` that a page covers, if any.
-fn window(key: &str, from: &VersionBound, resume: Option<&VersionBound>) -> Option<Window> {
-    // Whether a position precedes all versions of the key, or else the version after which it is.
-    let position = |bound: &VersionBound| match bound {
-        VersionBound::Key(Bound::Unbounded) => (true, None),
-        VersionBound::Key(Bound::Included(other)) => (other.as_str() <= key, None),
-        VersionBound::Key(Bound::Excluded(other)) => (other.as_str() < key, None),
-        VersionBound::After(other, id) => (other.as_str() < key, stamp_of(id).filter(|_| other == key)),
-    };
-    let (starts_before, below) = position(from);
-    let (ends_before, down_to) = resume.map_or((false, None), position);
-    ((starts_before || below.is_some()) && !ends_before).then_some(Window { below, down_to })
 }
 
 fn tagging(tags: Option<String>) -> InternalMetadataChange {
@@ -444,17 +372,8 @@ fn version_in(info: &ObjectInfo) -> (Id, Content) {
     (id, Content::Object(info.etag.as_str().to_owned()))
 }
 
-fn listed_version(entry: &ListedVersion) -> (Id, Content, bool) {
-    let etag = entry.object.as_ref().map(|object| object.etag.as_str().to_owned());
-    (
-        id_of(&entry.version),
-        etag.map_or(Content::Marker, Content::Object),
-        entry.is_latest,
-    )
-}
-
 /// A node's version IDs are hexadecimal numbers in the order of the versions.
-fn stamp_of(id: &VersionId) -> Option<u128> {
+pub(super) fn stamp_of(id: &VersionId) -> Option<u128> {
     u128::from_str_radix(id.as_str(), 16).ok()
 }
 

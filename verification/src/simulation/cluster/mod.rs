@@ -3,8 +3,12 @@
 //! Methods identify a node by its index. Each node has one disk for *rows* (metadata records) and one for *blocks*
 //! (chunks of objects). docs/concepts/glossary.md defines *layout*, *sync*, *coordinator* and *scenario*.
 
+mod clocks;
+mod impairments;
+
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,7 +16,7 @@ use trellis_node::cluster::{
     Coordinator, ElectError, ElectionResult, Layouts, Limits, Migrator, Redundancy, decode, encode,
 };
 use trellis_node::env::Env;
-use trellis_node::link::{Message, PeerId, Service};
+use trellis_node::link::{Message, PeerId, Service, VERSION};
 use trellis_node::storage::{
     Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows, OpenError, OpenReport, Rows,
 };
@@ -25,11 +29,15 @@ use trellis_spec::layout::{Layout, Member, initial};
 use trellis_spec::peer::{CallReply, Envelope};
 use trellis_spec::quorum::NodeId;
 
+use super::Feature;
 use super::backup::Backup;
 use super::config::params::Params;
-use super::config::setup::FaultProfile;
+use super::config::profile::Damage;
+use super::faults::older_peers::{FIRST_FORMAT, LimitedNetwork};
+use super::faults::replacement::VICTIM;
 use super::interceptor::Interceptor;
 use super::records::counters::Counters;
+use super::records::outages::{Impairment, Outages};
 use super::records::recording::Recording;
 use super::records::traffic::CountingService;
 use super::sabotage::{MessageSabotage, Sabotage};
@@ -52,7 +60,10 @@ pub(crate) struct SimulatedCluster {
     layout: Layout,
     flush_max: Duration,
     lifecycle_day_ms: u64,
-    profile: FaultProfile,
+    damage: Option<Damage>,
+    /// Whether new disks start in the first data format, because some nodes can be older.
+    is_mixed: bool,
+    outages: Outages,
     sabotage: Sabotage,
     message_sabotage: MessageSabotage,
     recording: Recording,
@@ -92,6 +103,12 @@ impl SimulatedCluster {
         let mut cluster = Self::stopped(simulation, params, counters, first_layout);
         (cluster.sabotage, cluster.recording) = (sabotage, recording.clone());
         cluster.message_sabotage = MessageSabotage::new(sabotage);
+        if let Some(older) = &params.older_peers {
+            for index in 0..params.nodes {
+                cluster.row_disk(index).set_format(FIRST_FORMAT);
+                cluster.set_link_version(index, older.first_version(index));
+            }
+        }
         (0..params.nodes).for_each(|index| cluster.start(index));
         cluster
     }
@@ -130,13 +147,15 @@ impl SimulatedCluster {
             layout,
             flush_max: params.flush,
             lifecycle_day_ms: params.lifecycle_day_ms,
-            profile: params.profile,
+            damage: params.damage,
+            is_mixed: params.older_peers.is_some(),
+            outages: Outages::default(),
             sabotage: Sabotage::None,
             message_sabotage: MessageSabotage::default(),
             recording: Recording::off(),
             counters: counters.clone(),
             slots: members.into_iter().zip(NAMES).map(slot).collect(),
-            balancers: Balancers::new(params.sharding.is_some()),
+            balancers: Balancers::new(params.has(Feature::Shards)),
             reference_clock: simulation.node("reference"),
             interceptor: None,
         }
@@ -246,10 +265,16 @@ impl SimulatedCluster {
         }
     }
 
-    /// Proposes a layout through a node. Returns `None` if the node is down or crashes.
+    /// Proposes or forces a layout through a node. Returns `None` if the node is down or crashes.
     pub(crate) async fn elect(&self, index: usize, next: Layout) -> Option<Result<ElectionResult, ElectError>> {
         let (node, coordinator) = self.coordinator(index)?;
-        node.run(async move { coordinator.elect(next).await }).await.ok()
+        let election = node.run(async move {
+            match next.forced {
+                Some(_) => coordinator.force(&next).await,
+                None => coordinator.elect(next).await,
+            }
+        });
+        election.await.ok()
     }
 
     /// Triggers anti-entropy repair and a scrub on a node. Returns `None` if it has never started.
@@ -269,40 +294,6 @@ impl SimulatedCluster {
     /// The index of the node with this ID.
     pub(crate) fn index_of(&self, id: NodeId) -> Option<usize> {
         self.slots.iter().position(|slot| slot.machine().member.id == id)
-    }
-
-    /// The correct wall time.
-    pub(crate) fn correct_time_us(&self) -> u64 {
-        self.reference_clock.env().clock.wall_us()
-    }
-
-    /// The wall time on a node's clock.
-    pub(crate) fn wall_us(&self, index: usize) -> u64 {
-        self.node(index).env().clock.wall_us()
-    }
-
-    /// Sets a node's clock to an offset of `offset_us` from the correct time, and a drift of `drift_ppm`.
-    pub(crate) fn set_clock(&self, index: usize, offset_us: i64, drift_ppm: i64) {
-        let node = self.node(index);
-        let current_offset_us =
-            node.env().clock.wall_us().cast_signed() - self.reference_clock.env().clock.wall_us().cast_signed();
-        node.jump_clock(offset_us - current_offset_us);
-        node.set_clock_drift(drift_ppm);
-    }
-
-    /// Lets time pass by setting all clocks to `ahead_us`. A single node accepts that only when the date is confirmed.
-    pub(crate) fn advance_clocks(&self, ahead_us: i64) {
-        for (index, slot) in self.slots.iter().enumerate() {
-            self.set_clock(index, ahead_us, 0);
-            let running = slot.process().running().cloned();
-            if let Some(node) = running {
-                let confirm = async move { _ = node.confirm_date().await };
-                self.node(index)
-                    .env()
-                    .spawner
-                    .spawn("confirm the date", Box::pin(confirm));
-            }
-        }
     }
 
     /// Starts or restarts a node, on the disk state that `kill -9` or a power failure left.
@@ -328,15 +319,22 @@ impl SimulatedCluster {
             peer_logs: slot.machine().peer_logs,
             limits: slot.limits.clone(),
         };
+        let version = self.link_version(index);
+        self.network.set_version(self.peer(index), version);
+        self.outages.begin(Impairment::Start(index));
+        self.end_impairment(Impairment::Start(index));
         let attach = |service| {
             let service: Arc<dyn Service> = Arc::new(CountingService {
                 service,
                 counters: self.counters.clone(),
                 sabotage: self.message_sabotage.clone(),
+                rows: rows.clone(),
+                version,
             });
             let network = self.network.attach(&node, self.peer(index), service.clone());
             match &self.interceptor {
                 Some(interceptor) => (interceptor.wrap_network(index, network), service),
+                None if version < VERSION => (Arc::new(LimitedNetwork { network, version }) as _, service),
                 None => (network, service),
             }
         };
@@ -389,8 +387,8 @@ impl SimulatedCluster {
                 | OpenError::Older { .. }
                 | OpenError::BlockFolder(_) => "a node did not start",
             });
-            if self.profile == FaultProfile::Decay && index == 0 && matches!(error, OpenError::Damaged { .. }) {
-                self.slots[index].replace_machine();
+            if self.damage == Some(Damage::Decay) && index == VICTIM && matches!(error, OpenError::Damaged { .. }) {
+                self.install_new_machine(index);
             }
             disk.restore_flipped_bits();
             disk.set_full(false);
@@ -419,7 +417,24 @@ impl SimulatedCluster {
     /// Stops a node, and gives it a new identity and empty disks.
     pub(super) fn replace_machine(&self, index: usize) {
         self.node(index).crash();
+        self.install_new_machine(index);
+    }
+
+    fn install_new_machine(&self, index: usize) {
         self.slots[index].replace_machine();
+        *self.slots[index].backup() = None;
+        if self.is_mixed {
+            self.row_disk(index).set_format(FIRST_FORMAT);
+        }
+    }
+
+    pub(crate) fn link_version(&self, index: usize) -> u16 {
+        self.slots[index].link_version.load(Ordering::Relaxed)
+    }
+
+    /// Sets the link version of a node for its next start.
+    pub(crate) fn set_link_version(&self, index: usize, version: u16) {
+        self.slots[index].link_version.store(version, Ordering::Relaxed);
     }
 
     /// Whether a node is up, and has learned that its peers reject its data as outdated, so that it must not serve.
