@@ -19,6 +19,7 @@
 //! two nodes, to confirm that the checks detect it.
 
 mod backup;
+mod busy;
 mod checks;
 mod clients;
 mod cluster;
@@ -67,6 +68,7 @@ use records::reporter::Reporter;
 use records::traffic::{OLDER_PEER_REQUEST, OLDER_PEER_SERVED};
 use workloads::{Workloads, if_any};
 
+pub use busy::SEEDED_HOLD_BUG;
 pub use config::features::{Feature, Features};
 pub use config::profile::FaultProfile;
 pub use config::setup::{FaultClass, Scale, Setup};
@@ -172,6 +174,10 @@ pub fn run_recorded(setup: Setup) -> (Run, Vec<TraceFile>) {
 
 async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run {
     let workloads = Box::pin(Workloads::create(&world, &simulation)).await;
+    if setup.profile == FaultProfile::Busy {
+        Box::pin(busy::run_workload(&world, setup.seed)).await;
+        return conclude(setup, &simulation, &world, &workloads);
+    }
     if world.params.pace == Pace::Uplinks {
         Box::pin(uplinks::transfer_before_faults(&world)).await;
     }

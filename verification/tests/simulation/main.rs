@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers fail like tests")]
 
+mod busy;
 mod clusters;
 mod dates_and_snapshots;
 mod k2v;

@@ -13,12 +13,13 @@ use trellis_s3api::settings::lifecycle::DAY_MS;
 
 use super::features::{Feature, Features, replicas_min};
 use super::limits::draw_limits;
+use super::profile::FaultProfile;
 use super::profile::{Damage, Pace};
 use super::setup::{FaultClass, Setup};
 use super::sim::SimHandle;
 use crate::simulation::faults::older_peers::OlderPeers;
 use crate::simulation::sabotage::Sabotage;
-use crate::simulation::uplinks;
+use crate::simulation::{busy, uplinks};
 
 /// The maximum duration of a flush on fast, ordinary and slow disks.
 const FLUSHES_MAX: [Duration; 3] = [
@@ -159,6 +160,9 @@ impl Params {
         params.limits = draw_limits(sim, &params);
         if params.pace == Pace::Uplinks {
             uplinks::adjust(sim, &mut params);
+        }
+        if setup.profile == FaultProfile::Busy {
+            busy::adjust(&mut params);
         }
         match setup.sabotage {
             Sabotage::FalseReports => {

@@ -40,6 +40,9 @@ pub enum FaultProfile {
     /// Large objects, repairs and rebalances on uplinks as slow as 2 Mbit/s. No transfer may fail before the faults of
     /// `varied` start, or after they end.
     Uplinks,
+    /// No faults, but 100 ms between sites, a key that is overwritten without pause, and mass deletions. No read,
+    /// listing or tag change may fail.
+    Busy,
 }
 
 /// The sizes and timings of a run. Each is described at the [`FaultProfile`] of the same name.
@@ -130,6 +133,11 @@ impl FaultProfile {
                 paces: &[(Pace::Uplinks, 1)],
                 nodes: FEATURE.nodes,
                 bounds: (4, 3, 30),
+                ..ORDINARY
+            },
+            FaultProfile::Busy => Filter {
+                required: &[],
+                nodes: FEATURE.nodes,
                 ..ORDINARY
             },
             FaultProfile::Decay => Filter {

@@ -119,6 +119,11 @@ impl Setup {
         Setup::with_profile(FaultProfile::Snapshots, seed, nodes)
     }
 
+    /// A run with busy keys on a healthy cluster.
+    pub fn busy(seed: u64, nodes: usize) -> Self {
+        Setup::with_profile(FaultProfile::Busy, seed, nodes)
+    }
+
     /// A run with large objects on slow uplinks.
     pub fn uplinks(seed: u64, nodes: usize) -> Self {
         Setup::with_profile(FaultProfile::Uplinks, seed, nodes)

@@ -10,6 +10,7 @@ use trellis_node::env::Boxed;
 use trellis_node::link::{Message, PeerId, Service, VERSION};
 use trellis_node::storage::Rows;
 use trellis_spec::gate::Gate;
+use trellis_spec::hold::HoldId;
 use trellis_spec::layout::Refusal;
 use trellis_spec::peer::{Call, CallReply, Envelope};
 use trellis_spec::quorum::NodeId;
@@ -22,6 +23,8 @@ use crate::simulation::sabotage::MessageSabotage;
 
 /// The tag of a request to store a block from another replica. The envelope and the source follow it.
 const STORE_FROM: &[u8] = b"s";
+/// The tag of a call that holds its key. The ID of the hold and the envelope follow it.
+const HOLD: &[u8] = b"o";
 /// The event that counts the requests of nodes with an older link version.
 pub(crate) const OLDER_PEER_REQUEST: &str = "older peers: a request used an older link version";
 /// The event that counts violations of the claim `older-peers`.
@@ -46,11 +49,17 @@ impl Service for CountingService {
         if self.sabotage.drops(&message) {
             return Box::pin(std::future::pending());
         }
-        let call =
-            decode::<Envelope>(&message.head).and_then(|envelope| match matches!(envelope.call, Call::Shard(_)) {
-                true => decode::<Call>(&message.body),
-                false => Ok(envelope.call),
-            });
+        let envelope = match message.head.strip_prefix(HOLD) {
+            Some(request) => {
+                self.counters.count("a request held its key");
+                decode::<(HoldId, Envelope)>(request).map(|(_, envelope)| envelope)
+            }
+            None => decode::<Envelope>(&message.head),
+        };
+        let call = envelope.and_then(|envelope| match matches!(envelope.call, Call::Shard(_)) {
+            true => decode::<Call>(&message.body),
+            false => Ok(envelope.call),
+        });
         let (counters, sabotage) = (self.counters.clone(), self.sabotage.clone());
         let relay = CountedRelay::of(&message, &counters);
         let is_too_old = peer_version < VERSION && readable_format(peer_version) < self.rows.format();
