@@ -206,3 +206,36 @@ impl BucketRecord {
         (next != self).then_some(next)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flaw::Sound;
+
+    fn record(gate: Gate) -> BucketRecord {
+        let ballot = Stamp::new(5, 1);
+        BucketRecord {
+            gate: GateState { gate, ballot },
+            ..BucketRecord::default()
+        }
+    }
+
+    #[test]
+    fn shards_inherit_only_the_versioned_gate_of_an_active_bucket() {
+        let (versioned, none) = (record(Gate::Enabled), GateState::default());
+        assert_eq!(versioned.inherited_gate(&BucketState::Active), versioned.gate);
+        assert_eq!(versioned.inherited_gate(&BucketState::Deleted), none);
+        assert_eq!(record(Gate::Open).inherited_gate(&BucketState::Active), none);
+    }
+
+    #[test]
+    fn record_is_replaced_only_if_the_survivors_contradict_it() {
+        let versioned = record(Gate::Enabled);
+        let survivors = Survivors {
+            gates: alloc::vec![versioned.gate],
+            ..Survivors::default()
+        };
+        assert_eq!(versioned.reconciled::<Sound>(&survivors), None);
+        assert_eq!(record(Gate::Open).reconciled::<Sound>(&survivors), Some(versioned));
+    }
+}

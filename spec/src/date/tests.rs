@@ -117,3 +117,15 @@ fn single_node_accepts_a_night_without_power() {
     let mut calendar = single_node(Record::at(TODAY - JUMP_MAX_US));
     assert_eq!(calendar.dates::<Sound>(now(TODAY, 0)), Dates::exact(TODAY));
 }
+
+#[test]
+fn reading_counts_only_if_it_was_requested_no_earlier_than_the_last_jump() {
+    let after_jump = now(TODAY + YEAR, SECOND);
+    for (sent_us, is_confirmed) in [(SECOND - 1, false), (SECOND, true)] {
+        let (mut calendar, wall_us) = (cluster_node(TODAY, &[None]), after_jump.wall_us);
+        calendar.on_reading::<Sound>(0, Some(Reading { wall_us, sent_us }), after_jump);
+        assert_eq!(calendar.jumped_us(), Some(SECOND));
+        let trust = calendar.dates::<Sound>(after_jump).trust;
+        assert_eq!(trust == Trust::Confirmed, is_confirmed, "{trust:?}");
+    }
+}

@@ -127,3 +127,11 @@ fn a_deletion_counts_only_gates_that_it_closed() {
         ListingStep::Overtaken
     );
 }
+
+#[test]
+fn run_of_tombstones_ends_at_a_live_row_or_at_its_limit() {
+    let mut run = Tombstones::default();
+    assert!(!run.try_add(b"a", &live(1, 1), 2));
+    let added = [b"b", b"c", b"d"].map(|key| run.try_add(key, &tombstone(1), 2));
+    assert_eq!((added, run.count), ([true, true, false], 2));
+}

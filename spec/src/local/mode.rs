@@ -134,3 +134,81 @@ impl<V> Report<V> {
             }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flaw::Sound;
+    use crate::register::tests::Text;
+    use crate::register::{Content, OpId};
+
+    const BALLOT: Stamp = Stamp::new(5, 1);
+
+    /// Whether a bounded, a session, an offline and a content-addressed read accept the report of a fresh and confirmed
+    /// value after this change.
+    fn accepted_after(token: Token, change: fn(&mut Report<Text>)) -> [bool; 4] {
+        let mut report = Report {
+            accepted: Some(Accepted {
+                ballot: BALLOT,
+                op: OpId::default(),
+                base: None,
+                content: Content::Value(Text("a")),
+            }),
+            is_confirmed: true,
+            staleness_ms: Some(10),
+            gate: Gate::Open,
+            agrees: None,
+        };
+        change(&mut report);
+        let max_stale_ms = 10;
+        let modes = [
+            Mode::Bounded { max_stale_ms },
+            Mode::Session { max_stale_ms, token },
+            Mode::Offline { max_stale_ms },
+            Mode::Immutable { max_stale_ms },
+        ];
+        modes.map(|mode| mode.accepts::<_, Sound>(&report))
+    }
+
+    #[test]
+    fn no_mode_accepts_a_stale_report_or_a_row_that_does_not_describe_its_key() {
+        let accepted = |change| accepted_after(Token::None, change);
+        assert_eq!(accepted(|_| ()), [true; 4]);
+        assert_eq!(accepted(|report| report.staleness_ms = Some(11)), [false; 4]);
+        assert_eq!(accepted(|report| report.staleness_ms = None), [false; 4]);
+        assert_eq!(accepted(|report| report.gate = Gate::Closed), [false; 4]);
+        assert_eq!(accepted(|report| report.gate = Gate::Enabled), [false; 4]);
+        assert_eq!(accepted(|report| report.agrees = Some(false)), [false; 4]);
+    }
+
+    #[test]
+    fn only_an_offline_read_accepts_an_unconfirmed_value_and_only_of_an_unconditional_write() {
+        let accepted = |change| accepted_after(Token::None, change);
+        assert_eq!(
+            accepted(|report| report.is_confirmed = false),
+            [false, false, true, false]
+        );
+        let proposal = accepted(|report| {
+            report.is_confirmed = false;
+            report.accepted.iter_mut().for_each(|row| row.base = Some(Stamp::ZERO));
+        });
+        assert_eq!(proposal, [false; 4]);
+    }
+
+    #[test]
+    fn session_and_content_addressed_reads_do_not_trust_a_missing_object() {
+        let accepted = |change| accepted_after(Token::None, change);
+        assert_eq!(accepted(|report| report.accepted = None), [true, false, true, false]);
+        let deleted = accepted(|report| (report.accepted.iter_mut()).for_each(|row| row.content = Content::Tombstone));
+        assert_eq!(deleted, [true, true, true, false]);
+    }
+
+    #[test]
+    fn session_read_accepts_no_value_older_than_its_token() {
+        let tokens = [Token::Ballot(BALLOT), Token::Ballot(Stamp::new(6, 1)), Token::Quorum];
+        assert_eq!(
+            tokens.map(|token| accepted_after(token, |_| ())[1]),
+            [true, false, false]
+        );
+    }
+}

@@ -126,3 +126,18 @@ fn a_comparison_covers_only_the_stable_keys_of_an_unchanged_fence() {
     assert_eq!(staleness(2, "a", 3), None);
     assert_eq!(staleness(3, "a", 2), None);
 }
+
+#[test]
+fn excerpt_keeps_the_confirmations_of_its_rows_from_both_generations() {
+    let mut ledger = Ledger::default();
+    ledger.confirm(row("old"), ballot(1));
+    compare(&mut ledger, 10);
+    for name in ["old", "new", "other"] {
+        ledger.record_change(&row(name), ballot(1));
+    }
+    ledger.confirm(row("new"), ballot(1));
+    let names = ["old", "new", "other"];
+    let excerpt = ledger.excerpt(&names.map(|name| (row(name), ballot(1))));
+    let is_confirmed = |name| excerpt.is_confirmed::<_, Sound>(&row(name), &value(1));
+    assert_eq!(names.map(is_confirmed), [true, true, false]);
+}

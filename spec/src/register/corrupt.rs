@@ -72,3 +72,37 @@ pub fn raised_ceiling<V: Value>(ceiling: Stamp, stored: &Cell<V>, headroom_us: u
 pub fn restores<V: Value>(stored: &Accepted<V>, offered: &Accepted<V>) -> bool {
     offered.content.is_whole() && offered.op == stored.op && offered.head().content == stored.head().content
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flaw::Sound;
+    use crate::register::OpId;
+    use crate::register::tests::Text;
+
+    fn value(op: u8, content: Content<Text>) -> Accepted<Text> {
+        Accepted {
+            ballot: Stamp::new(5, 1),
+            op: OpId([op; 16]),
+            base: None,
+            content,
+        }
+    }
+
+    #[test]
+    fn only_a_deletion_discards_a_version_and_only_if_its_sole_head_is_lost() {
+        let (live, tombstone) = (value(1, Content::Value(Text("a"))), value(1, Content::Tombstone));
+        let (deletion, discards) = (Request::Write(tombstone.clone()), discards_version::<Text, Sound>);
+        assert!(discards(&deletion, true, true));
+        assert!(!discards(&deletion, false, true) && !discards(&deletion, true, false));
+        assert!(!discards(&Request::Write(live), true, true));
+        assert!(!discards(&Request::WriteBack(tombstone), true, true));
+    }
+
+    #[test]
+    fn only_the_same_value_of_the_same_operation_restores_a_body() {
+        let text = |op, text| value(op, Content::Value(Text(text)));
+        assert!(restores(&text(1, "a"), &text(1, "a")));
+        assert!(!restores(&text(1, "a"), &text(2, "a")) && !restores(&text(1, "a"), &text(1, "b")));
+    }
+}

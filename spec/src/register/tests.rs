@@ -310,3 +310,34 @@ fn a_read_whose_quorum_changes_during_its_write_back_starts_again() {
     let done = read.on_reply(retry.round, NodeId(3), replicas.serve(NodeId(3), &retry.request));
     assert_eq!(done, Step::Done(ReadOutcome::Found(None)));
 }
+
+#[test]
+fn rejected_write_retries_above_the_highest_stamp_that_was_reported() {
+    let content = Content::Value(Text("a"));
+    let mut write = Write::<_, Sound>::new(WriteMode::Available, Replicas::sets(), op(1), content, u64::MAX);
+    write.start(stamp(1));
+    write.on_reply(1, NodeId(1), Reply::Nack { seen: stamp(9) });
+    let step = write.on_reply(1, NodeId(2), Reply::Nack { seen: stamp(5) });
+    assert_eq!(step, Step::Again { above: stamp(9) });
+}
+
+#[test]
+fn recheck_refuses_only_on_a_value_that_a_majority_holds() {
+    let rival = Accepted {
+        ballot: stamp(5),
+        op: op(2),
+        base: None,
+        content: Content::Value(Text("rival")),
+    };
+    let after_replies = |second: Option<Accepted<Text>>| {
+        let mut write = Conditional::<_, _, Sound>::new(Replicas::sets(), op(1), IfAbsent(Text("a")), u64::MAX);
+        write.start(stamp(1));
+        write.again(stamp(9));
+        let accepted = Some(rival.clone());
+        assert_eq!(write.on_reply(2, NodeId(1), Reply::Row { accepted }), Step::Wait);
+        write.on_reply(2, NodeId(2), Reply::Row { accepted: second })
+    };
+    let refused = ConditionalOutcome::Refused(Some(rival.clone()));
+    assert_eq!(after_replies(Some(rival.clone())), Step::Done(refused));
+    assert!(matches!(after_replies(None), Step::Ask(next) if matches!(next.request, Request::Prepare { .. })));
+}

@@ -38,6 +38,8 @@ mod report;
 mod request;
 mod row;
 mod store;
+#[cfg(test)]
+mod tests;
 
 pub use loaded::key_agrees;
 pub use outcome::{

@@ -66,3 +66,20 @@ impl Extended {
         same_base && digest(&self.document) == digest(document) && self.fields == *fields
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heads_differ_if_their_bases_or_fields_do() {
+        let row = |gate, field: &[u8]| Extended {
+            base: Base::Gate(gate),
+            document: None,
+            fields: BTreeMap::from([(1, Blob::from(field))]),
+        };
+        let open = row(Gate::Open, b"a");
+        assert!(open.has_same_head(&open.clone()));
+        assert!(!open.has_same_head(&row(Gate::Closed, b"a")) && !open.has_same_head(&row(Gate::Open, b"b")));
+    }
+}

@@ -350,3 +350,23 @@ impl Value for Row {
         self.gate().is_some() || self.fence().is_some()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shard::KeySpan;
+
+    #[test]
+    fn only_gates_and_fences_keep_their_stamps() {
+        let bucket = BucketId([1; 16]);
+        let fence = Fence {
+            bucket,
+            shard: bucket,
+            version: 1,
+            stable: KeySpan::EMPTY,
+            end: None,
+        };
+        assert!(Row::Gate(Gate::Closed).keeps_stamp() && Row::Fence(fence).keeps_stamp());
+        assert!(!Row::Name(BucketName { bucket }).keeps_stamp());
+    }
+}

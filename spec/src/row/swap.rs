@@ -123,4 +123,27 @@ mod tests {
         };
         assert!(not_matching.holds(Some("b")) && not_matching.holds(None) && !not_matching.holds(Some("a")));
     }
+
+    #[test]
+    fn any_of_several_etags_matches() {
+        let etags = Match::Etags(vec!["a".to_string(), "b".to_string()]);
+        assert!(etags.matches(Some("b")) && !etags.matches(Some("c")));
+    }
+
+    #[test]
+    fn swap_writes_only_if_its_guard_holds() {
+        let current = Accepted {
+            ballot: Default::default(),
+            op: OpId([1; 16]),
+            base: None,
+            content: Content::Value(Row::Gate(Default::default())),
+        };
+        let writes = |guard, current| {
+            let content = Content::Tombstone;
+            Swap { guard, content }.decide(current) == Decision::Write(Content::Tombstone)
+        };
+        assert!(writes(Guard::Absent, None) && !writes(Guard::Absent, Some(&current)));
+        assert!(writes(Guard::MadeBy(current.op), Some(&current)));
+        assert!(!writes(Guard::MadeBy(OpId([2; 16])), Some(&current)));
+    }
 }

@@ -277,3 +277,38 @@ fn omit_row_value<V: Shape>((key, stored): &(RowKey, Accepted<V>)) -> (RowKey, A
 fn omit_value<V: Shape>(stored: &Accepted<V>) -> Accepted<Omitted> {
     accepted(stored, &mut V::shape)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flaw::Sound;
+
+    #[test]
+    fn listing_records_each_reply_with_its_step() {
+        let sets = ReplicaSets::new(alloc::vec![(1..=3).map(NodeId).collect()]);
+        let mut listing = Listing::<RowKey, Row, Sound>::new(sets.clone(), ReplyFilter::All);
+        let mut run = ListingRun {
+            partition: Partition(0),
+            view: View::default(),
+            sets,
+            counted: ReplyFilter::All,
+            from: Vec::new(),
+            to: Vec::new(),
+            limit: 1,
+            events: Vec::new(),
+        };
+        let reply = Scanned {
+            rows: Vec::new(),
+            bound: None,
+            gate: Default::default(),
+        };
+        let (input, expected) = ((NodeId(1), reply.clone()), scanned(&reply));
+        let recorded = RecordsInput::<Listing<RowKey, Row, Sound>, _>::hear(&mut run, &input);
+        let step = listing.on_scanned(input.0, input.1);
+        RecordsInput::<Listing<RowKey, Row, Sound>, _>::note(&mut run, recorded, &step);
+        assert_eq!(
+            run.events,
+            [ListingEvent::Scanned(NodeId(1), expected, ListingStep::Wait)]
+        );
+    }
+}

@@ -67,3 +67,22 @@ impl Runs {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flaw::Sound;
+
+    #[test]
+    fn listing_resumes_where_the_shortest_run_ends() {
+        let key = |name: &str| Some(name.as_bytes().to_vec());
+        let runs = |versions, nulls, currents| Runs {
+            versions: key(versions).map(|key| Position { key, below: None }),
+            nulls: key(nulls),
+            currents: key(currents),
+        };
+        for runs in [runs("a", "b", "c"), runs("b", "a", "c"), runs("b", "c", "a")] {
+            assert_eq!(runs.first_key::<Sound>(), key("a").as_ref());
+        }
+    }
+}

@@ -18,6 +18,7 @@ use trellis_spec::layout::{
     Partition, View, apply_update, initial, successor,
 };
 use trellis_spec::listing::{Listing, ListingStep, Page, ReplyFilter, Scanned};
+use trellis_spec::machine::Machine;
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{Accepted, Cell, Content, Copied, OpId, Purpose, Request};
 use trellis_spec::row::{Address, BlockName, BlockReference, BucketId, BucketName, Row, VersionId};
@@ -246,7 +247,8 @@ proptest! {
             in_order.on_pulled(NodeId(*node), references.clone());
         }
         for (node, references) in shuffled.iter().chain(&shuffled) {
-            reordered.on_pulled(NodeId(*node), references.clone());
+            let is_complete = reordered.on((NodeId(*node), references.clone()));
+            prop_assert_eq!(is_complete, reordered.is_complete());
         }
         prop_assert_eq!(&in_order, &reordered);
         let has_majority = |set: &[u64]| set.iter().filter(|node| inputs.contains_key(node)).count() > 1;

@@ -129,3 +129,19 @@ fn purge_removes_only_items_of_old_tombstones() {
     let empty = Outcome::Found(Siblings::new(Vec::new()));
     assert_eq!(cluster.run(KEY, Command::Poll(token([1])), ALL), empty);
 }
+
+#[test]
+fn read_ends_once_a_quorum_has_its_offer_although_writes_continue() {
+    let mut read = Operation::<Bytes, Sound>::new(Command::Read(Audience::All), sets(ALL));
+    let response = |round, node, numbers: &[u64]| {
+        let values = numbers.iter().map(|number| value(*number, &[])).collect();
+        Input::Response(round, id(node), Response::Values(values))
+    };
+    for input in [Input::Start, response(1, 0, &[1]), response(1, 1, &[])] {
+        read.on(input);
+    }
+    assert!(matches!(read.on(Input::Timeout), Step::Send { round: 2, .. }));
+    assert_eq!(read.on(response(2, 0, &[1, 2])), Step::Wait);
+    let found = Outcome::Found(Siblings::new(vec![value(1, &[])]));
+    assert_eq!(read.on(response(2, 1, &[1, 3])), Step::Done(found));
+}

@@ -111,3 +111,14 @@ fn range_watch_counts_only_replicas_of_the_current_round() {
     watch.on(Input::Response(2, id(0), RangeReport::<Key, Bytes>::Watching));
     assert_eq!(at_deadline(watch), Step::Done(RangeOutcome::Unchanged));
 }
+
+#[test]
+fn marker_covers_exactly_the_unreturned_writes_that_every_responding_replica_had() {
+    let mut cluster = Cluster::default();
+    cluster.put(0, &value(1, &[]), ALL);
+    cluster.put(0, &value(2, &[]), &[0]);
+    let mut changes = Changes::since(Marker::default());
+    changes.add_page::<_, _, Sound>(&scan(&cluster, 5, &[0, 1]).unwrap());
+    let marker = changes.finish();
+    assert!(!marker.is_outdated_by([dot(1, 1)]) && marker.is_outdated_by([dot(1, 2)]));
+}

@@ -1,9 +1,11 @@
 //! Fixtures for the tests of [versioning](super): a payload with an inline body, and three replicas that respond
 //! immediately.
 
+mod abstention;
 mod delegation;
 mod lock;
 mod operation;
+mod page;
 mod replica;
 mod update;
 mod window;

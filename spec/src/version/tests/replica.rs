@@ -137,3 +137,13 @@ fn promise_for_a_missing_or_null_row_must_exceed_the_current_row() {
     }
     assert!(is_granted(&mut rows, &prepare(id(3), 7)));
 }
+
+#[test]
+fn current_row_accepts_a_legacy_version_without_creating_its_row() {
+    let legacy = Accepted {
+        content: Content::Value(Version::legacy(super::object("a"))),
+        ..tombstone(5)
+    };
+    let rows = rows_after(&[Request::Row(RowId::Current, register::Request::Write(legacy))]);
+    assert!(rows.current.accepted.is_some() && rows.versions.is_empty());
+}
