@@ -49,6 +49,7 @@ use items::listeners::Listeners;
 use placing::Uplink;
 use quorum::calls::Calls;
 pub use quorum::driver::AttemptResult;
+pub use quorum::replies::{ReplyTracker, RoundReply};
 pub use quorum::retry::Contention;
 use quorum::throttle::Throttle;
 use routing::place::Place;

@@ -8,6 +8,7 @@ mod common_amount;
 mod common_item_keys;
 mod common_limits;
 mod common_row_names;
+mod coordinator_replies;
 mod encodings;
 mod events;
 mod events_config;

@@ -22,7 +22,7 @@ use crate::inventory::misses::Miss;
 pub(in crate::coordinator) type Acks = BTreeMap<NodeId, Result<(), Miss>>;
 
 /// The reply of one replica in one round.
-pub(in crate::coordinator) struct RoundReply {
+pub struct RoundReply {
     pub round: u32,
     pub node: NodeId,
     pub reply: CallReply,
@@ -31,7 +31,7 @@ pub(in crate::coordinator) struct RoundReply {
 }
 
 impl RoundReply {
-    pub(in crate::coordinator) fn new(round: u32, node: NodeId, reply: CallReply, fault: Option<StorageFault>) -> Self {
+    pub fn new(round: u32, node: NodeId, reply: CallReply, fault: Option<StorageFault>) -> Self {
         RoundReply {
             round,
             node,
@@ -71,7 +71,7 @@ impl Rejections {
 
 /// The rejections and acknowledgements that one attempt has received.
 #[derive(Default)]
-pub(crate) struct ReplyTracker {
+pub struct ReplyTracker {
     round: u32,
     /// The number of rounds in which a replica may have stored a value.
     proposals: u32,
@@ -84,7 +84,7 @@ pub(crate) struct ReplyTracker {
     proposal: Option<(u32, Acks)>,
     pub gate: Gate,
     /// Whether a gate rejected a request that carried no value. Attempts ignore such a reply.
-    pub(in crate::coordinator) is_gated: bool,
+    pub is_gated: bool,
 }
 
 /// Whether a request carries a value.
@@ -96,7 +96,7 @@ pub(in crate::coordinator) fn proposes<V>(request: &Request<V>) -> bool {
 }
 
 impl ReplyTracker {
-    pub(in crate::coordinator) fn next_round(&mut self, round: u32, is_proposal: bool) {
+    pub fn next_round(&mut self, round: u32, is_proposal: bool) {
         self.round = round;
         if is_proposal {
             self.proposals += 1;
@@ -108,7 +108,7 @@ impl ReplyTracker {
     }
 
     /// Records a reply, and returns whether it contains an input for the attempt.
-    pub(in crate::coordinator) fn record(&mut self, received: &RoundReply) -> bool {
+    pub fn record(&mut self, received: &RoundReply) -> bool {
         let (round, node, call_reply) = (received.round, received.node, &received.reply);
         let proposal = self
             .proposal
@@ -141,7 +141,7 @@ impl ReplyTracker {
     }
 
     /// The last round that carried a value and the replies to it so far, if a majority has stored that value.
-    pub(crate) fn acknowledged(self, sets: &ReplicaSets) -> Option<(u32, Acks)> {
+    pub fn acknowledged(self, sets: &ReplicaSets) -> Option<(u32, Acks)> {
         let (round, acks) = self.proposal?;
         let vote = |node| match acks.get(&node) {
             Some(Ok(())) => Vote::Yes,
@@ -165,13 +165,13 @@ impl ReplyTracker {
 
     /// Whether further waiting is pointless. While all rejections are due to disks, the remaining replies still
     /// matter: they distinguish that cause from an unknown outcome.
-    pub(crate) fn should_give_up(&self, sets: &ReplicaSets) -> bool {
+    pub fn should_give_up(&self, sets: &ReplicaSets) -> bool {
         let may_be_full = self.proposals <= 1 && self.full == self.rejecting;
         self.is_quorum_impossible(sets) && (!may_be_full || self.is_full(sets))
     }
 
     /// Whether too many replicas have rejected the round for it to reach a quorum.
-    pub(in crate::coordinator) fn is_quorum_impossible(&self, sets: &ReplicaSets) -> bool {
+    pub fn is_quorum_impossible(&self, sets: &ReplicaSets) -> bool {
         let vote = |node| {
             if self.rejecting.contains(&node) {
                 Vote::No
