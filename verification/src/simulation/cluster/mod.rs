@@ -5,10 +5,10 @@
 
 mod clocks;
 mod impairments;
+mod machines;
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -42,7 +42,7 @@ use super::records::recording::Recording;
 use super::records::traffic::CountingService;
 use super::sabotage::{MessageSabotage, Sabotage};
 use super::shards::Balancers;
-use super::slot::{Machine, Process, Slot};
+use super::slot::{Process, Slot};
 
 /// The names under which the simulation records the events of the nodes.
 const NAMES: [&str; 10] = [
@@ -401,40 +401,6 @@ impl SimulatedCluster {
             self.counters.count("a corrupt layout record was restored");
         }
         (rows, open_report)
-    }
-
-    /// A snapshot of all disks of a node.
-    pub(super) fn snapshot(&self, index: usize) -> Machine {
-        self.slots[index].machine().snapshot()
-    }
-
-    /// Stops a node, and returns its disks to a snapshot.
-    pub(super) fn restore(&self, index: usize, snapshot: Machine) {
-        self.node(index).crash();
-        self.slots[index].install(snapshot);
-    }
-
-    /// Stops a node, and gives it a new identity and empty disks.
-    pub(super) fn replace_machine(&self, index: usize) {
-        self.node(index).crash();
-        self.install_new_machine(index);
-    }
-
-    fn install_new_machine(&self, index: usize) {
-        self.slots[index].replace_machine();
-        *self.slots[index].backup() = None;
-        if self.is_mixed {
-            self.row_disk(index).set_format(FIRST_FORMAT);
-        }
-    }
-
-    pub(crate) fn link_version(&self, index: usize) -> u16 {
-        self.slots[index].link_version.load(Ordering::Relaxed)
-    }
-
-    /// Sets the link version of a node for its next start.
-    pub(crate) fn set_link_version(&self, index: usize, version: u16) {
-        self.slots[index].link_version.store(version, Ordering::Relaxed);
     }
 
     /// Whether a node is up, and has learned that its peers reject its data as outdated, so that it must not serve.

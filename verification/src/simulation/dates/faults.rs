@@ -66,7 +66,8 @@ async fn inject_clock_error(world: &World) {
         });
         set_clock(world, node, years, crashes(50));
     }
-    sim.sleep(WRONG_MIN + sim.up_to(WRONG_EXTRA_MAX)).await;
+    sim.sleep(WRONG_MIN + sim.up_to(WRONG_EXTRA_MAX.min(world.params.fault_time / 2)))
+        .await;
     let start_others = || {
         for &node in down.iter().filter(|node| !cluster.is_up(**node)) {
             world.journal.log_fault(format!("node {node} starts again"));

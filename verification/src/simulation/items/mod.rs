@@ -6,7 +6,10 @@ mod replicas;
 
 use std::time::Duration;
 
+use trellis_node::store::ClusterStore;
 use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::store::items::{ItemStore, KeyRange};
 
 use super::World;
 use super::clients::session::{Session, WaitMode};
@@ -107,5 +110,20 @@ impl Items {
         problems
             .map(|problem| format!("{}\n{}", problem.description, reporter.faults_until(problem.time)))
             .collect()
+    }
+}
+
+/// The number and the total size of a bucket's live items, according to its index. Both are part of its usage.
+pub(super) async fn usage(store: &ClusterStore, bucket: &BucketInfo) -> Result<(u64, u64), StoreError> {
+    let (mut range, mut usage) = (KeyRange::default(), (0, 0));
+    loop {
+        let page = store.read_index(bucket, &range, 1000).await?;
+        for (_, counts) in page.entries {
+            usage = (usage.0 + counts.entries, usage.1 + counts.bytes);
+        }
+        range.start = page.next;
+        if range.start.is_none() {
+            return Ok(usage);
+        }
     }
 }

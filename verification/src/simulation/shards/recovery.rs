@@ -19,7 +19,7 @@ use super::{count_finished, permanent_buckets};
 use crate::simulation::clients::transient::bucket_name;
 use crate::simulation::cluster::Response;
 use crate::simulation::inspection::location::departed_row;
-use crate::simulation::{Feature, World};
+use crate::simulation::{Feature, World, items};
 
 /// The time allowed for the checks to pass. It is enough for several moves, and for anti-entropy repair to bring the
 /// last fence to every replica.
@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 struct Snapshot {
     bucket: BucketInfo,
     map: ShardMap,
-    /// The number of listed versions, and their total size.
+    /// The number of listed versions and K2V items, and their total size.
     listed: (u64, u64),
     usage: Option<Usage>,
 }
@@ -110,7 +110,7 @@ async fn check_bucket(world: &World, node: usize, name: &str) -> Result<(), Stri
     match usage.is_some_and(|usage| usage.is_exact && (usage.objects, usage.bytes) == listed) {
         true => Ok(()),
         false => Err(format!(
-            "node {node} lists {listed:?} versions and bytes in {name}, but reports {usage:?} under {map:?}"
+            "node {node} lists {listed:?} versions or items and bytes in {name}, but reports {usage:?} under {map:?}"
         )),
     }
 }
@@ -120,7 +120,10 @@ async fn snapshot(store: ClusterStore, name: BucketName) -> Result<Snapshot, Sto
     // This refreshes the node's cached map. The listing then stores the fences, by which the planner finds a small
     // bucket.
     let map = store.shard_map(&bucket).await?;
-    let (mut listed, mut next) = ((0, 0), Some(VersionBound::Key(Bound::Unbounded)));
+    let (mut listed, mut next) = (
+        items::usage(&store, &bucket).await?,
+        Some(VersionBound::Key(Bound::Unbounded)),
+    );
     while let Some(from) = next {
         let (prefix, limit) = (String::new(), 1000);
         let page = store

@@ -24,7 +24,7 @@ use crate::simulation::clients::session::{ObjectPath, WaitMode};
 use crate::simulation::cluster::Response;
 use crate::simulation::inspection::location::{current_map, is_unrouted};
 use crate::simulation::lifecycle::{self, EXPIRING};
-use crate::simulation::{Feature, World};
+use crate::simulation::{Feature, World, items};
 use crate::stored;
 
 /// The time that the garbage collectors need to remove an attempt log, the parts that it owns, and their blocks.
@@ -283,13 +283,19 @@ impl Verifier<'_> {
                 return Some(format!("node {node} stores the block {block}"));
             }
         }
-        let buckets: Vec<BucketInfo> = self.buckets.all().into_iter().cloned().collect();
-        let usage = cluster.send(0, None, |store| async move { Ok(store.usage(&buckets).await) });
-        let Response::Received(Ok(usage)) = usage.await else {
-            return Some("the usage is unavailable".to_owned());
-        };
-        let unused = usage.values().filter(|usage| (usage.objects, usage.bytes) == (0, 0));
-        (unused.count() != self.buckets.all().len()).then(|| format!("the usage is {usage:?}"))
+        for bucket in self.buckets.all().into_iter().cloned() {
+            let response = cluster.send(0, None, |store| async move {
+                let usage = store.usage(std::slice::from_ref(&bucket)).await.remove(&bucket.id);
+                Ok((usage, items::usage(&store, &bucket).await?))
+            });
+            let Response::Received(Ok((Some(usage), item_usage))) = response.await else {
+                return Some("the usage is unavailable".to_owned());
+            };
+            if (usage.objects, usage.bytes) != item_usage {
+                return Some(format!("the usage is {usage:?}, of which K2V items are {item_usage:?}"));
+            }
+        }
+        None
     }
 
     /// Deletes the buckets. The one that has K2V items must not count as empty.

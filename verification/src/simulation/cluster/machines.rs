@@ -1,0 +1,43 @@
+//! Changes of the machine in a position of the cluster, and of the version that it runs.
+
+use std::sync::atomic::Ordering;
+
+use super::SimulatedCluster;
+use crate::simulation::faults::older_peers::FIRST_FORMAT;
+use crate::simulation::slot::Machine;
+
+impl SimulatedCluster {
+    /// A snapshot of all disks of a node.
+    pub(in crate::simulation) fn snapshot(&self, index: usize) -> Machine {
+        self.slots[index].machine().snapshot()
+    }
+
+    /// Stops a node, and returns its disks to a snapshot.
+    pub(in crate::simulation) fn restore(&self, index: usize, snapshot: Machine) {
+        self.node(index).crash();
+        self.slots[index].install(snapshot);
+    }
+
+    /// Stops a node, and gives it a new identity and empty disks.
+    pub(in crate::simulation) fn replace_machine(&self, index: usize) {
+        self.node(index).crash();
+        self.install_new_machine(index);
+    }
+
+    pub(super) fn install_new_machine(&self, index: usize) {
+        self.slots[index].replace_machine();
+        *self.slots[index].backup() = None;
+        if self.is_mixed {
+            self.row_disk(index).set_format(FIRST_FORMAT);
+        }
+    }
+
+    pub(crate) fn link_version(&self, index: usize) -> u16 {
+        self.slots[index].link_version.load(Ordering::Relaxed)
+    }
+
+    /// Sets the link version of a node for its next start.
+    pub(crate) fn set_link_version(&self, index: usize, version: u16) {
+        self.slots[index].link_version.store(version, Ordering::Relaxed);
+    }
+}
