@@ -33,9 +33,21 @@ impl Coordinator {
         self.replica.dates().due_us
     }
 
-    /// The creation time of new data.
+    /// The current time, erring on the late side. It is that of the fastest peer while this node's clock is
+    /// unconfirmed, so new data takes its time from [`creation_ms`](Self::creation_ms) instead.
     pub fn creation_us(&self) -> u64 {
         self.replica.dates().creation_us
+    }
+
+    /// The creation time of new data, from which its age is counted. Fails like [`check_clock`](Self::check_clock). The
+    /// time is read after that check, because the clock can be confirmed while the check waits.
+    pub async fn creation_ms(&self) -> Result<u64, ClusterError> {
+        let dates = self.replica.dates();
+        if dates.trust.allows_writes() {
+            return Ok(dates.creation_us / 1000);
+        }
+        self.check_clock().await?;
+        Ok(self.creation_us() / 1000)
     }
 
     /// The latest time of a stamp that a correct clock may have issued.

@@ -35,9 +35,6 @@ pub trait CoordinatorExt {
     /// The time by which an irreversible action is [due](trellis_spec::date).
     fn due_ms(&self) -> u64;
 
-    /// The `Last-Modified` time of new data, from which its age is counted.
-    fn creation_ms(&self) -> u64;
-
     /// The deadline for proposing a row whose blocks are stored from now on. After it, the blocks may be collected
     /// unless the row refers to them. An earlier deadline lets the space be reclaimed sooner after an overwrite, so a
     /// body that is known to be small gets a short one.
@@ -65,10 +62,6 @@ impl CoordinatorExt for Coordinator {
 
     fn due_ms(&self) -> u64 {
         self.due_us() / 1000
-    }
-
-    fn creation_ms(&self) -> u64 {
-        self.creation_us() / 1000
     }
 
     fn until_us(&self, size: Option<u64>) -> u64 {

@@ -136,13 +136,15 @@ impl Objects {
             .set_stream(&stream)
             .and_then(|key| EnvelopeParams::new(key, stream));
         let StoredBody { body, digests } = ingest(&self.coordinator, &owner, text).await?;
-        let text = self.new_object(
-            &owner.row.key,
-            owner.version,
-            &metadata,
-            (body, &digests),
-            envelope_params,
-        );
+        let text = self
+            .new_object(
+                &owner.row.key,
+                owner.version,
+                &metadata,
+                (body, &digests),
+                envelope_params,
+            )
+            .await?;
         let info = ObjectInfo {
             checksum: digests.object_checksum(),
             ..self.envelopes.describe(&text, &[])

@@ -20,7 +20,8 @@ use super::locate::ObjectRef;
 use super::{Destination, Objects, OpenObject, Writer, attributes};
 use crate::body::share::{StoredRange, share};
 use crate::common::cause::ChangeCause;
-use crate::common::support::{CoordinatorExt, deadline_for};
+use crate::common::support::deadline_for;
+use crate::write_failed;
 
 impl OpenObject {
     /// Where a range of the object is stored, unless the object is encrypted.
@@ -74,7 +75,7 @@ impl Objects {
                 self.encryption_keys.admit_encrypted(&copy.metadata).await?;
                 let mut object = Object {
                     version: owner.version,
-                    modified_ms: self.coordinator.creation_ms(),
+                    modified_ms: self.coordinator.creation_ms().await.map_err(write_failed)?,
                     size: source.row.size,
                     etag: source.info.etag.as_str().to_owned(),
                     headers: attributes::to_headers(&copy.metadata),

@@ -52,6 +52,7 @@ use crate::encryption::keyring::EncryptionKeys;
 use crate::events::Notifier;
 use crate::versions::Versions;
 use crate::versions::reservation::take_reserved_stamp;
+use crate::write_failed;
 use annotation_rows::AnnotationRows;
 use authenticated::AuthenticatedBody;
 use envelope::{Envelope, EnvelopeParams, Envelopes};
@@ -161,17 +162,17 @@ pub struct Objects {
 
 impl Objects {
     /// Builds the row for the body of a single request. `row` is the key under which it will be written.
-    fn new_object(
+    async fn new_object(
         &self,
         row: &RowKey,
         version: VersionId,
         metadata: &Metadata,
         (body, digests): (Body, &Digests),
         envelope_params: Option<EnvelopeParams>,
-    ) -> Object {
+    ) -> Result<Object, StoreError> {
         let mut object = Object {
             version,
-            modified_ms: self.coordinator.creation_ms(),
+            modified_ms: self.coordinator.creation_ms().await.map_err(write_failed)?,
             size: digests.size,
             etag: digests.etag().as_str().to_owned(),
             headers: attributes::to_headers(metadata),
@@ -179,7 +180,7 @@ impl Objects {
         };
         self.envelopes
             .finish_object(row, &mut object, digests.object_checksum(), &[], envelope_params);
-        object
+        Ok(object)
     }
 
     /// Opens the object that was read from the row with the key `row_key`.
@@ -256,7 +257,9 @@ impl Objects {
             .and_then(|key| EnvelopeParams::new(key, stream));
         let StoredBody { body, digests } = ingest_or_share(&self.coordinator, owner, body, source).await?;
         let row = ObjectRef::current(bucket, key).envelope_row();
-        let object = self.new_object(&row, owner.version, &put.metadata, (body, &digests), envelope_params);
+        let object = self
+            .new_object(&row, owner.version, &put.metadata, (body, &digests), envelope_params)
+            .await?;
         let mut info = self
             .write_object(writer, bucket, key, object, &put.condition, &destination)
             .await?;

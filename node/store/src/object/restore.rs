@@ -15,7 +15,8 @@ use super::locate::{FoundVersion, ObjectRef};
 use super::{Destination, Objects, Writer, attributes, parts_of};
 use crate::body::download::PageReads;
 use crate::common::cause::ChangeCause;
-use crate::common::support::{CoordinatorExt, deadline_for};
+use crate::common::support::deadline_for;
+use crate::write_failed;
 
 impl Objects {
     /// Restores a version, if the condition holds for the current one. No block is read or written, and the object's
@@ -64,7 +65,10 @@ impl Objects {
                 .headers
                 .insert(Object::BODY_OWNER.to_owned(), hex(&object.body_owner().0));
         }
-        (object.version, object.modified_ms) = (owner.version, self.coordinator.creation_ms());
+        (object.version, object.modified_ms) = (
+            owner.version,
+            self.coordinator.creation_ms().await.map_err(write_failed)?,
+        );
         let description = self.envelopes.describe(&object, &parts);
 
         let cause = ChangeCause::Copy;

@@ -19,6 +19,7 @@ use crate::body::parts::{StoredPart, newest_part};
 use crate::common::support::CoordinatorExt;
 use crate::object::attributes;
 use crate::object::envelope::EnvelopeParams;
+use crate::write_failed;
 
 /// The number of parts that one manifest page lists.
 const PARTS_IN_PAGE: usize = 500;
@@ -84,7 +85,7 @@ impl Uploads {
         // Every completion of an upload uses the upload's ID as the version, so the parts are kept while it is current.
         let mut object = Object {
             version: VersionId(upload.id.0),
-            modified_ms: self.coordinator.creation_ms(),
+            modified_ms: self.coordinator.creation_ms().await.map_err(write_failed)?,
             size: assembly.size,
             etag: assembly.etag.as_str().to_owned(),
             headers: attributes::to_headers(&metadata),

@@ -98,7 +98,7 @@ impl Uploads {
         attributes::put_upload_checksum(&mut headers, request.checksum);
         let initiator = origin.caller.as_str().to_owned();
         let upload = Upload {
-            initiated_ms: self.coordinator.creation_ms(),
+            initiated_ms: self.coordinator.creation_ms().await.map_err(write_failed)?,
             initiator,
             headers,
             state: UploadState::Open,
@@ -201,7 +201,7 @@ impl Uploads {
         let (StoredBody { body, digests }, ()) = try_join(store_body, self.renew(&upload)).await?;
         let info = PartInfo::new(
             part.number,
-            Timestamp::from_ms(self.coordinator.creation_ms()),
+            Timestamp::from_ms(self.coordinator.creation_ms().await.map_err(write_failed)?),
             &digests,
         );
         let mut row = Part {

@@ -73,14 +73,10 @@ impl ItemClient<'_> {
         let Coordinator { env, dots, .. } = self.coordinator;
         let (place, is_insert) = (self.place(&write.key), write.content.is_some());
         let partition = place.partition;
+        let created_ms = self.coordinator.creation_ms().await.map_err(ItemError::Cluster)?;
         let value = write.current.get_or_insert_with(|| {
             let dot = dots.issue(partition, &write.key, is_insert, env);
-            Value::new(
-                dot,
-                &write.token,
-                write.content.clone(),
-                self.coordinator.creation_us() / 1000,
-            )
+            Value::new(dot, &write.token, write.content.clone(), created_ms)
         });
         let result = self
             .run(&write.key, place, Command::Write(value.clone()), None)

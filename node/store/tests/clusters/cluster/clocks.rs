@@ -21,7 +21,7 @@ use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::scan::UploadId;
 use trellis_s3api::store::versions::DeleteObject;
-use trellis_s3api::store::{CopyObject, NewUpload, ObjectStore, PartTarget};
+use trellis_s3api::store::{CopyObject, NewUpload, ObjectStore, PartTarget, PutObject};
 use trellis_spec::date::Trust;
 use trellis_storage::BlockName;
 use trellis_store::{ClusterStore, SecretWrapping};
@@ -455,5 +455,31 @@ fn object_written_while_a_single_node_was_behind_expires_on_time() {
         assert_eq!(cluster.get(0, "object").await, Ok(large(1)));
         simulation.sleep(2 * DAY).await;
         assert_eq!(cluster.get(0, "object").await, Err(StoreError::NoSuchKey));
+    });
+}
+
+#[test]
+fn a_write_that_waits_for_a_confirmed_clock_is_not_dated_by_a_wrong_peer() {
+    Simulation::run(1, |simulation| async move {
+        let mut cluster = start(&simulation, 3).await;
+        cluster.nodes[2].process.crash();
+        cluster.restart_with_clock(1, 40 * YEAR_US);
+        cluster.restart_with_clock(0, 0);
+        simulation.sleep(Duration::from_millis(300)).await;
+        assert!(!cluster.clock_trust(0).allows_writes());
+
+        let (store, bucket, origin, key) = (
+            cluster.nodes[0].store.clone(),
+            cluster.bucket.clone(),
+            origin(),
+            key("a"),
+        );
+        let put = store.put_object(&origin, &bucket, &key, PutObject::default(), Body::from_bytes(SMALL));
+        let confirm = async {
+            simulation.sleep(Duration::from_millis(300)).await;
+            cluster.restart_with_clock(2, 0);
+        };
+        let modified = tokio::join!(put, confirm).0.unwrap().modified;
+        assert!(modified.ms() <= cluster.nodes[0].process.env().clock.wall_us() / 1000);
     });
 }
