@@ -312,7 +312,7 @@ pub(super) static WORLDS: &[SweptWorld] = &[
     SweptWorld {
         name: "sole-replica",
         features: &[Corruption, Versions],
-        scripts: Scripts::Listed(|| (1..=3).flat_map(|replicas| multisets("IBH-", replicas)).collect()),
+        scripts: Scripts::Listed(sole_replica_scripts),
         options: &[],
         strategy: Strategy::BreadthFirst,
         is_kind_of: |size| matches!(size.particulars, WorldConfig::SoleReplica),
@@ -461,6 +461,14 @@ fn older_peer_scripts() -> Vec<String> {
     let writes = ["O", "V", "OO", "OV", "VO", "VV", "VD"].into_iter();
     let scripts = writes.flat_map(|writes| ["cl", "i"].map(|requests| format!("{writes} {requests}")));
     scripts.collect()
+}
+
+/// Up to three replicas, of which a majority received the write. Otherwise the write was not acknowledged, and settling
+/// the row may discard it.
+fn sole_replica_scripts() -> Vec<String> {
+    let scripts = (1..=3).flat_map(|replicas| multisets("IBH-", replicas));
+    let was_acknowledged = |script: &String| 2 * script.matches('-').count() < script.len();
+    scripts.filter(was_acknowledged).collect()
 }
 
 /// A restore with writes and starts, or any other events without a restore. A snapshot is detected only if the history

@@ -186,8 +186,14 @@ fn sweep_finds_each_missing_guard_without_its_script() {
         let (passed, text) = output_of(&[&["sweep"], &arguments[..]].concat());
         assert!(!passed && text.contains("VIOLATION in "), "{guard}: {text}");
         let (passed, text) = output_of(&["replay", file]);
-        std::fs::remove_file(file).unwrap();
         assert!(passed && text.contains("\nviolated: "), "{guard}: {text}");
+        // With the guard, the same steps are impossible or harmless.
+        let saved = std::fs::read_to_string(file).unwrap();
+        std::fs::write(file, saved.replace(&format!(" without a guard: {guard}"), "")).unwrap();
+        let (passed, text) = output_of(&["replay", file]);
+        std::fs::remove_file(file).unwrap();
+        let is_sound = (passed && !text.contains("\nviolated: ")) || text.contains("is not possible");
+        assert!(is_sound, "{guard}: {text}");
     }
 }
 

@@ -294,7 +294,7 @@ impl VersionWorld {
     pub(super) fn change_view(&self, state: &mut State, op: usize, view: View) {
         if let Progress::Running(coordinator) = &mut state.calls[op].progress {
             Arc::make_mut(coordinator).view = view;
-            self.input(state, op, Input::View(view.sets()));
+            self.input(state, op, Input::View(self.quorum(op, view.sets())));
         }
     }
 

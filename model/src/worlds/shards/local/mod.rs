@@ -80,7 +80,8 @@ impl Replica {
 impl StepContext<'_> {
     /// Records that the actor's operation has a definite result.
     pub(super) fn complete(&mut self, token: Option<(Row, Token)>) {
-        if self.world.setup.local.is_some() {
+        // The collector's inquiry is not part of the history.
+        if self.world.setup.local.is_some() && self.actor < self.world.operations() {
             self.state.completions.push(Completion { op: self.actor, token });
         }
     }
