@@ -23,7 +23,7 @@ pub(super) fn claim() -> Claim {
                    rows of the key. It stores no departed row, no value without its body and no stamp far ahead of its \
                    clock, and serves no request under a rival layout.",
         source: "own",
-        sizes: vec![size("marks", 1), size("corruption", 2), size("input", 3)],
+        sizes: vec![size("marks", 1_147), size("corruption", 169), size("input", 42)],
         mutants: vec![
             mutant(Flaw::VersionedRowChangedAlone, "marks"),
             mutant(Flaw::ChangedKeyUnmarked, "marks"),
