@@ -217,25 +217,21 @@ async fn fault_phase(world: &World, workloads: &Workloads) -> bool {
     let outage = (workloads.reads.as_ref()).zip(params.local_reads.filter(|reads| reads.has_outage));
     let outage_time = outage.map_or(Duration::ZERO, |(_, reads)| reads::outage::duration(reads));
     let random_until = sim.now() + head_start + outage_time + params.fault_time;
-    let until = random_until + snapshots::DURATION * u32::from(params.has(Feature::Snapshots));
+    let is_restored_under_load = params.has(Feature::Snapshots) && sim.percent(50);
+    let until = random_until + snapshots::DURATION * u32::from(is_restored_under_load);
 
-    let clients_finished = Cell::new(false);
-    let clients = async {
-        let transfers = (params.pace == Pace::Uplinks).then(|| uplinks::transfer_during_faults(world, until));
-        tokio::join!(Box::pin(workloads.run(until)), if_any(transfers));
-        clients_finished.set(true);
-    };
+    let transfers = (params.pace == Pace::Uplinks).then(|| uplinks::transfer_during_faults(world, until));
     let faults = async {
         sim.sleep(head_start).await;
         if_any(outage.map(|(workload, reads)| reads::outage::run(workload, reads))).await;
         inject::run(world, random_until).await;
-        if !params.has(Feature::Snapshots) {
-            return true;
+        if is_restored_under_load {
+            let layouts = params.has(Feature::Layouts).then(|| relayout::run(world, until));
+            tokio::join!(Box::pin(snapshots::run(world, true)), if_any(layouts));
         }
-        let layouts = params.has(Feature::Layouts).then(|| relayout::run(world, until));
-        tokio::join!(Box::pin(snapshots::run(world, &clients_finished)), if_any(layouts)).0
     };
-    tokio::join!(clients, faults).1
+    tokio::join!(Box::pin(workloads.run(until)), if_any(transfers), faults);
+    !params.has(Feature::Snapshots) || is_restored_under_load || Box::pin(snapshots::run(world, false)).await
 }
 
 /// Checks the histories, and collects the violations of the run.

@@ -4,7 +4,7 @@
 //! *witnesses*, which have seen the node's newer state. The node restarts many times, while any of its peers are down.
 //!
 //! While no witness is reachable, the node and the unaware peers may form a majority with stale data. A run that
-//! includes this case lets its clients finish first, and checks only that the node is rejected once a witness returns. In all other runs, no client may
+//! includes this case has no clients at that time, and checks only that the node is rejected once a witness returns. In all other runs, no client may
 //! notice anything.
 
 use std::cell::Cell;
@@ -48,10 +48,15 @@ struct Restore<'a> {
 }
 
 /// Restores the victim from a snapshot, and replaces it once it has been rejected. Returns whether the data of the
-/// cluster can still be checked.
-pub(super) async fn run(world: &World, clients_finished: &Cell<bool>) -> bool {
+/// cluster can still be checked. If no clients run meanwhile, the snapshot misses so few commits that restarts can make
+/// up for them.
+pub(super) async fn run(world: &World, has_clients: bool) -> bool {
     let (sim, params) = (&world.sim, &world.params);
     inject::heal(world);
+    if !has_clients {
+        // The nodes repair what they have missed.
+        sim.sleep(STATUS_EXCHANGE_TIME).await;
+    }
     let restore = Restore::new(world);
     if !Box::pin(restore.restore_snapshot()).await {
         return true;
@@ -59,10 +64,7 @@ pub(super) async fn run(world: &World, clients_finished: &Cell<bool>) -> bool {
     // An older peer detects a snapshot only by the length of the log.
     let may_grow = (0..params.nodes).all(|node| world.cluster.link_version(node) == VERSION);
     let has_only_objects = params.features.iter().all(|feature| *feature > Feature::WrongClocks);
-    let is_unnoticed = may_grow && has_only_objects && !restore.unaware.is_empty() && sim.percent(30);
-    while is_unnoticed && !clients_finished.get() {
-        sim.sleep(RESTART_PAUSE_MAX).await;
-    }
+    let is_unnoticed = !has_clients && may_grow && has_only_objects && !restore.unaware.is_empty() && sim.percent(30);
     if is_unnoticed || may_grow && restore.has_crashes() && sim.percent(60) {
         Box::pin(restore.run_without_witnesses(is_unnoticed)).await;
     }

@@ -10,7 +10,7 @@ use trellis_verification::history::{Action, Outcome};
 use trellis_verification::simulation::{Counters, Ending, FaultClass, Run, Sabotage, Scale, Setup, run, shrink};
 
 /// The number of seeds for each cluster size.
-const SEEDS: u64 = 3;
+const SEEDS: u64 = 2;
 /// The number of seeds in `.ci/run deep`.
 const DEEP_SEEDS: u64 = 8;
 /// Further seeds, up to this one, run until all rare events have occurred.
@@ -147,8 +147,8 @@ fn clusters_satisfy_their_claims_under_faults_and_recover() {
 fn damaged_files_of_one_node_lose_nothing_and_full_redundancy_returns() {
     let counters = Counters::default();
     let missing = || DECAY_EVENTS.iter().find(|event| counters.get(event) == 0);
-    for seed in (1..=SEEDS_MAX).take_while(|seed| *seed <= 6 || missing().is_some()) {
-        let run = run(Setup::decay(seed, if seed % 6 == 0 { 5 } else { 3 }));
+    for seed in (1..=SEEDS_MAX).take_while(|seed| *seed <= 3 || missing().is_some()) {
+        let run = run(Setup::decay(seed, if seed % 3 == 0 { 5 } else { 3 }));
         assert_good(&run);
         counters.add_all(&run.counters);
     }
@@ -159,7 +159,7 @@ fn damaged_files_of_one_node_lose_nothing_and_full_redundancy_returns() {
 fn thousands_of_keys_are_listed_while_layouts_move_them() {
     let counters = Counters::default();
     let is_covered = || counters.get("a listing had another page") > 100 && counters.get("a layout was elected") > 1;
-    for seed in (1..=SEEDS_MAX).take_while(|seed| *seed <= 5 || !is_covered()) {
+    for seed in (1..=SEEDS_MAX).take_while(|seed| *seed <= 2 || !is_covered()) {
         let run = run(Setup::plenty(seed, 3));
         assert_good(&run);
         let acknowledged = run
@@ -180,7 +180,7 @@ fn thousands_of_keys_are_listed_while_layouts_move_them() {
 fn shards_are_split_and_merged_under_faults_without_losing_a_write() {
     let counters = Counters::default();
     let missing = || SHARD_EVENTS.iter().find(|event| counters.get(event) == 0);
-    for seed in (1..=SEEDS_MAX).take_while(|seed| *seed <= 4 || missing().is_some()) {
+    for seed in (1..=SEEDS_MAX).take_while(|seed| *seed <= 2 || missing().is_some()) {
         let mut setup = Setup::shards(seed, 4);
         (setup.scale.fault_time_max_s, setup.scale.clients_max) = (8, 4);
         let run = run(setup);

@@ -5,6 +5,7 @@
 mod busy;
 mod clusters;
 mod dates_and_snapshots;
+mod features;
 mod k2v;
 mod reads;
 mod scenarios;

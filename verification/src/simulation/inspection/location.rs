@@ -7,9 +7,10 @@
 use trellis_node::cluster::{LayoutSnapshot, decode, shard_map_in};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::flaw::Sound;
-use trellis_spec::layout::{Layout, Partition};
+use trellis_spec::layout::{Layout, LayoutVersion, Partition};
+use trellis_spec::recovery::damaged_partitions;
 use trellis_spec::register::Cell;
-use trellis_spec::row::{Address, BucketId, Placement, Row, RowKey};
+use trellis_spec::row::{Address, BlockName, BucketId, Placement, Row, RowKey};
 use trellis_spec::shard::{Fence, ShardMap, object_key_of, relocate, shard_of_row};
 
 use super::disks::{cell, cells, layout_state};
@@ -86,10 +87,26 @@ pub(crate) fn departed_row(world: &World, node: usize) -> Option<RowKey> {
         let (partition, entered, row) = stored::parse(&storage_key)?;
         let fence = cell(world, node, partition, entered, &Fence::key(shard_of_row(&row)?))?;
         let departed = live(&fence)?.fence()?.removable_keys::<Sound>()?;
-        let is_current = state.peer.knowledge.entered(state.peer.me, partition) == Some(entered);
+        let is_current = state.peer.knowledge.entered(state.peer.me, partition) == Some(entered)
+            && !is_retained(world, node, partition);
         let has_value = decode::<Cell<Row>>(&value).ok()?.accepted.is_some();
         (is_current && has_value && departed.contains(&object_key_of(&row))).then_some(row)
     })
+}
+
+/// Whether a node keeps a partition's data permanently, as the former owner of a partition that a forced layout may have
+/// damaged (docs/design/forced-layouts.md).
+pub(crate) fn is_retained(world: &World, node: usize, partition: Partition) -> bool {
+    layout_state(world, node).is_some_and(|state| {
+        let (knowledge, me) = (&state.peer.knowledge, state.peer.me);
+        let is_owner = knowledge.newest().is_some_and(|layout| layout.holds(me, partition));
+        !is_owner && damaged_partitions(knowledge, LayoutVersion::default()).contains(&partition)
+    })
+}
+
+/// Like [`is_retained`], for the partition of a block.
+pub(crate) fn is_block_retained(world: &World, node: usize, block: &BlockName) -> bool {
+    is_retained(world, node, world.cluster.first_layout().block_partition_of(&block.0))
 }
 
 fn live(cell: &Cell<Row>) -> Option<&Row> {

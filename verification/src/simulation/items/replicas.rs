@@ -8,6 +8,7 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::quorum::majority;
 
 use crate::simulation::World;
+use crate::simulation::inspection::location::is_retained;
 use crate::stored::{self, ItemValue};
 
 /// The time allowed for convergence. It is longer than several rounds of anti-entropy and purging.
@@ -54,7 +55,9 @@ fn differences(world: &World, bucket: &BucketInfo) -> Vec<Difference> {
         let knowledge = layouts.knowledge();
         let layout = knowledge.newest().expect("every node has a layout");
         let stored = stored::item_values(&*rows, &knowledge, cluster.id(node_index)).expect("the disks work again");
-        for value in stored.into_iter().filter(|value| value.key.starts_with(&bucket.id.0)) {
+        let is_checked =
+            |value: &ItemValue| value.key.starts_with(&bucket.id.0) && !is_retained(world, node_index, value.partition);
+        for value in stored.into_iter().filter(is_checked) {
             let replicas = layout.replicas(value.partition).into_iter();
             let difference = values.entry(value.clone()).or_insert_with(|| Difference {
                 value,

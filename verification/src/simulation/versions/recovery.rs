@@ -13,7 +13,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::lock::{Bypass, LockChange};
 use trellis_s3api::store::ObjectStore;
 use trellis_spec::register::Cell;
-use trellis_spec::row::{BlockReference, Row};
+use trellis_spec::row::{BlockName, BlockReference, Row};
 use trellis_spec::shard::{ShardMap, shard_of_row};
 
 use super::buckets::{Buckets, LIFECYCLE_ACTIONS, OPERATOR};
@@ -22,7 +22,7 @@ use super::{Requester, Workload};
 use crate::history::versions::{Id, Outcome};
 use crate::simulation::clients::session::{ObjectPath, WaitMode};
 use crate::simulation::cluster::Response;
-use crate::simulation::inspection::location::{current_map, is_unrouted};
+use crate::simulation::inspection::location::{current_map, is_block_retained, is_retained, is_unrouted};
 use crate::simulation::lifecycle::{self, EXPIRING};
 use crate::simulation::{Feature, World, items};
 use crate::stored;
@@ -259,7 +259,9 @@ impl Verifier<'_> {
                 .scan(&[stored::ROWS], &[stored::ROWS + 1], usize::MAX)
                 .ok()?;
             for (storage_key, value) in rows.value {
-                let key = stored::parse(&storage_key).map(|(.., key)| key).unwrap_or_default();
+                let row =
+                    stored::parse(&storage_key).filter(|(partition, ..)| !is_retained(self.world, node, *partition));
+                let key = row.map(|(.., key)| key).unwrap_or_default();
                 let accepted = decode::<Cell<Row>>(&value).ok().and_then(|cell| cell.accepted);
                 let is_object = key.first().is_some_and(|table| OBJECT_TABLES.contains(table)) && is_own(&key);
                 // The destination of an abandoned move keeps its copies if its last fence never arrived.
@@ -276,10 +278,14 @@ impl Verifier<'_> {
                 (cluster.row_store(node)?).scan(&[stored::REFERENCES], &[stored::REFERENCES + 1], usize::MAX);
             let references = references.ok()?.value.into_iter();
             let mut references = references.filter_map(|(_, value)| decode::<BlockReference>(&value).ok());
-            if let Some(reference) = references.find(|reference| is_own(&reference.owner.key)) {
+            let is_collected = |block: &BlockName| !is_block_retained(self.world, node, block);
+            if let Some(reference) =
+                references.find(|reference| is_own(&reference.owner.key) && is_collected(&reference.block))
+            {
                 return Some(format!("node {node} stores {reference:?}"));
             }
-            if is_alone && let Some(block) = cluster.blocks(node)?.list(None, 1).await.ok()?.found.first() {
+            let blocks = cluster.blocks(node)?.list(None, usize::MAX).await.ok()?.found;
+            if let Some(block) = blocks.iter().find(|block| is_alone && is_collected(block)) {
                 return Some(format!("node {node} stores the block {block}"));
             }
         }
