@@ -250,15 +250,14 @@ pub(super) fn s4() -> Claim {
         ),
     ];
     sizes.extend(walked.into_iter().flatten());
-    // Without their guards, these fail only once in thousands of walks. The small sizes include the seeds of the
-    // mutants.
+    // Without their guards, these fail only once in thousands of walks. The small size includes the seed of its
+    // mutant. The sweep also searches the shorter script.
     let deep = |world, seed, walks, states| size(world, Search::Biased { seed, walks }, Some(states));
     let long = |world, states| Size {
         about: "long walks",
         ..large(deep(world, 20_000, 100_000, states))
     };
     sizes.extend([
-        deep(stale_put, 0, 5_000, 40_608),
         long(stale_put, 455_860),
         deep(stale_write_back, 10_000, 5_000, 61_855),
         long(stale_write_back, 972_719),

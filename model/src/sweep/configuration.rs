@@ -4,7 +4,7 @@ use std::fmt::{self, Display, Formatter};
 use std::sync::LazyLock;
 
 use super::case::{Case, MAX_OPERATIONS, RemovedGuard};
-use super::feature::{Feature, Features, Settings};
+use super::feature::{Feature, Features, Setting, Settings};
 use super::scripts::sequences;
 use super::worlds::{Scripts, Strategy, SweptWorld, WORLDS, Word};
 use crate::claim::{Size, Subject};
@@ -89,9 +89,21 @@ fn scripts_of(world: &SweptWorld) -> Vec<Script> {
             scripts.extend(preludes.iter().map(script));
         }
     }
-    // The world of recovery identifies the deletion of a bucket by a constant, so it supports only one.
-    scripts.retain(|script| world.name != "recovery" || script.text.matches("DROP").count() <= 1);
     scripts
+}
+
+/// Whether a world has the rules for a combination.
+fn is_supported(world: &SweptWorld, script: &Script, settings: Settings) -> bool {
+    let deletions = || script.text.matches("DROP").count();
+    match world.name {
+        // A force can lose a closed gate. Only `recovery` has the rule that then stops the deletion.
+        "rows" if settings.has(Setting::MajorityLost) || settings.has(Setting::MajorityReplaced) => deletions() == 0,
+        // The deletion has a constant ID.
+        "recovery" => deletions() <= 1,
+        // With this option, replicas reject no older view, and the new owner serves without its gate.
+        "legacy-versions" => !settings.has(Setting::TwoLayouts),
+        _ => true,
+    }
 }
 
 impl Configuration {
@@ -104,7 +116,8 @@ impl Configuration {
             let combinations = Settings::combinations(world.options);
             for script in scripts.iter().filter(|script| script.operations <= max_operations) {
                 let case = |settings: &Settings| Configuration::Combined(world, script, *settings);
-                cases.extend(combinations.iter().map(case));
+                let supported = (combinations.iter()).filter(|settings| is_supported(world, script, **settings));
+                cases.extend(supported.map(case));
             }
         }
         cases

@@ -12,7 +12,6 @@ use super::run;
 
 /// The guards that protect against combinations of features, and that the sweep finds within a second or two.
 const SHALLOW_GUARDS: &[&str] = &[
-    "compared-tombstone-confirmed",
     "deletes-before-reconciliation",
     "absence-spans-force",
     "lost-fence-not-restored",
@@ -59,6 +58,7 @@ const SHALLOW_GUARDS: &[&str] = &[
 /// Such guards whose violations are rare. They are searched only if `DEEP_TESTS` is set.
 const DEEP_GUARDS: &[&str] = &[
     "opens-before-gates",
+    "compared-tombstone-confirmed",
     "write-back-follows-force",
     "closed-gate-promises",
     "writes-before-reconciliation",

@@ -167,6 +167,7 @@ impl World {
             for key in (0..self.script.keys()).map(Key) {
                 let replica = &state.columns[column];
                 if let Some(tombstone) = tombstone_ballot(&replica.rows[usize::from(key.0)])
+                    && is_durable(replica, key)
                     && let Err(position) = replica.past_tombstones.binary_search(&(key, tombstone))
                 {
                     state.column(column).past_tombstones.insert(position, (key, tombstone));
@@ -206,10 +207,12 @@ impl World {
         Some((Cell::default(), floor))
     }
 
-    /// The ballot that a replica reports for a row.
+    /// The ballot that a replica reports for a row. Like every reply, a report waits until its contents are durable.
     fn reported_ballot(&self, replica: &Column, key: Key) -> Stamp {
         let cell = &replica.rows[usize::from(key.0)];
-        if self.protocol.lacks(Flaw::FloorTakenForReport) {
+        if !is_durable(replica, key) {
+            Stamp::ZERO
+        } else if self.protocol.lacks(Flaw::FloorTakenForReport) {
             cell.ballot_or_floor(replica.floor)
         } else {
             tombstone::report(cell)
@@ -236,4 +239,13 @@ impl World {
             .collect();
         state.reports = usable;
     }
+}
+
+/// Whether a row and the replica's view would survive a crash.
+fn is_durable(replica: &Column, key: Key) -> bool {
+    let row = usize::from(key.0);
+    replica.durable.get(row).is_none_or(|cell| *cell == replica.rows[row])
+        && replica
+            .durable_seat
+            .is_none_or(|layout_state| layout_state == replica.seat)
 }
