@@ -209,8 +209,8 @@ async fn run_workload(setup: Setup, simulation: Simulation, world: World) -> Run
 }
 
 /// Runs the clients while faults are injected. The outage of local reads and the restore of a snapshot control the
-/// links and processes themselves, so they precede and follow the random faults. Returns whether the data of the cluster
-/// can still be checked.
+/// links and processes themselves, so they precede and follow the random faults. Returns whether the data of the
+/// cluster can still be checked.
 async fn fault_phase(world: &World, workloads: &Workloads) -> bool {
     let (sim, params) = (&world.sim, &world.params);
     let head_start = dates::HEAD_START * u32::from(workloads.dates.is_some());

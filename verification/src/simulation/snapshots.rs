@@ -4,8 +4,8 @@
 //! *witnesses*, which have seen the node's newer state. The node restarts many times, while any of its peers are down.
 //!
 //! While no witness is reachable, the node and the unaware peers may form a majority with stale data. A run that
-//! includes this case has no clients at that time, and checks only that the node is rejected once a witness returns. In all other runs, no client may
-//! notice anything.
+//! includes this case has no clients at that time, and checks only that the node is rejected once a witness returns. In
+//! all other runs, no client may notice anything.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -64,7 +64,7 @@ pub(super) async fn run(world: &World, has_clients: bool) -> bool {
     // An older peer detects a snapshot only by the length of the log.
     let may_grow = (0..params.nodes).all(|node| world.cluster.link_version(node) == VERSION);
     let has_only_objects = params.features.iter().all(|feature| *feature > Feature::WrongClocks);
-    let is_unnoticed = !has_clients && may_grow && has_only_objects && !restore.unaware.is_empty() && sim.percent(30);
+    let is_unnoticed = !has_clients && may_grow && has_only_objects && !restore.unaware.is_empty() && sim.percent(50);
     if is_unnoticed || may_grow && restore.has_crashes() && sim.percent(60) {
         Box::pin(restore.run_without_witnesses(is_unnoticed)).await;
     }

@@ -54,6 +54,7 @@ pub(super) fn adjust(sim: &SimHandle, params: &mut Params) {
         blocks_in_flight_bytes: *sim.pick(&[4, 64]) * BLOCK_BYTES,
         download_ahead_bytes: *sim.pick(&[4, 64]) * BLOCK_BYTES,
         linger_bytes: *sim.pick(&[2, 32]) * BLOCK_BYTES,
+        clock_skew_max_ms: defaults.clock_skew_max_ms,
         upload_least_s: defaults.upload_least_s,
         upload_valid_s: defaults.upload_valid_s,
         ..params.limits.clone()

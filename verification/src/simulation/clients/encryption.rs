@@ -1,5 +1,5 @@
-//! Encrypts and decrypts objects, as the S3 server does with SSE-S3. In that mode, the ETag is that of the plaintext, so
-//! the history is the same as without encryption.
+//! Encrypts and decrypts objects, as the S3 server does with SSE-S3. In that mode, the ETag is that of the plaintext,
+//! so the history is the same as without encryption.
 
 use trellis_node::store::{ClusterStore, OpenObject};
 use trellis_s3api::bucket::BucketInfo;

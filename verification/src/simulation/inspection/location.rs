@@ -94,8 +94,8 @@ pub(crate) fn departed_row(world: &World, node: usize) -> Option<RowKey> {
     })
 }
 
-/// Whether a node keeps a partition's data permanently, as the former owner of a partition that a forced layout may have
-/// damaged (docs/design/forced-layouts.md).
+/// Whether a node keeps a partition's data permanently, as the former owner of a partition that a forced layout may
+/// have damaged (docs/design/forced-layouts.md).
 pub(crate) fn is_retained(world: &World, node: usize, partition: Partition) -> bool {
     layout_state(world, node).is_some_and(|state| {
         let (knowledge, me) = (&state.peer.knowledge, state.peer.me);

@@ -1,4 +1,5 @@
-//! Sends the listings and searches of the [versioned workload](super), and records each page for the keys that it covers.
+//! Sends the listings and searches of the [versioned workload](super), and records each page for the keys that it
+//! covers.
 
 use std::ops::Bound;
 
