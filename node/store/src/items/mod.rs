@@ -34,6 +34,8 @@ use crate::{ClusterStore, read_failed, write_failed};
 
 /// The number of writes of one batch that are in flight at a time.
 const CONCURRENT_WRITES: usize = 1_000;
+/// The number of items that a batch reads at a time to find the space that it frees. Each can have megabytes.
+const CONCURRENT_READS: usize = 32;
 /// The number of times that a write is sent if it encounters the gates of a deletion that then fails.
 const GATED_ATTEMPTS: usize = 3;
 /// The number of locks that the buckets which have almost reached their quota share.
@@ -164,7 +166,7 @@ impl Items {
         };
         let reads: Vec<_> = replaced.into_iter().map(effect).collect();
         let effects = stream::iter(reads)
-            .buffer_unordered(CONCURRENT_WRITES)
+            .buffer_unordered(CONCURRENT_READS)
             .try_collect::<Vec<(u64, u64)>>();
         let effects = self.check_read(bucket, client, effects.await).await?;
         Ok(Usage {
