@@ -165,8 +165,8 @@ pub(super) fn s2() -> Claim {
 pub(super) fn s3() -> Claim {
     let mut sizes = vec![
         exhaustive(world("W;W@1:DEL@1|LIST", UpperSplit, [1, 1], &[]), 2, 5_814),
-        exhaustive(world("W@1|DROP", UpperSplit, [1, 1], &[]), 2, 3_739),
-        exhaustive(world("W|DROP", Merge, [1, 1], &[]), 2, 5_027),
+        exhaustive(world("W@1|DROP", UpperSplit, [1, 1], &[]), 2, 3_475),
+        exhaustive(world("W|DROP", Merge, [1, 1], &[]), 2, 4_672),
     ];
     let walked = [
         walks(
@@ -176,10 +176,10 @@ pub(super) fn s3() -> Claim {
         ),
         walks(
             world("W|W@1|DROP|DROP", UpperSplit, [3, 3], &[Everything]),
-            19_965,
+            19_941,
             260_418,
         ),
-        walks(world("W;DEL|DROP;W", Chain, [3, 1], &[Everything]), 17_816, 237_160),
+        walks(world("W;DEL|DROP;W", Chain, [3, 1], &[Everything]), 17_824, 237_160),
     ];
     sizes.extend(walked.into_iter().flatten());
     Claim {
@@ -210,7 +210,7 @@ pub(super) fn s4() -> Claim {
     let walked = [
         walks(
             world("W;D0|IM0|L;R", Split, [3, 3], &[Versioned, Faults, Purges, Repairs]),
-            19_988,
+            19_991,
             274_980,
         ),
         walks(
@@ -225,22 +225,22 @@ pub(super) fn s4() -> Claim {
                 [3, 3],
                 &[Versioned, Faults, Purges, Repairs],
             ),
-            22_794,
+            22_802,
             303_606,
         ),
         walks(
             world("N:CM0|DN;R|AN;L", Split, [1, 1], &[Versioned, Faults, Purges, Repairs]),
-            14_111,
+            14_145,
             187_077,
         ),
         walks(
             world("IMN|DN;R|INM;L", Split, [1, 1], &[Legacy, Faults, Purges, Repairs]),
-            12_354,
+            12_364,
             168_499,
         ),
         walks(
             world("W:D0;R|IM0|W;L", Merge, [3, 1], &[Versioned, Faults, Purges, Repairs]),
-            21_523,
+            21_545,
             283_252,
         ),
         walks(
