@@ -95,7 +95,7 @@ impl Coordinator {
     ) -> AttemptResult<M::Outcome> {
         let mut timeout = timeout.map(|timeout| self.env.clock.sleep(timeout));
         let mut machine = Traced::<M>::new(self.replica.recorder(), &place, argument);
-        let (mut quorum, mut current) = (Quorum::new(self, place), None);
+        let (mut quorum, mut current) = (Quorum::new(self, place), None::<Round>);
         let mut step = machine.on(Input::Start);
         let outcome = loop {
             let round = match (step, &mut current) {
@@ -136,6 +136,7 @@ impl Coordinator {
             };
             step = input.map_or(Step::Wait, |input| machine.on(input));
         };
+        let is_item_full = current.as_ref().is_some_and(|round| round.rejections > 0);
         let mut is_rejected_by_all = false;
         if let Some(round) = current.as_mut().filter(|_| M::is_item_full(&outcome)) {
             is_rejected_by_all = Box::pin(self.await_rejections(round, &quorum.place)).await;
@@ -145,6 +146,7 @@ impl Coordinator {
         }
         let mut result = quorum.finish(outcome);
         result.rejections.by_all |= is_rejected_by_all;
+        result.rejections.is_item_full = is_item_full;
         result
     }
 

@@ -130,6 +130,10 @@ impl<'a> ItemClient<'a> {
                 is_rejected_by_all: rejections.by_all,
             }),
             Outcome::Unreadable(token) => Err(ItemError::Unreadable(key.clone(), token)),
+            // The item is full on only some replicas, and the others are too few for a quorum.
+            Outcome::Unknown if rejections.is_item_full => Err(ItemError::ItemFull {
+                is_rejected_by_all: false,
+            }),
             Outcome::Unknown => Err(rejections.or_unknown().into()),
             Outcome::Unavailable => Err(rejections.or_unreached().into()),
             Outcome::Rejected(Rejection::Incomplete) => Err(ClusterError::Unreached.into()),

@@ -46,6 +46,8 @@ impl RoundReply {
 pub struct Rejections {
     /// Whether every replica lacked the space or had a fault, so that nothing can have been written.
     pub(in crate::coordinator) by_all: bool,
+    /// Whether a replica rejected a write because its K2V item is full.
+    pub(in crate::coordinator) is_item_full: bool,
     /// The first fault that a replica named, if the rejections left no quorum.
     fault: Option<StorageFault>,
 }
@@ -154,6 +156,7 @@ impl ReplyTracker {
     pub(in crate::coordinator) fn rejections(&self, sets: &ReplicaSets) -> Rejections {
         Rejections {
             by_all: self.is_full(sets),
+            is_item_full: false,
             fault: self.fault.filter(|_| self.is_quorum_impossible(sets)),
         }
     }
