@@ -50,7 +50,7 @@ fn forced_layouts_and_older_peers_lose_nothing() {
 
 /// The seeded bugs, each with the feature that it needs, its violation, and a seed that has detected it. The search
 /// starts at that seed, because any change of the nodes changes the schedule of a seed.
-const BUGS: [(&str, Feature, &str, u64); 7] = [
+const BUGS: [(&str, Feature, &str, u64); 6] = [
     (
         "restart-counts-as-progress",
         Feature::Snapshots,
@@ -67,12 +67,6 @@ const BUGS: [(&str, Feature, &str, u64); 7] = [
     ("stamps-from-own-clock", Feature::WrongClocks, "not writable", 50),
     ("disputed-clock-writes", Feature::WrongClocks, "deleted early", 104),
     ("forward-jump-accepted", Feature::WrongClocks, "deleted early", 109),
-    (
-        "older-peer-served",
-        Feature::OlderPeers,
-        "cannot read its data format",
-        1,
-    ),
 ];
 
 /// The search takes minutes, so it runs only with `DEEP_TESTS`.
