@@ -203,7 +203,13 @@ impl<'a> Mapping<'a> {
             CallReply::Row(register::Reply::Promise {
                 accepted,
                 floor: sent_floor,
-            }) => (cell.accepted, floor) = (accepted, sent_floor),
+            }) => {
+                // A promise that reports a value omits the purge watermark, which the coordinator then ignores.
+                if accepted.is_none() {
+                    floor = sent_floor;
+                }
+                cell.accepted = accepted;
+            }
             CallReply::Pulled(PullReply::Rows(page)) => {
                 floor = page.floor;
                 let starts_before = matches!(call, Call::Pull(Pull::Rows(from)) if *from <= self.key);
