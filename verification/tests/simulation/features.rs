@@ -55,7 +55,7 @@ const BUGS: [(&str, Feature, &str, u64); 6] = [
         "restart-counts-as-progress",
         Feature::Snapshots,
         "a restored node serves, although",
-        1,
+        1054,
     ),
     (
         "rejection-not-persisted",
@@ -63,7 +63,7 @@ const BUGS: [(&str, Feature, &str, u64); 6] = [
         "a restored node serves again",
         64,
     ),
-    ("due-by-own-clock", Feature::WrongClocks, "deleted early", 1),
+    ("due-by-own-clock", Feature::WrongClocks, "deleted early", 240),
     ("stamps-from-own-clock", Feature::WrongClocks, "not writable", 50),
     ("disputed-clock-writes", Feature::WrongClocks, "deleted early", 104),
     ("forward-jump-accepted", Feature::WrongClocks, "deleted early", 109),
