@@ -30,9 +30,6 @@ use super::World;
 use super::cluster::Response;
 use super::config::params::{ClockSkew, Params};
 
-/// The seeded bug that this profile must detect.
-pub const SEEDED_HOLD_BUG: &str = "hold-ignored";
-
 const ROUND_TRIP: Duration = Duration::from_millis(100);
 const FLUSH_MAX: Duration = Duration::from_millis(30);
 /// The key that is overwritten.
@@ -48,7 +45,7 @@ const CONCURRENT_DELETIONS: usize = 128;
 struct Workload<'a> {
     world: &'a World,
     bucket: BucketInfo,
-    /// Whether the mass deletion has finished.
+    /// Whether the clients must stop.
     is_done: Cell<bool>,
 }
 
@@ -186,7 +183,7 @@ impl Workload<'_> {
         require(self.world, 0, "PutBucketVersioning", request).await;
     }
 
-    /// Overwrites the hot key until the deletion has finished, and returns the number of successful writes.
+    /// Overwrites the hot key until the clients must stop, and returns the number of successful writes.
     async fn overwrite(&self, node: usize, is_conditional: bool) -> u32 {
         let mut successes = 0;
         while !self.is_done.get() {
@@ -207,7 +204,9 @@ impl Workload<'_> {
         successes
     }
 
+    /// Runs the mass deletion, and stops the other clients once it has finished and the run's duration has passed.
     async fn delete(&self, doomed: Vec<(String, Option<VersionId>)>) {
+        let until = self.world.sim.now() + self.world.params.fault_time;
         let delete = |(name, version): (String, Option<VersionId>)| {
             let (bucket, node) = (self.bucket.clone(), self.world.sim.below(self.world.cluster.len()));
             let delete = DeleteObject {
@@ -222,6 +221,9 @@ impl Workload<'_> {
         };
         let deletions = stream::iter(doomed).map(delete);
         deletions.buffer_unordered(CONCURRENT_DELETIONS).count().await;
+        if let Some(remaining) = until.checked_sub(self.world.sim.now()) {
+            self.world.sim.sleep(remaining).await;
+        }
         self.is_done.set(true);
     }
 

@@ -68,7 +68,6 @@ use records::reporter::Reporter;
 use records::traffic::{OLDER_PEER_REQUEST, OLDER_PEER_SERVED};
 use workloads::{Workloads, if_any};
 
-pub use busy::SEEDED_HOLD_BUG;
 pub use config::features::{Feature, Features};
 pub use config::profile::FaultProfile;
 pub use config::setup::{FaultClass, Scale, Setup};
