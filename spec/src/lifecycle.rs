@@ -229,3 +229,69 @@ impl<A: Clone> KeyScan<A> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::*;
+    use crate::flaw::Sound;
+    use crate::stamp::Stamp;
+    use crate::version::Body;
+
+    /// A rule that applies to the versions in this position.
+    struct Rule(Position);
+
+    impl Policy for Rule {
+        type Action = ();
+
+        fn action(&self, _: &Version<Object>, position: Position) -> Option<()> {
+            (position == self.0).then_some(())
+        }
+    }
+
+    fn object() -> Version<Object> {
+        let stamp = Stamp::new(5, 1);
+        Version {
+            id: VersionId::Stamped(stamp),
+            stamp,
+            ..Version::legacy(Object::test())
+        }
+    }
+
+    /// The clause of the change that follows a listing of one version, if there is a change.
+    fn clause_after(version: &Version<Object>, current: Stamp, is_only_version: bool) -> Option<Clause> {
+        let listed = Listed {
+            versions: vec![version.clone()],
+            current: Some(current),
+            bound: None,
+        };
+        let mut scan = KeyScan::new(8);
+        scan.on_listed::<_, Sound>(&listed, &Rule(Position::Current { is_only_version }));
+        let Step::Apply(change) = scan.step::<Sound>() else {
+            return None;
+        };
+        Some(change.clause)
+    }
+
+    #[test]
+    fn action_on_the_current_object_ignores_its_revision() {
+        assert_eq!(clause_after(&object(), object().stamp, false), Some(Clause::None));
+    }
+
+    #[test]
+    fn first_listed_version_is_not_evaluated_if_another_is_current() {
+        assert_eq!(clause_after(&object(), Stamp::new(6, 1), false), None);
+    }
+
+    #[test]
+    fn only_a_delete_marker_expires_as_the_only_version_of_its_key() {
+        let body = Body::DeleteMarker;
+        let marker = Version { body, ..object() };
+        assert_eq!(
+            clause_after(&marker, marker.stamp, true),
+            Some(Clause::if_unchanged(&marker))
+        );
+        assert_eq!(clause_after(&object(), object().stamp, true), None);
+    }
+}

@@ -38,3 +38,20 @@ impl GracePeriods {
 pub fn is_dependent_due<R: Rules>(row: &Row, dead_ms: u64, grace_ms: u64) -> bool {
     dead_ms >= grace_ms || row.annotation().is_some() || R::lacks(Flaw::DependentRowWithoutGrace)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flaw::Sound;
+
+    #[test]
+    fn staleness_must_be_below_the_shorter_period() {
+        for (normal_ms, low_space_ms) in [(10, 20), (20, 10)] {
+            let periods = GracePeriods {
+                normal_ms,
+                low_space_ms,
+            };
+            assert!(periods.covers_staleness::<Sound>(9) && !periods.covers_staleness::<Sound>(10));
+        }
+    }
+}

@@ -62,3 +62,17 @@ pub fn admits_change<R: Rules>(state: &BucketState) -> bool {
         BucketState::Deleted => false,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flaw::Sound;
+
+    #[test]
+    fn table_is_empty_only_if_every_partition_is_known_to_be() {
+        let (empty, live) = (Some(Emptiness::Empty), Some(Emptiness::Live));
+        assert_eq!(Emptiness::of_all::<Sound>(&[empty, empty]), empty);
+        assert_eq!(Emptiness::of_all::<Sound>(&[empty, None]), None);
+        assert_eq!(Emptiness::of_all::<Sound>(&[empty, None, live]), live);
+    }
+}

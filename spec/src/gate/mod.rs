@@ -354,3 +354,29 @@ pub enum GateOutcome {
     /// Some replica has a newer gate.
     Newer,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flaw::Sound;
+
+    #[test]
+    fn versioned_gate_rejects_new_proposals_but_admits_repairs() {
+        let is_rejected = |gate: Gate, purpose| {
+            let ballot = Stamp::new(5, 1);
+            gate.refuses_unversioned::<(), Sound>(&Request::Prepare { ballot, purpose })
+        };
+        assert!(is_rejected(Gate::Enabled, Purpose::Propose));
+        assert!(!is_rejected(Gate::Enabled, Purpose::Settle) && !is_rejected(Gate::Open, Purpose::Propose));
+    }
+
+    #[test]
+    fn only_a_newer_gate_is_adopted() {
+        let state = |time| GateState {
+            gate: Gate::Enabled,
+            ballot: Stamp::new(time, 1),
+        };
+        let adopted = [4, 5, 6].map(|time| state(5).adopted::<Sound>(state(time)));
+        assert_eq!(adopted, [None, None, Some(state(6))]);
+    }
+}

@@ -204,6 +204,16 @@ mod tests {
     }
 
     #[test]
+    fn missing_row_of_a_versioned_key_counts_only_if_its_absence_is_confirmed() {
+        let accepted = |change| accepted_after(Token::None, change);
+        let confirmed = accepted(|report| (report.accepted, report.agrees) = (None, Some(true)));
+        assert_eq!(confirmed, [true, false, true, false]);
+        let unconfirmed =
+            accepted(|report| (report.accepted, report.agrees, report.is_confirmed) = (None, Some(true), false));
+        assert_eq!(unconfirmed, [false; 4]);
+    }
+
+    #[test]
     fn session_read_accepts_no_value_older_than_its_token() {
         let tokens = [Token::Ballot(BALLOT), Token::Ballot(Stamp::new(6, 1)), Token::Quorum];
         assert_eq!(

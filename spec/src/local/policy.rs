@@ -94,3 +94,16 @@ impl<V> Report<V> {
         Token::of::<V, R>(self.accepted.as_ref().filter(|_| self.is_confirmed))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flaw::Sound;
+
+    #[test]
+    fn site_is_offline_only_if_no_quorum_can_respond() {
+        let sets = ReplicaSets::new(alloc::vec![(1..=3).map(NodeId).collect()]);
+        let without_first = |count| Connectivity::of::<Sound>(&sets, |node| node.0 <= count);
+        assert_eq!([1, 2].map(without_first), [Connectivity::Online, Connectivity::Offline]);
+    }
+}

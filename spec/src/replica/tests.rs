@@ -25,6 +25,7 @@ struct Replica {
     fences: Vec<Fence>,
     floor: Stamp,
     floor_loads: usize,
+    fence_loads: usize,
 }
 
 impl Store for Replica {
@@ -53,6 +54,7 @@ impl Store for Replica {
     }
 
     fn fence(&mut self, shard: ShardId) -> Loaded<Option<Fence>> {
+        self.fence_loads += 1;
         Ok(self.fences.iter().find(|fence| fence.shard == shard).cloned())
     }
 
@@ -158,6 +160,13 @@ fn replica_adopts_a_newer_fence_serves_its_own_and_rejects_an_older_one() {
     for older in [Some(fence(SHARD, 4)), Some(fence(OTHER_SHARD, 7)), None] {
         assert_eq!(enter(older), Err(rejection.clone().into()));
     }
+}
+
+#[test]
+fn fence_of_the_header_is_loaded_only_once() {
+    let (mut replica, header) = (Replica::default(), Header::from(fence(SHARD, 0)));
+    assert!(serve::<_, Sound>(&mut replica, &request(Some(&header), Operation::Enter)).is_ok());
+    assert_eq!(replica.fence_loads, 1);
 }
 
 #[test]

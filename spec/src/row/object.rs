@@ -216,3 +216,18 @@ pub struct BlockReference {
     /// The time of the last stamp under which that row may be proposed, in microseconds.
     pub until: u64,
 }
+
+#[cfg(test)]
+impl Object {
+    /// An object without content.
+    pub(crate) fn test() -> Self {
+        Object {
+            version: VersionId([1; 16]),
+            modified_ms: 0,
+            size: 0,
+            etag: String::new(),
+            headers: BTreeMap::new(),
+            body: Body::Blocks(Vec::new()),
+        }
+    }
+}

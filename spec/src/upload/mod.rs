@@ -156,3 +156,57 @@ pub fn next_sequence(earlier: impl Iterator<Item = u32>) -> u32 {
 pub fn precedence<R: Rules>(sequence: u32, op: OpId) -> (u32, OpId) {
     (if R::lacks(Flaw::PartsOrderedById) { 0 } else { sequence }, op)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flaw::Sound;
+    use crate::row::Object;
+
+    const PARTS: [u8; 32] = [1; 32];
+
+    fn upload(state: UploadState) -> Upload {
+        Upload {
+            initiated_ms: 0,
+            initiator: Default::default(),
+            headers: Default::default(),
+            state,
+            until: 0,
+        }
+    }
+
+    fn completion() -> Completion {
+        Completion {
+            op: OpId::default(),
+            asked: PARTS,
+            object: Object::test(),
+            stamp: Stamp::ZERO,
+            until: 0,
+        }
+    }
+
+    #[test]
+    fn only_an_open_upload_accepts_parts() {
+        let states = [
+            UploadState::Open,
+            UploadState::Completing(completion()),
+            UploadState::Aborted,
+        ];
+        assert_eq!(states.map(|state| upload(state).accepts_parts()), [true, false, false]);
+    }
+
+    #[test]
+    fn only_a_request_with_the_same_parts_takes_over_or_repeats_a_completion() {
+        let steps = |state: fn(Completion) -> UploadState| {
+            [PARTS, [2; 32]].map(|digest| upload(state(completion())).completion_step::<Sound>(digest))
+        };
+        assert_eq!(
+            steps(UploadState::Completing),
+            [CompletionStep::TakeOver(completion()), CompletionStep::Busy]
+        );
+        assert_eq!(
+            steps(UploadState::Completed),
+            [CompletionStep::Repeat(completion()), CompletionStep::Finished]
+        );
+    }
+}
