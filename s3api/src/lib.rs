@@ -9,6 +9,7 @@
 //!   share, as pure functions.
 //! * The *wire side* translates HTTP requests into calls of that trait. It does not depend on clustering, and no other
 //!   code depends on the library that parses the wire format.
+//!
 //! In this crate, a *store* is an implementation of that trait: the Trellis cluster, or [`store::memory`] in tests.
 //!
 //! A module imports only those listed before it: `checksum`, `error`, `object`, `bucket`, `encryption`, `body`, `http`,

@@ -168,10 +168,7 @@ pub(super) fn cleanup() -> Claim {
                    without an object is settled or purged without losing a promise, and a corrupt body is restored only \
                    from the same value.",
         source: "own",
-        sizes: vec![
-            size(Topic::Tenures, "PSDF", 860),
-            size(Topic::Upkeep, "WWDPCOG", 545),
-        ],
+        sizes: vec![size(Topic::Tenures, "PSDF", 860), size(Topic::Upkeep, "WWDPCOG", 545)],
         mutants: vec![
             Mutant::named(
                 "candidate-readmits-early",

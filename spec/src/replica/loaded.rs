@@ -1,5 +1,7 @@
 //! Loads as few rows of a versioned key as a request needs, with the help of its [mark](super#marks).
 
+use alloc::collections::btree_map::Entry;
+
 use super::outcome::Rejection;
 use super::store::{RowRef, Store, Unreadable};
 use crate::flaw::{Flaw, Rules};
@@ -75,8 +77,8 @@ impl<P: Value> LoadedKey<P> {
         id: VersionId,
         fetch: Fetch,
     ) -> Result<(), Rejection> {
-        if !self.rows.versions.contains_key(&id) {
-            self.rows.versions.insert(id, read(store, RowId::Version(id), fetch)?);
+        if let Entry::Vacant(entry) = self.rows.versions.entry(id) {
+            entry.insert(read(store, RowId::Version(id), fetch)?);
         }
         Ok(())
     }

@@ -117,9 +117,13 @@ async fn run<F: Future>(
     };
     let mut work = pin!(attempt());
     // A complete result is dropped too. Otherwise a store that never suspends would never be limited.
-    let checked = poll_fn(|cx| match work.as_mut().poll(cx) {
-        _ if is_exceeded() => Poll::Ready(None),
-        progress => progress.map(Some),
+    let checked = poll_fn(|cx| {
+        let progress = work.as_mut().poll(cx);
+        if is_exceeded() {
+            Poll::Ready(None)
+        } else {
+            progress.map(Some)
+        }
     });
     let mut scope = pin!(METER.scope(RefCell::new(meter), checked));
     let result = scope.as_mut().await;

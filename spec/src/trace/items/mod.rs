@@ -36,7 +36,7 @@ pub enum ItemRecord {
     /// A coordinator ran an [`Operation`](crate::causal::Operation).
     Operation(OperationRun),
     /// A coordinator ran a [`Scan`](crate::causal::Scan).
-    Scan(ExchangeRun<(), Scanned<RangeKey, ContentDigest>, (), Option<Page<RangeKey, ContentDigest>>>),
+    Scan(ScanRun),
     /// A coordinator ran a [`RangeWatch`](crate::causal::RangeWatch).
     Watch(ExchangeRun<Marker, RangeReport<RowKey, ContentDigest>, Marker, RangeOutcome<RowKey, ContentDigest>>),
     /// A coordinator ran an [`IndexScan`](crate::causal::index::IndexScan).
@@ -44,6 +44,9 @@ pub enum ItemRecord {
     /// A coordinator ran an [`EmptinessCheck`](crate::causal::index::EmptinessCheck).
     Emptiness(ExchangeRun<Stamp, Occupancy, (), Option<Emptiness>>),
 }
+
+/// The record of a scan of a range.
+pub type ScanRun = ExchangeRun<(), Scanned<RangeKey, ContentDigest>, (), Option<Page<RangeKey, ContentDigest>>>;
 
 /// The record of an operation on one item.
 pub type OperationRun =
