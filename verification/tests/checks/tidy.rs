@@ -16,7 +16,8 @@ const LONG_FILES: [(&str, &str); 2] = [
 
 /// Files with a field that serde skips, each with the reason. Round-trip tests generate their values by deserialising
 /// (`node/src/testing/fuzzing/choices.rs`), so they cannot detect that such a field is lost.
-const SKIPPED_FIELD_FILES: [(&str, &str); 4] = [
+const SKIPPED_FIELD_FILES: [(&str, &str); 5] = [
+    ("model/src/worlds/shards/mod.rs", "the field is deprecated, and ignored"),
     ("node/admin/src/error.rs", "the status is in the HTTP response"),
     ("node/cluster/src/common/limits.rs", "the part size is not configurable"),
     (

@@ -248,8 +248,10 @@ impl Verifier<'_> {
     /// they are checked directly only if no other workload stores objects.
     async fn leftover(&self) -> Option<String> {
         let (cluster, params) = (&self.world.cluster, &self.world.params);
-        let is_alone = !(params.workloads.ordinary || params.workloads.reads)
-            && !(params.has(Feature::WrongClocks) || params.has(Feature::Snapshots));
+        let is_alone = !(params.workloads.ordinary
+            || params.workloads.reads
+            || params.has(Feature::WrongClocks)
+            || params.has(Feature::Snapshots));
         let maps = self.buckets.all().into_iter();
         let maps: Vec<ShardMap> = maps.map(|bucket| current_map(self.world, bucket)).collect();
         let is_own = |row: &[u8]| is_alone || shard_of_row(row).is_some() && !is_unrouted(&maps, row);
