@@ -153,7 +153,9 @@ impl Coordinator {
         };
         let place = self.place_key(target.key.bucket, &target.key.key, spread);
         let hold = Hold::new(self);
-        let may_hold = is_read(&command) || matches!(command, KeyCommand::Amend(..));
+        // A conditional PUT of the null version needs four round trips without interference, so competing ones would
+        // preempt each other indefinitely.
+        let may_hold = is_read(&command) || matches!(command, KeyCommand::Amend(..) | KeyCommand::PutNullIf(..));
         let reread = is_read(&command).then(|| command.clone());
         let operation = Operation::new(command, place.sets.clone(), options.op, options.until_us);
         let operation = operation.with_clause(options.clause).delegating();
