@@ -62,8 +62,7 @@ const CLOSING: &str = "\
 - **Versions.** As on AWS, a request with a version ID requires the version action, such as `s3:GetObjectVersion`. The
   write permission of an access key includes deleting versions, setting retention and changing legal holds. Only the
   bucket owner, or a key that a policy allows, can configure versioning and Object Lock or bypass governance retention.
-  A public bucket and a website serve only current versions. A slow operation cannot return `x-amz-version-id`, because
-  its headers are sent before the version exists. Unlike on AWS, concurrent requests can add [extra versions and delete
+  A public bucket and a website serve only current versions. Unlike on AWS, concurrent requests can add [extra versions and delete
   markers](../use/versioning.md#differences-from-amazon-s3).
 - **Multipart uploads** are ordered by their completion, not by their initiation as on AWS. A completion therefore
   replaces an object that was written during the upload, unless it has a condition.
