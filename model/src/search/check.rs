@@ -55,6 +55,7 @@ impl Engine {
         }
     }
 
+    /// The released name of [`Self::equivalent`].
     #[doc(hidden)]
     pub fn of(self, search: Search) -> Search {
         self.equivalent(search)

@@ -170,6 +170,7 @@ impl Node {
         data_dir.record_first_layout(&layout.hash())?;
         let storage_dir = &data_dir.folder;
         check_rows(storage_dir.path())?;
+        // Set if this node was created unattended, perhaps only because the real node's disk was not mounted.
         let provisional = Provisional::load(storage_dir.path())?;
         let unrecorded_secret = check_fingerprint(storage_dir.path(), &cluster_secret)?;
         let (rows, open_report) = DiskRows::open(storage_dir, settings.rows.clone(), env.random.clone())?;

@@ -4,8 +4,9 @@
 //! some of them, so the duplicates have limits of their own. A coordinator whose write is rejected reads the item, and
 //! writes again with a [token that also covers the equal values](Token::with_equal_values).
 //!
-//! The dot of a rejected write would remain a gap in every vector, and so in every marker. The coordinator fills the gap
-//! with a [cancellation](Value::cancellation).
+//! The dot of a rejected write would remain a gap in every replica's version vector, and so in the
+//! [marker](super::Marker) of every range poll. The coordinator fills the gap with a
+//! [cancellation](Value::cancellation).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -15,11 +16,11 @@ use super::vector::Dot;
 use crate::flaw::{Flaw, Rules};
 use crate::quorum::ReplicaSets;
 
-/// The number of distinct values beyond which a write cannot grow an item. It also limits their duplicates. Offers and
-/// syncs are exempt, because replicas that accepted different writes must still be able to merge.
+/// The number of distinct values beyond which a write cannot grow an item. It also limits their duplicates. Read
+/// repairs (*offers*) and syncs are exempt, because replicas that accepted different writes must be able to merge.
 pub const ITEM_VALUES_MAX: usize = 1_000;
-/// Like [`ITEM_VALUES_MAX`], but for the dots that an item's values replace, and for its early dots. It bounds the
-/// effect of forged tokens.
+/// Like [`ITEM_VALUES_MAX`], but for the dots that an item's values replace, and for those that were replaced before
+/// they arrived. It bounds the effect of forged tokens.
 pub const ITEM_DOTS_MAX: usize = 20_000;
 /// Like [`ITEM_VALUES_MAX`], but for the total length of an item's distinct values.
 pub const ITEM_BYTES_MAX: usize = 2 << 20;
@@ -37,8 +38,8 @@ struct Amount {
     bytes: usize,
 }
 
-/// Whether the limits can reject this write unless equal values are recognised by their [`ContentDigests`], or only if
-/// they are.
+/// Whether the caller must compute the [`ContentDigests`] for this write. Otherwise the item is so small that its
+/// equal values cannot affect whether the write is accepted.
 pub fn needs_digests<B>(item: &Item, value: &Value<B>) -> bool {
     let lengths = item.entries.values().chain([&value.entry]).map(length_of);
     item.entries.len() >= ITEM_VALUES_MAX || (!item.entries.is_empty() && lengths.sum::<usize>() > DUPLICATE_BYTES_MAX)
@@ -81,8 +82,8 @@ fn length_of(entry: &Entry) -> usize {
     entry.length.unwrap_or(0) as usize
 }
 
-/// Whether no replica can have a write that this many replicas of `sets` have rejected in its current round. An earlier
-/// round may have reached other replicas.
+/// Whether a write is certainly stored nowhere, because all replicas of `sets` rejected its first round. Rejections in
+/// a later round prove nothing, because an earlier round may have reached other replicas.
 ///
 /// A replica that receives a write again must repeat its rejection.
 pub fn is_rejected_by_all<R: Rules>(round: u32, sets: &ReplicaSets, rejections: usize) -> bool {

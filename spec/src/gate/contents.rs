@@ -1,8 +1,8 @@
 //! What a [deletion](super::Deletion) must find empty (model-checked as claim `emptiness`).
 //!
 //! Most buckets have neither versions nor K2V items, and their deletion does not look for them. The bucket's row records
-//! both before the first one is written, and cannot change while a deletion has claimed it. The row that the claim
-//! replaced therefore shows which tables can hold an acknowledged value.
+//! both before the first one is written, and cannot change once a deletion has set its state to `Deleting`. The row as
+//! it was before that step therefore shows which tables can hold an acknowledged value.
 
 use super::{Emptiness, Gate};
 use crate::flaw::{Flaw, Rules};
@@ -13,13 +13,13 @@ use crate::row::BucketState;
 pub enum Table {
     /// Objects, which in a versioned bucket are the null versions.
     Objects,
-    /// All other versions and delete markers. Current rows hold only copies of these two tables.
+    /// All other versions and delete markers. A key's current row only copies a version, so it needs no check.
     Versions,
     /// K2V items.
     Items,
 }
 
-/// What a bucket can contain, according to the row that a deletion has claimed.
+/// What a bucket can contain, according to its row at the start of a deletion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Contents {
     /// The gate of the bucket while it is active.

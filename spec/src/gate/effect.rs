@@ -31,7 +31,7 @@ impl<V> ConditionalOutcome<V> {
     /// that of an object, rather than one that versioning does not affect.
     #[must_use]
     pub fn behind_gate<R: Rules>(self, gate: Gate, is_object: bool) -> Self {
-        // An attempt ignores the replies of gates that reject its promises.
+        // The attempt does not count a replica whose gate rejects its prepare, so it reports a missing quorum.
         let rejects_promises = gate == Gate::Closed || (is_object && gate.is_versioned());
         match self {
             ConditionalOutcome::Written(_) if is_object && gate.invalidates_unversioned_swap::<R>() => {

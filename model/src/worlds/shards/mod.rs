@@ -12,7 +12,7 @@
 //!
 //! A script is in the notation of [`crate::operations::script`] or, for a versioned key, of
 //! [`super::versions::script`]. Operations before a `:` run first, without faults. A final `|GC` adds the block
-//! collector's inquiry about the objects of key 0, which all share their blocks.
+//! collector, which checks whether any object of key 0 can still become current. Those objects share their blocks.
 //!
 //! With [`LocalReads`], replicas also keep *ledgers* of the rows that are known to be chosen, and compare their
 //! digests, and every state is checked against every local read.
@@ -163,7 +163,7 @@ pub enum Action {
     Abandon,
     /// The second layout of the shard's partition is elected, or the first one is retired.
     AdvanceLayout(usize),
-    /// A replica removes a row that has departed.
+    /// A replica removes a row whose range has moved to another shard.
     Remove {
         /// The replica.
         replica: usize,
@@ -314,7 +314,7 @@ impl Model for ShardWorld {
     type State = State;
     type Action = Action;
 
-    /// Movers and repairs have the slowest clocks.
+    /// One state for each explored order of the clients' clocks. Movers and repairs have the slowest clocks.
     fn init_states(&self) -> Vec<State> {
         self.select_rules();
         let mut orders: Vec<Vec<u64>> = vec![(1..=self.operations() as u64).collect()];

@@ -324,8 +324,8 @@ impl Replica {
         self.serve_holding(envelope, payload, None)
     }
 
-    /// Serves one request, which holds its key if `holder` is set. Rare requests are boxed, because otherwise every call
-    /// would allocate and copy the largest future.
+    /// Serves one request. If `holder` is set, the request [holds](trellis_spec::hold) its key, which delays other
+    /// writes. Rare requests are boxed, because otherwise every call would allocate and copy the largest future.
     async fn serve_holding(&self, envelope: Envelope, mut payload: Payload, holder: Option<HoldId>) -> ReplyWithBody {
         let (mut context, mut call) = (RequestContext::of(&envelope), envelope.call);
         let mut header = None;
@@ -336,7 +336,8 @@ impl Replica {
             (header, call) = (Some(carried), inner);
         }
         let header = header.as_deref();
-        // For a request about one row or key, the header is part of the same step.
+        // The shard header carries the sender's version of the shard map. For a request about one row or key, the
+        // replica's step checks it; for other requests, it is checked here.
         let is_step = matches!(
             call,
             Call::Row { .. } | Call::Key { .. } | Call::Local(local::Request::Read { .. })

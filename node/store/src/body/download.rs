@@ -169,11 +169,11 @@ fn read_segments(
         })
         .buffered(concurrency);
     let mut emitted_bytes = 0;
-    let chunks = fetches.map_ok(move |segment_data| {
+    let chunks = fetches.map_ok(move |fetched| {
         // The stream owns the permit until it is dropped.
         let _ = &permit;
-        let yields = should_yield(&mut emitted_bytes, segment_data.source.len(), chunk_bytes);
-        emit_chunks(coordinator.clone(), segment_data, key.clone(), chunk_bytes, yields)
+        let yields = should_yield(&mut emitted_bytes, fetched.source.len(), chunk_bytes);
+        emit_chunks(coordinator.clone(), fetched, key.clone(), chunk_bytes, yields)
     });
     Box::pin(chunks.try_flatten())
 }
@@ -244,22 +244,22 @@ pub fn should_yield(emitted_bytes: &mut usize, next_bytes: usize, chunk_bytes: u
 /// before the first one.
 fn emit_chunks(
     coordinator: Arc<Coordinator>,
-    segment_data: FetchedSegment,
+    fetched: FetchedSegment,
     key: Option<BodyKey>,
     chunk_bytes: u32,
     yields: bool,
 ) -> impl futures_util::Stream<Item = Result<Bytes, StoreError>> {
-    stream::try_unfold((segment_data, yields), move |(mut segment_data, yields)| {
+    stream::try_unfold((fetched, yields), move |(mut fetched, yields)| {
         let (coordinator, key) = (coordinator.clone(), key.clone());
         async move {
-            if yields && !segment_data.source.is_empty() {
+            if yields && !fetched.source.is_empty() {
                 yield_now().await;
             }
-            let Some(bytes) = segment_data.source.next(&coordinator, chunk_bytes).await? else {
+            let Some(bytes) = fetched.source.next(&coordinator, chunk_bytes).await? else {
                 return Ok(None);
             };
             let length = bytes.len() as u64;
-            let bytes = match (key, &mut segment_data.position) {
+            let bytes = match (key, &mut fetched.position) {
                 (Some(key), Some(StreamPosition { stream, offset })) => {
                     let start = *offset;
                     *offset += length;
@@ -267,7 +267,7 @@ fn emit_chunks(
                 }
                 (None, _) | (_, None) => bytes,
             };
-            Ok(Some((bytes, (segment_data, true))))
+            Ok(Some((bytes, (fetched, true))))
         }
     })
 }

@@ -66,7 +66,7 @@ fn id_of(sequence: u64) -> Option<VersionId> {
     VersionId::parse(&format!("{sequence:016x}"))
 }
 
-/// The ID after which a scan continues with `version`.
+/// The version ID marker with which a listing resumes at `version` itself, rather than after it.
 pub(super) fn marker_before(version: &VersionId) -> Option<VersionId> {
     id_of(sequence_of(version).ok()??.checked_add(1)?)
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A value of this length, whose content stands for its digest.
+/// A value that reports this length. [`try_write`] uses the first byte of `content` as its digest.
 fn sized(number: u64, content: Bytes, length: usize) -> Value<Bytes> {
     let mut value = Value::new(dot(1, number), &Token::default(), Some(content), number);
     value.entry.length = Some(length as u64);

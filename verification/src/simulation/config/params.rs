@@ -276,7 +276,7 @@ impl Params {
         self.hot_keys = self.hot_keys.min(scale.keys_max);
         self.fault_time = self.fault_time.min(scale.fault_time_max());
 
-        // On the slowest disks, clients write little, and one move takes most of a run.
+        // On the slowest disks, clients write little, and one shard move takes most of a run.
         let mut needs_fast_disks = (self.has(Feature::Shards) || reads) && sim.percent(80);
         if self.has(Feature::WrongClocks) || self.has(Feature::Snapshots) {
             // These faults last long, and must be noticed within a few seconds.
@@ -363,7 +363,7 @@ impl Params {
     }
 
     /// The highest replication factor of any layout. A shard can be split only if there are more nodes than replicas.
-    /// A storm has few replicas, so that consecutive layouts have few in common.
+    /// [`Pace::Storm`], with its rapid layout changes, has few replicas, so that consecutive layouts share few nodes.
     pub(crate) fn replicas_max(&self) -> usize {
         let nodes = self.nodes - usize::from(self.has(Feature::Shards));
         nodes.min(if self.pace == Pace::Storm { 3 } else { 5 })

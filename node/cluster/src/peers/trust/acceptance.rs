@@ -20,8 +20,8 @@ use crate::peers::logs::{PeerLogs, locked, persist_duplicate};
 use crate::peers::refusal::{Cause, Refusal};
 use crate::wire::{decode, encode};
 
-/// The starts that the history always keeps. A snapshot can be older than the nodes that would detect it, so acceptance
-/// by all the nodes that it knows does not prove that it is current.
+/// The number of starts that the history always keeps. A restored snapshot may not know the newer nodes that would
+/// detect it, so acceptance by all known nodes does not prove that the data directory is current.
 const STARTS_KEPT: usize = 1_000;
 
 /// The refusal that an earlier incarnation has recorded, if any.
@@ -93,7 +93,7 @@ impl PeerTrust {
             body: Bytes::new(),
         };
         let pending_reply = network.call(peer, Lane::Control, query);
-        // The call must not keep the network up.
+        // Waiting for the reply must not prevent the network from being dropped at shutdown.
         let weak = Arc::downgrade(&network);
         drop(network);
         let reply = self.env.timeout(REPLY_TIMEOUT, pending_reply).await.ok()?.ok()?;
@@ -101,7 +101,8 @@ impl PeerTrust {
         let missing = position.filter(|position| !self.peer_logs().history.get().contains::<NodeRules>(*position));
         match missing.filter(|_| !lacks(NodeFlaw::OldCopyUnnoticed)) {
             Some(missing) => self.record_and_refuse(peer, missing.commits).await,
-            // A position from this directory would make the peer reject the current one, if that returns.
+            // This directory is a stale copy. If the peer recorded its position, the peer would reject the real
+            // directory once that is restored.
             None if self.is_refused() => {}
             None => self.greet_once(weak.upgrade()?, peer, report).await?,
         }

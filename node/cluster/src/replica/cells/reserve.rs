@@ -26,7 +26,7 @@ pub(in crate::replica) fn proposes_new_value<V>(request: &Request<V>) -> bool {
 /// emptied. So may the same value under a higher ballot. New data may not, even if a repair copies it, because it would
 /// exhaust the reserve before anything could be deleted.
 pub(crate) fn for_value(new: &Accepted<Row>, before: &Cell<Row>) -> SpaceClass {
-    // Sealing an annotation stores the same text under another operation, and reads depend on it.
+    // A read of an annotation can have to store the same text again under another operation ID (*sealing*).
     let text = |row: &Accepted<Row>| Some(row.content.live()?.annotation()?.text.version);
     let is_same =
         |accepted: &Accepted<Row>| accepted.op == new.op || (text(accepted).is_some() && text(accepted) == text(new));
@@ -42,8 +42,8 @@ pub(crate) fn for_value(new: &Accepted<Row>, before: &Cell<Row>) -> SpaceClass {
     }
 }
 
-/// Whether a change creates the row of an object version. Copies in the current row and changes to existing versions
-/// may use the reserve, because reads and deletions depend on them.
+/// Whether a change creates the row of an object version. Changes to existing versions, and to the row that holds a
+/// copy of the key's current version, may use the reserve, because reads and deletions depend on them.
 pub(in crate::replica) fn adds_version(change: &Change<Row>) -> bool {
     let object = |cell: &Cell<Row>| Some(cell.accepted.as_ref()?.content.live()?.object()?.version);
     let after = object(&change.after);
